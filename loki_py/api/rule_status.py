@@ -1,7 +1,4 @@
-"""What became of rules, as Prometheus's API and Grafana have it.
-
-Pure.
-"""
+"""The state of rules in the JSON of Prometheus's API, which Grafana reads. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
 from decimal import Decimal
@@ -11,16 +8,16 @@ from typing import Any
 
 from loki_py.config.units import NS_PER_S, print_time
 from loki_py.errors import QueryInvalid
+from loki_py.logql.literals import print_float
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
 from loki_py.ruler.alerts import Alert
 from loki_py.ruler.catalog import GroupStatus, RuleStatus
-from loki_py.ruler.evaluation import labels_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.trial import TriedRule
 
 QUERIES_KEPT_MAX = 16_384
-"""Rules of all tenants whose queries are not printed anew for each request."""
+"""Queries whose canonical text is cached, for all tenants together."""
 
 _NEVER = "0001-01-01T00:00:00Z"
 
@@ -42,7 +39,7 @@ def groups_shown(
         namespaces, groups_named, names: empty for all.
     """
     found = []
-    for each in sorted(groups, key=_place_of):
+    for each in sorted(groups, key=lambda each: each.named.place):
         group = each.named.group
         if namespaces and each.named.namespace not in namespaces:
             continue
@@ -51,8 +48,7 @@ def groups_shown(
         rules = [
             _rule_shown(group, rule, status)
             for rule, status in zip(group.rules, each.rules, strict=True)
-            if (not kind or getattr(rule, kind))
-            and (not names or (rule.alert or rule.record) in names)
+            if (not kind or getattr(rule, kind)) and (not names or rule.name in names)
         ]
         if rules:
             found.append(_group_shown(each, rules, interval_ns))
@@ -63,7 +59,7 @@ def alerts_shown(groups: Iterable[GroupStatus]) -> Sequence[dict[str, Any]]:
     """Return all alerts that are pending or firing."""
     return [
         _alert_shown(alert)
-        for group in sorted(groups, key=_place_of)
+        for group in sorted(groups, key=lambda each: each.named.place)
         for rule in group.rules
         for alert in rule.alerts
     ]
@@ -77,7 +73,7 @@ def trial_shown(group: RuleGroup, rules: Sequence[TriedRule]) -> dict[str, Any]:
 def _tried_shown(tried: TriedRule) -> dict[str, Any]:
     rule, cost = tried.rule, tried.cost
     told = {
-        "name": rule.alert or rule.record,
+        "name": rule.name,
         "type": "alerting" if rule.alert else "recording",
         "query": _normal_form(rule.expr),
         "evaluations": tried.evaluations_count,
@@ -109,10 +105,6 @@ def _tried_shown(tried: TriedRule) -> dict[str, Any]:
     }
 
 
-def _place_of(each: GroupStatus) -> tuple[str, str]:
-    return each.named.namespace, each.named.group.name
-
-
 def _group_shown(
     each: GroupStatus, rules: Sequence[dict[str, Any]], interval_ns: int
 ) -> dict[str, Any]:
@@ -136,7 +128,7 @@ def _rule_shown(group: RuleGroup, rule: Rule, status: RuleStatus) -> dict[str, A
         "lastEvaluation": _time(status.evaluated_ns),
         "evaluationTime": _seconds(status.duration_ns),
     }
-    labels = dict(sorted(labels_of(group, rule).items()))
+    labels = dict(sorted(group.labels_of(rule).items()))
     query = _normal_form(rule.expr)
     if rule.record:
         return {"name": rule.record, "query": query, "labels": labels, **last}
@@ -175,7 +167,7 @@ def _normal_form(query: str) -> str:
 def _scientific(value: float) -> str:
     """Return a number as Go's FormatFloat(v, 'e', -1, 64) does."""
     if not isfinite(value):
-        return {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}[str(value)]
+        return print_float(value)
     digits, _, power = f"{Decimal(repr(value)).normalize():e}".partition("e")
     return f"{digits}e{int(power or 0):+03d}"
 

@@ -36,7 +36,6 @@ from loki_py.model.values import dataclass
 from loki_py.querier.index_service import IndexQuerier
 from loki_py.querier.query_shards import ShardCalls
 from loki_py.querier.served_leaves import ServedLeaves
-from loki_py.querier.service import Querier
 from loki_py.querier.tail import TailMetrics, TailQuerier
 from loki_py.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.runtime.logs import logger_of
@@ -125,7 +124,11 @@ def _ingester_brings(parts: Parts) -> Brought:
 
 
 def _querier_brings(parts: Parts) -> Brought:
-    querier, sources, executor = parts.querier, parts.sources, parts.executor
+    sources, executor = parts.sources, parts.executor
+    shards = parts.cluster.query_shards() if parts.cluster else None
+    querier = parts.new_querier(
+        parts.query_limits, results=parts.results, shards=shards
+    )
     clock, overrides = parts.clock, parts.overrides
     feed = parts.cluster.feed if parts.cluster else parts.ingester
     assert feed is not None
@@ -136,7 +139,7 @@ def _querier_brings(parts: Parts) -> Brought:
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(
             feed,
-            Querier(sources, executor, overrides, clock, memory=parts.query_memory),
+            parts.new_querier(overrides),
             executor,
             overrides,
             clock,

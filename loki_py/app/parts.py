@@ -3,10 +3,11 @@
 import asyncio
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field
 from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 from prometheus_client import CollectorRegistry, Counter
 from starlette.types import ASGIApp
@@ -127,17 +128,7 @@ def deletion_parts_of(parts: "Parts") -> DeletionParts:
     store, overrides, clock = parts.store.store, parts.overrides, parts.clock
     requests, own = DeleteStore(store), parts.config.compactor
     in_force = RemovalsInForce(requests, overrides, clock)
-    services: dict[str, Service] = {}
-    tell = in_force.tell
-    if parts.cluster is not None:
-        news = TenantNews(
-            parts.cluster.kv,
-            f"{parts.config.common.ring.kvstore.prefix}deletions",
-            changed=in_force.changed,
-            all_changed=in_force.all_changed,
-        )
-        services["deletion-news"] = news
-        tell = news.tell
+    services, tell = parts.news_of("deletion", in_force.changed, in_force.all_changed)
     deletions = Deletions(
         requests, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, tell
     )
@@ -313,21 +304,31 @@ class Parts:
     def results(self) -> ResultCache:
         return ResultCache(self.store.shared, clock=self.clock)
 
-    @cached_property
-    def querier(self) -> Querier:
-        return Querier(
-            self.sources,
-            self.executor,
-            self.query_limits,
-            self.clock,
-            results=self.results,
-            memory=self.query_memory,
-            shards=self.cluster.query_shards() if self.cluster else None,
-        )
+    def new_querier(self, limits: Overrides, **options: Any) -> Querier:
+        """Return a querier that shares sources, threads and memory with the others."""
+        options["memory"] = self.query_memory
+        return Querier(self.sources, self.executor, limits, self.clock, **options)
+
+    def news_of(
+        self,
+        topic: str,
+        changed: Callable[[str], None],
+        all_changed: Callable[[], None],
+    ) -> tuple[Mapping[str, Service], Callable[[str], Awaitable[None]]]:
+        """Return services, and a function that calls `changed` in every process."""
+
+        async def tell_ourselves(tenant: str) -> None:
+            changed(tenant)
+
+        if self.cluster is None:
+            return {}, tell_ourselves
+        kv, key = self.cluster.kv, f"{self.config.common.ring.kvstore.prefix}{topic}s"
+        news = TenantNews(kv, key, changed=changed, all_changed=all_changed)
+        return {f"{topic}-news": news}, news.tell
 
     @property
     def query_services(self) -> Mapping[str, Service]:
-        """What every component that uses `querier` brings among its services."""
+        """The services that every component with a querier needs."""
         deletion = self.deletion.services if self.deletion else {}
         closing = QueryThreads(self.executor, self.reader)
         return {**deletion, "querier": closing}

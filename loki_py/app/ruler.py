@@ -1,17 +1,15 @@
-"""The ruler of a process: whom it asks, and where its results go."""
+"""Construct the ruler of a process, and run its queries."""
 
-from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from loki_py.app.parts import Brought, Parts
-from loki_py.kv.news import TenantNews
 from loki_py.model.results import Data
-from loki_py.model.values import dataclass
 from loki_py.querier.requests import InstantRequest, RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.ruler.alert_store import StoredAlerts
 from loki_py.ruler.catalog import RuleCatalog
+from loki_py.ruler.group_run import Evaluator
 from loki_py.ruler.metrics import GroupMetrics, NotifierMetrics, WriterMetrics
 from loki_py.ruler.notifier import Notifier, alertmanager_of
 from loki_py.ruler.relabel import check_steps
@@ -20,16 +18,17 @@ from loki_py.ruler.service import Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.ruler.templates import Surroundings
 from loki_py.ruler.trial import RuleTrials, RunCost
-from loki_py.runtime.lifecycle import Service
 
 SHARED_TIMES_MAX = 16
 """Evaluations whose ranges are kept for the next rule."""
 
+_TRIAL_TAGS = {"source": "rule-trial"}
+
 
 class RuleAnswers:
-    """Asks the queries of rules, under the limits of their tenants.
+    """Runs the queries of rules and of trials, under the limits of their tenants.
 
-    What several of them ask at one time, as the rules of a group do, is read once.
+    Queries of the same time, as those of a group, read equal ranges only once.
     """
 
     def __init__(self, querier: Querier) -> None:
@@ -37,10 +36,6 @@ class RuleAnswers:
         self._shared: dict[tuple[str, int], SharedRanges] = {}
 
     async def ask(self, tenant: str, query: str, at_ns: int) -> Data:
-        """Return what a metric query finds at a time.
-
-        Raises: RequestRejected, Unavailable.
-        """
         shared = self._shared.setdefault((tenant, at_ns), SharedRanges())
         while len(self._shared) > SHARED_TIMES_MAX:
             del self._shared[next(iter(self._shared))]
@@ -50,29 +45,17 @@ class RuleAnswers:
         answer = await self._querier.query(tenant, request)
         return answer.result.data
 
-
-_TRIAL_TAGS = {"source": "rule-trial"}
-
-
-@dataclass(frozen=True, slots=True)
-class TrialAnswers:
-    """The `ruler.trial.Answers` of a querier."""
-
-    querier: Querier
-
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
     ) -> Data:
-        """Return what a query finds from start to end, both included."""
         asked = RangeRequest(
             query, start_ns, end_ns, step_ns, limit=1, tags=_TRIAL_TAGS
         )
-        return (await self.querier.query_range(tenant, asked)).result.data
+        return (await self._querier.query_range(tenant, asked)).result.data
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
-        """Return what it costs to ask once."""
         asked = InstantRequest(query, at_ns, limit=1, tags=_TRIAL_TAGS)
-        cost = (await self.querier.query(tenant, asked)).cost
+        cost = (await self._querier.query(tenant, asked)).cost
         read = cost.read
         return RunCost(
             cost.exec_ns,
@@ -82,68 +65,29 @@ class TrialAnswers:
 
 
 def ruler_brings(parts: Parts) -> Brought:
-    """Return the ruler, and what its routes ask.
+    """Return the ruler, and what its routes need.
 
-    Raises: ConfigInvalid for steps of relabelling that can not be taken.
+    Raises: ConfigInvalid if a relabelling step is invalid.
     """
     own, store, clock = parts.config.ruler, parts.store.store, parts.clock
     ring = parts.cluster.rulers if parts.cluster else None
-    querier = Querier(
-        parts.sources,
-        parts.executor,
-        parts.overrides,
-        clock,
-        results=parts.results,
-        memory=parts.query_memory,
-    )
+    answers = RuleAnswers(parts.new_querier(parts.overrides, results=parts.results))
     folder = parts.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(parts), _writer_of(parts)
-    ruler = Ruler(
-        groups,
-        store,
-        RuleAnswers(querier).ask,
-        notifier,
-        writer,
-        own,
-        clock,
-        GroupMetrics(parts.registry),
-        None if ring is None else ring.owns,
+    evaluator = Evaluator(own, answers.ask, notifier, writer, clock)
+    metrics = GroupMetrics(parts.registry)
+    ruler = Ruler(groups, store, evaluator, metrics, ring.owns if ring else None)
+    news, tell = parts.news_of("rule", ruler.changed, ruler.changed)
+    services = {**parts.query_services, **({"ruler-ring": ring} if ring else {})}
+    services |= {"notifier": notifier, "remote-write": writer, "ruler": ruler, **news}
+    alerts, interval_ns = StoredAlerts(store), own.evaluation_ns
+    catalog = RuleCatalog(
+        groups, alerts, ruler, parts.overrides, clock, interval_ns, tell
     )
-    members: dict[str, Service] = {} if ring is None else {"ruler-ring": ring}
-    news, tell = _news_of(parts, ruler)
-    results: dict[str, Service] = {"notifier": notifier, "remote-write": writer}
-    own_services = {**members, **results, "ruler": ruler, **news}
-    asked = {
-        "rules": RuleCatalog(
-            groups,
-            StoredAlerts(store),
-            ruler,
-            parts.overrides,
-            clock,
-            own.evaluation_ns,
-            tell,
-        ),
-        "rule_trials": RuleTrials(
-            TrialAnswers(querier),
-            own.evaluation_ns,
-            Surroundings(own.external_labels, own.external_url),
-        ),
-    }
-    return Brought({**parts.query_services, **own_services}, asked=asked)
-
-
-def _news_of(
-    parts: Parts, ruler: Ruler
-) -> tuple[Mapping[str, Service], Callable[[str], Awaitable[None]]]:
-    """Return what tells all rulers that rules of a tenant have changed."""
-    if parts.cluster is None:
-        return {}, ruler.tell
-    key = f"{parts.config.common.ring.kvstore.prefix}rules"
-    news = TenantNews(
-        parts.cluster.kv, key, changed=ruler.changed, all_changed=ruler.changed
-    )
-    return {"rule-news": news}, news.tell
+    surroundings = Surroundings(own.external_labels, own.external_url)
+    trials = RuleTrials(answers, interval_ns, surroundings)
+    return Brought(services, asked={"rules": catalog, "rule_trials": trials})
 
 
 def _notifier_of(parts: Parts) -> Notifier:

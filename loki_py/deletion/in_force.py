@@ -97,10 +97,6 @@ class RemovalsInForce:
             if changes == known.changes:
                 known.listed_ns = now_ns
 
-    async def tell(self, tenant: str) -> None:
-        """Do as `changed`; all that is needed where no other process is told."""
-        self.changed(tenant)
-
     def changed(self, tenant: str) -> None:
         """Take note that the tenant's requests are others now."""
         if tenant in self._tenants:

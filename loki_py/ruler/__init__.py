@@ -1,16 +1,12 @@
 """Rules: groups of queries that make alerts and new series.
 
-What groups are, and where they are kept: `groups`; `yaml_reading`,
-`yaml_printing` (groups as text); `validation`; `store`; `catalog` (as the API
-tells of them); `trial`.
+Defining and storing: `groups`, `yaml_reading`, `yaml_printing`, `validation`, `store`;
+`catalog` and `trial` serve the API.
 
-How they are evaluated, in this order: `alerts` (what becomes of the alerts of a rule),
-`templates` (their texts), `template_functions`, `evaluation` (what a rule makes of what
-its query found), `alert_store` (alerts outlive their ruler),
-`group_run` (one evaluation of a group), `group_task` (one after the other), `service`
-(all groups).
+Evaluating: `alerts` (their state machine), `templates` and `template_functions` (their
+texts), `evaluation` (one rule), `alert_store` (alerts survive restarts), `group_run`
+(one evaluation of a group), `group_task` (its schedule), `service` (all groups).
 
-What becomes of the results: `notifier` tells
-Alertmanager, `sample_files` and `remote_write` send series to Prometheus, both by way
-of `relabel` and `receivers`; `metrics` counts.
+Sending: `notifier` to Alertmanager, `sample_files` and `remote_write` to Prometheus;
+both use `relabel`, `receivers` and `metrics`.
 """

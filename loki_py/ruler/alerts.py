@@ -1,4 +1,4 @@
-"""The alerts of one rule: what each evaluation makes of those before it.
+"""The state machine of a rule's alerts.
 
 Pure: `after` takes the alerts there were, what the rule's expression found at a time,
 and returns the alerts there are. An alert is known by its labels.
@@ -19,11 +19,14 @@ from loki_py.model.values import dataclass
 ALERT_NAME = "alertname"
 
 RESOLVED_NS = 15 * 60 * 1_000_000_000
-"""How long a resolved alert is kept, so that everybody hears that it is resolved."""
+"""How long a resolved alert is kept, so that every Alertmanager is notified."""
+
+RESTART_NS = 10 * 60 * 1_000_000_000
+"""An outage up to this long counts as a restart, which does not change alerts."""
 
 
 class RuleFailed(RequestRejected):
-    """A rule that can not be evaluated; the text is that of its health."""
+    """A rule cannot be evaluated; the API shows the text as its last error."""
 
 
 class AlertState(Enum):
@@ -36,11 +39,7 @@ class AlertState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What an expression found, as an alert would have it.
-
-    Attributes:
-        labels: sorted, unique, none of them empty.
-    """
+    """A series of a rule's result, with the labels and annotations of its alert."""
 
     labels: Labels
     annotations: Labels
@@ -70,7 +69,6 @@ class Alert:
 
     @property
     def state(self) -> AlertState:
-        """What it is now."""
         if self.resolved_ns:
             return AlertState.RESOLVED
         return AlertState.FIRING if self.fired_ns else AlertState.PENDING
@@ -101,16 +99,12 @@ class AlertPolicy:
 
 
 def alert_labels(series: Labels, added: Iterable[tuple[str, str]], name: str) -> Labels:
-    """Return the labels of an alert: those of the series, of its rule, and its name.
-
-    Args:
-        added: by the rule, which wins; an empty value takes a label away.
-    """
+    """Return the labels of an alert: those of the series, of its rule, and its name."""
     return labels_with(series, (*added, (ALERT_NAME, name)))
 
 
 def labels_with(series: Labels, added: Iterable[tuple[str, str]]) -> Labels:
-    """Return the labels with others over them, without empty ones."""
+    """Return the labels, overridden by the added ones; an empty value removes one."""
     labels = {**dict(series), **dict(added)}
     return tuple(sorted(pair for pair in labels.items() if pair[1]))
 
@@ -162,16 +156,13 @@ def _after_missing(alert: Alert, policy: AlertPolicy, at_ns: int) -> Alert | Non
 
 
 def check_limit(count: int, limit: int, what: str) -> None:
-    """Refuse more results of a rule than its group may have.
-
-    Raises: RuleFailed.
-    """
+    """Raise RuleFailed if a rule has more results than its group allows."""
     if 0 < limit < count:
         raise RuleFailed(f"exceeded limit of {limit} with {count} {what}")
 
 
 def under_policy(before: Alerts, policy: AlertPolicy, *, as_of_ns: int) -> Alerts:
-    """Return the alerts as a changed rule has them: its longer `for` counts anew.
+    """Return the alerts of a changed rule; if `for` grew, they may be pending again.
 
     Args:
         as_of_ns: the evaluation that they are from.
@@ -184,8 +175,36 @@ def under_policy(before: Alerts, policy: AlertPolicy, *, as_of_ns: int) -> Alert
     }
 
 
+def after_outage(
+    alerts: Alerts,
+    policy: AlertPolicy,
+    outage_ns: range,
+    *,
+    grace_ns: int,
+    tolerated_ns: int,
+) -> Alerts:
+    """Return the alerts after a time in which no ruler evaluated their group.
+
+    A restart changes nothing. A longer outage does not count towards `for`, and pending
+    alerts stay pending for at least `grace_ns`. Beyond `tolerated_ns` all are dropped.
+    """
+    if len(outage_ns) <= RESTART_NS:
+        return alerts
+    if len(outage_ns) > tolerated_ns:
+        return {}
+    earliest_ns = outage_ns.stop + grace_ns - policy.for_ns
+
+    def shifted(alert: Alert) -> Alert:
+        if alert.state is not AlertState.PENDING:
+            return alert
+        active_ns = max(alert.active_ns + len(outage_ns), earliest_ns)
+        return replace(alert, active_ns=min(active_ns, outage_ns.stop))
+
+    return {labels: shifted(alert) for labels, alert in alerts.items()}
+
+
 def due_for_sending(alert: Alert, *, at_ns: int, resend_ns: int) -> bool:
-    """Return whether Alertmanager is to hear of an alert at this evaluation."""
+    """Return whether this evaluation sends the alert to Alertmanager."""
     if alert.state is AlertState.PENDING:
         return False
     return alert.resolved_ns > alert.sent_ns or at_ns > alert.sent_ns + resend_ns

@@ -1,6 +1,6 @@
 """The rules of tenants as the API shows and changes them.
 
-Owns nothing. What rulers of other processes know is read from what they store.
+Owns nothing. The state of groups that other rulers evaluate comes from the store.
 """
 
 import asyncio
@@ -11,15 +11,12 @@ from loki_py.errors import RequestRejected
 from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import (
     GroupAlerts,
-    RuleId,
     StoredAlerts,
     alerts_prefix,
     matched,
-    rule_id,
     stored_rules,
 )
 from loki_py.ruler.alerts import Alert
-from loki_py.ruler.evaluation import labels_of
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import NamedGroup, RuleGroup
@@ -33,14 +30,7 @@ UNKNOWN = "unknown"
 
 @dataclass(frozen=True, slots=True)
 class RuleStatus:
-    """What the last evaluation of a rule came to.
-
-    Attributes:
-        alerts: those that are pending or firing.
-        error: why it failed; "" if it did not, None if there was none yet.
-        evaluated_ns: when it was; 0 for never.
-        duration_ns: how long it took.
-    """
+    """A `RuleState` as the API shows it: only with pending and firing alerts."""
 
     alerts: tuple[Alert, ...] = ()
     error: str | None = None
@@ -49,14 +39,13 @@ class RuleStatus:
 
     @property
     def health(self) -> str:
-        """`ok`, `err` or `unknown`."""
         if self.error is None:
             return UNKNOWN
         return "err" if self.error else "ok"
 
     @property
     def state(self) -> str:
-        """That of its alert that matters most."""
+        """The state of its most urgent alert."""
         states = {alert.state.value for alert in self.alerts}
         for state in ("firing", "pending"):
             if state in states:
@@ -66,12 +55,7 @@ class RuleStatus:
 
 @dataclass(frozen=True, slots=True)
 class GroupStatus:
-    """A group, and what became of its rules, in their order.
-
-    Attributes:
-        evaluated_ns: the last evaluation; 0 for never.
-        duration_ns: how long it took.
-    """
+    """A group, and the last evaluation of its rules; `evaluated_ns` is 0 if none."""
 
     named: NamedGroup
     rules: tuple[RuleStatus, ...]
@@ -86,10 +70,10 @@ NO_NAMESPACE = "group namespace does not exist"
 
 @dataclass(frozen=True, slots=True)
 class RuleCatalog:
-    """Serves all tenants.
+    """Serves all tenants; every method may raise RequestRejected or Unavailable.
 
     Attributes:
-        alerts: what rulers of other processes store.
+        alerts: as other rulers stored them.
         tell: tells all rulers that rules of a tenant have changed.
         interval_ns: of groups without one.
     """
@@ -103,10 +87,7 @@ class RuleCatalog:
     tell: Callable[[str], Awaitable[None]]
 
     async def list(self, tenant: str, namespace: str = "") -> Sequence[NamedGroup]:
-        """Return the groups of a tenant, or of one of its namespaces.
-
-        Raises: RequestRejected if there are none; Unavailable.
-        """
+        """Return the groups of a tenant, or of one of its namespaces."""
         found = await asyncio.to_thread(self.groups.groups, tenant)
         if namespace:
             found = [each for each in found if each.namespace == namespace]
@@ -115,49 +96,27 @@ class RuleCatalog:
         return found
 
     async def get(self, tenant: str, namespace: str, name: str) -> RuleGroup:
-        """Return a group.
-
-        Raises: RequestRejected if there is none; Unavailable.
-        """
         found = await asyncio.to_thread(self.groups.get, tenant, namespace, name)
         if found is None:
             raise RequestRejected(NO_GROUP, status=404)
         return found
 
     async def put(self, tenant: str, namespace: str, group: RuleGroup) -> None:
-        """Store a group in the place of the one with its name.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Store a group, replacing the one with its name."""
         await asyncio.to_thread(self._put, tenant, namespace, group)
         await self.tell(tenant)
 
     async def delete(self, tenant: str, namespace: str, name: str) -> None:
-        """Delete a group, if there is one.
-
-        Raises: RequestRejected, Unavailable.
-        """
         await asyncio.to_thread(self.groups.delete, tenant, namespace, name)
         await self.tell(tenant)
 
     async def delete_namespace(self, tenant: str, namespace: str) -> None:
-        """Delete all groups of a namespace.
-
-        Raises: RequestRejected if there are none; Unavailable.
-        """
         if not await asyncio.to_thread(self.groups.delete_namespace, tenant, namespace):
             raise RequestRejected(NO_NAMESPACE, status=404)
         await self.tell(tenant)
 
     async def statuses(self, tenant: str) -> Sequence[GroupStatus]:
-        """Return all groups of a tenant with what became of their rules.
-
-        Raises: Unavailable.
-        """
-        runs = {
-            (run.named.namespace, run.group.name): run
-            for run in self.ruler.runs(tenant)
-        }
+        runs = {run.named.place: run for run in self.ruler.runs(tenant)}
         return await asyncio.to_thread(self._statuses, tenant, runs)
 
     def _put(self, tenant: str, namespace: str, group: RuleGroup) -> None:
@@ -165,25 +124,23 @@ class RuleCatalog:
         limits = self.overrides.limits_of(tenant)
         names = {(namespace, group.name)}
         if limits.rule_groups_max:
-            groups = self.groups.groups(tenant)
-            names |= {(each.namespace, each.group.name) for each in groups}
+            names |= {each.place for each in self.groups.groups(tenant)}
         check_counts(group, limits, groups_count=len(names))
         self.groups.put(tenant, namespace, group, now_ns=self.clock.now_ns())
 
     def _statuses(
         self, tenant: str, runs: Mapping[tuple[str, str], GroupRun]
     ) -> Sequence[GroupStatus]:
-        """Return them. Blocking."""
         groups = self.groups.groups(tenant)
-        places = [(named.namespace, named.group.name) for named in groups]
-        stored = self.alerts.of(tenant) if set(places) - runs.keys() else {}
+        are_ours = all(named.place in runs for named in groups)
+        stored = {} if are_ours else self.alerts.of(tenant)
         return [
-            _status_of(named, runs[place])
-            if place in runs
+            _status_of(named, runs[named.place])
+            if named.place in runs
             else self._stored_status(
-                tenant, named, stored.get(alerts_prefix(tenant, *place))
+                tenant, named, stored.get(alerts_prefix(tenant, *named.place))
             )
-            for named, place in zip(groups, places, strict=True)
+            for named in groups
         ]
 
     def _stored_status(
@@ -193,22 +150,21 @@ class RuleCatalog:
         if stored is None:
             return GroupStatus(named, (RuleStatus(),) * len(named.group.rules))
         interval_ns = named.group.interval_ns or self.interval_ns
-        place = tenant, named.namespace, named.group.name
-        offset_ns = offset_ns_of(*place, interval_ns=interval_ns)
+        offset_ns = offset_ns_of(tenant, *named.place, interval_ns=interval_ns)
         # Only changes are stored, but the group is evaluated all the time.
         at_ns = last_due_ns(
             self.clock.now_ns(), interval_ns=interval_ns, offset_ns=offset_ns
         )
         rules = [
             RuleStatus(_active(each.alerts), each.error, at_ns)
-            for each in stored_rules(stored, _ids_of(named.group))
+            for each in stored_rules(stored, named.group.rule_ids())
         ]
         return GroupStatus(named, tuple(rules), at_ns)
 
 
 def _status_of(named: NamedGroup, run: GroupRun) -> GroupStatus:
-    """Return what became of the rules of a group, which may have changed since."""
-    found = matched(_ids_of(named.group), ((each.id, each) for each in run.rules))
+    """Return the status of a group that may have changed since its last evaluation."""
+    found = matched(named.group.rule_ids(), run.by_id())
     rules = tuple(
         RuleStatus(_active(e.alerts.values()), e.error, e.evaluated_ns, e.duration_ns)
         if e
@@ -220,10 +176,3 @@ def _status_of(named: NamedGroup, run: GroupRun) -> GroupStatus:
 
 def _active(alerts: Iterable[Alert]) -> tuple[Alert, ...]:
     return tuple(alert for alert in alerts if alert.is_active)
-
-
-def _ids_of(group: RuleGroup) -> Sequence[RuleId]:
-    return [
-        rule_id(rule.alert or rule.record, labels_of(group, rule))
-        for rule in group.rules
-    ]

@@ -1,4 +1,4 @@
-"""What the rules of a group make of what their queries found.
+"""Turn the result of a rule's query into recorded series, or into alerts.
 
 Pure, but for templates that ask queries of their own. A rule records series, or has
 alerts, which are recorded too: `ALERTS` says which there are, and `ALERTS_FOR_STATE`
@@ -6,7 +6,7 @@ since when.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TypeAlias
+from typing import Self, TypeAlias
 
 from loki_py.model.results import Data, Labels, Scalar, Vector
 from loki_py.model.values import dataclass
@@ -35,12 +35,7 @@ Sample: TypeAlias = tuple[Labels, float]
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What an evaluation of a rule came to.
-
-    Attributes:
-        samples: of distinct series.
-        alerts: of a rule that has some.
-    """
+    """The result of evaluating a rule: samples of distinct series, and its alerts."""
 
     samples: Sequence[Sample]
     alerts: Alerts
@@ -57,11 +52,6 @@ def samples_of(data: Data) -> list[Sample]:
         case Scalar():
             return [((), data.value)]
     raise RuleFailed(NOT_A_VECTOR)
-
-
-def labels_of(group: RuleGroup, rule: Rule) -> Mapping[str, str]:
-    """Return the labels that a rule adds, those of its group included."""
-    return {**group.labels, **rule.labels}
 
 
 def recorded(
@@ -83,16 +73,17 @@ def recorded(
 
 @dataclass(frozen=True, slots=True)
 class AlertRule:
-    """A rule that has alerts.
-
-    Attributes:
-        labels: those that it adds, templates like its annotations.
-    """
+    """An alerting rule; its labels and annotations are templates."""
 
     name: str
     labels: Mapping[str, str]
     annotations: Mapping[str, str]
     policy: AlertPolicy
+
+    @classmethod
+    def of(cls, group: RuleGroup, rule: Rule) -> Self:
+        policy = AlertPolicy(rule.for_ns, rule.keep_firing_for_ns, group.limit)
+        return cls(rule.alert, group.labels_of(rule), rule.annotations, policy)
 
     @property
     def has_templates(self) -> bool:
@@ -103,7 +94,7 @@ class AlertRule:
     def evaluated(
         self, before: Alerts, samples: Sequence[Sample], texts: Texts
     ) -> Outcome:
-        """Return what there is after an evaluation at the time of the texts.
+        """Return samples and alerts after an evaluation at `texts.at_ns`.
 
         Raises: RuleFailed.
         """

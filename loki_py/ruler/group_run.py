@@ -1,13 +1,13 @@
-"""Evaluate one group: its rules in their order, and hand on what comes of them.
+"""Evaluate the rules of one group in order, and send their samples and alerts.
 
-A rule that fails keeps its alerts as they were, and the others go on. While it fails,
-Alertmanager goes on hearing of its alerts for as long as an outage is tolerated: none
-is resolved because nobody could look.
+If a rule fails, it keeps its alerts and the other rules still run. Its alerts are sent
+again for as long as an outage is tolerated, so that a failure does not resolve them.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import TypeAlias
 
 from loki_py.config.ruler_schema import RulerConfig
@@ -16,11 +16,11 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.model.results import Data, Labels
 from loki_py.model.values import dataclass
-from loki_py.ruler.alert_store import GroupAlerts, Outage, alerts_of, matched, rule_id
+from loki_py.ruler.alert_store import GroupAlerts, matched, stored_rules
 from loki_py.ruler.alerts import (
-    AlertPolicy,
     Alerts,
     RuleFailed,
+    after_outage,
     due_for_sending,
     under_policy,
 )
@@ -29,12 +29,11 @@ from loki_py.ruler.evaluation import (
     AlertRule,
     Outcome,
     Sample,
-    labels_of,
     recorded,
     samples_of,
 )
-from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
-from loki_py.ruler.notifier import Notice, Notifier, link_to, notice_of
+from loki_py.ruler.groups import NamedGroup, Rule, RuleId
+from loki_py.ruler.notifier import Notifier, link_to, notice_of
 from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import Surroundings, Texts
 from loki_py.runtime.clock import Clock
@@ -53,251 +52,196 @@ Ask: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
 """Returns what a query of a tenant finds at a time. Raises: LokiError."""
 
 
+@dataclass(frozen=True, slots=True)
+class Evaluator:
+    """What all groups of a ruler need for an evaluation."""
+
+    config: RulerConfig
+    ask: Ask
+    notifier: Notifier
+    writer: RemoteWriter
+    clock: Clock
+
+
 @dataclass(slots=True)
-class RuleRun:
-    """A rule, and what its last evaluation came to.
+class RuleState:
+    """The result of a rule's last evaluation.
 
     Attributes:
-        series: those that it recorded last.
-        error: why the last evaluation failed; None if there was none yet.
-        evaluated_ns: when it was.
-        duration_ns: how long it took.
+        error: why it failed; "" if it did not, None if there was no evaluation yet.
+        evaluated_ns: when it was; 0 for never.
+        series: those that the rule recorded last.
         good_ns: the last evaluation that did not fail.
     """
 
     rule: Rule
-    labels: Mapping[str, str]
     alerts: Alerts = field(default_factory=dict)
-    series: frozenset[Labels] = frozenset()
     error: str | None = None
     evaluated_ns: int = 0
     duration_ns: int = 0
+    series: frozenset[Labels] = frozenset()
     good_ns: int = 0
-
-    @property
-    def id(self) -> tuple[str, Labels]:
-        """What it is known by."""
-        return rule_id(self.rule.alert or self.rule.record, self.labels)
 
 
 class GroupRun:
-    """A group of a tenant at work.
-
-    Args:
-        is_alone: whether no other ruler has to know what becomes of the group.
+    """A tenant's group and the result of its last evaluation.
 
     Attributes:
-        rules: in their order.
-        evaluated_ns: the time of the last evaluation.
-        duration_ns: how long it took.
-        samples_count: what it recorded.
+        evaluated_ns, duration_ns, samples_count: of the last evaluation.
     """
 
-    def __init__(
-        self,
-        tenant: str,
-        named: NamedGroup,
-        config: RulerConfig,
-        ask: Ask,
-        notifier: Notifier,
-        writer: RemoteWriter,
-        clock: Clock,
-        *,
-        is_alone: bool = True,
-    ) -> None:
-        self.tenant = tenant
-        self.named = named
-        self.rules = [
-            RuleRun(rule, labels_of(named.group, rule)) for rule in named.group.rules
-        ]
-        self.evaluated_ns = 0
-        self.duration_ns = 0
-        self.samples_count = 0
-        self._others: frozenset[Labels] = frozenset()  # of an earlier version
-        self._config = config
-        self._ask = ask
-        self._notifier = notifier
-        self._writer = writer
-        self._clock = clock
-        self._is_alone = is_alone
-
-    @property
-    def group(self) -> RuleGroup:
-        """The group as it was stored."""
-        return self.named.group
+    def __init__(self, tenant: str, named: NamedGroup, evaluator: Evaluator) -> None:
+        self.tenant, self.named, self.group = tenant, named, named.group
+        self.rules = [RuleState(rule) for rule in named.group.rules]
+        self.evaluated_ns = self.duration_ns = self.samples_count = 0
+        self.clock, self._config = evaluator.clock, evaluator.config
+        self._evaluator = evaluator
+        self._others: frozenset[Labels] = frozenset()  # series of an earlier version
 
     @property
     def interval_ns(self) -> int:
-        """The time between two evaluations."""
         if self.group.interval_ns:
             return max(self.group.interval_ns, INTERVAL_NS_MIN)
         return self._config.evaluation_ns
 
+    def by_id(self) -> Sequence[tuple[RuleId, RuleState]]:
+        return list(zip(self.group.rule_ids(), self.rules, strict=True))
+
     def take_up(self, stored: GroupAlerts, *, now_ns: int) -> None:
-        """Go on with the alerts of a ruler that had the group before."""
-        outage = Outage(stored.at_ns, now_ns)
-        ids = [run.id for run in self.rules]
-        for run, alerts in zip(self.rules, alerts_of(stored, ids), strict=True):
-            if run.rule.alert:
-                policy = self._policy_of(run.rule)
-                changed = under_policy(alerts, policy, as_of_ns=stored.at_ns)
-                run.alerts = outage.after(
-                    changed,
+        """Continue with the alerts that the group's previous ruler stored."""
+        found = stored_rules(stored, self.group.rule_ids())
+        for state, known in zip(self.rules, found, strict=True):
+            if state.rule.alert:
+                policy = AlertRule.of(self.group, state.rule).policy
+                alerts = {alert.labels: alert for alert in known.alerts}
+                state.alerts = after_outage(
+                    under_policy(alerts, policy, as_of_ns=stored.at_ns),
                     policy,
+                    range(stored.at_ns, now_ns),
                     grace_ns=self._config.grace_ns,
                     tolerated_ns=self._config.outage_ns_max,
                 )
-                run.good_ns = stored.at_ns
+                state.good_ns = stored.at_ns
 
     def take_over(self, before: "GroupRun") -> None:
-        """Go on with the rules of an earlier version of the group."""
-        known_runs = matched(
-            ((run.id, bool(run.rule.alert)) for run in self.rules),
-            (((run.id, bool(run.rule.alert)), run) for run in before.rules),
-        )
-        for run, known in zip(self.rules, known_runs, strict=True):
-            if known is None:
-                continue
-            policy = self._policy_of(run.rule)
-            run.alerts = under_policy(
-                known.alerts, policy, as_of_ns=before.evaluated_ns
-            )
-            run.series, run.good_ns = known.series, known.good_ns
-            if known.rule.expr == run.rule.expr:
-                run.error = known.error
-                run.evaluated_ns, run.duration_ns = (
-                    known.evaluated_ns,
-                    known.duration_ns,
-                )
+        """Continue with the state of an earlier version of the group."""
         self.evaluated_ns, self.duration_ns = before.evaluated_ns, before.duration_ns
-        self._others = before.series()
+        self._others = before.series() | before._others  # noqa: SLF001
+        found = matched(
+            ((key, state.rule.alert) for key, state in self.by_id()),
+            (((key, state.rule.alert), state) for key, state in before.by_id()),
+        )
+        for state, old in zip(self.rules, found, strict=True):
+            if old is None:
+                continue
+            policy = AlertRule.of(self.group, state.rule).policy
+            state.alerts = under_policy(old.alerts, policy, as_of_ns=self.evaluated_ns)
+            state.series, state.good_ns = old.series, old.good_ns
+            if old.rule.expr == state.rule.expr:
+                state.error, state.duration_ns = old.error, old.duration_ns
+                state.evaluated_ns = old.evaluated_ns
 
     def series(self) -> frozenset[Labels]:
-        """Return all series that its rules recorded last."""
-        return frozenset().union(*(run.series for run in self.rules))
+        return frozenset().union(*(state.series for state in self.rules))
 
-    def marks(self) -> frozenset[tuple[object, ...]]:
-        """Return what other rulers have to know; nothing if there is no need."""
-        alerts = frozenset(
+    def marks(self, *, with_health: bool = False) -> frozenset[tuple[object, ...]]:
+        """Return a value that changes when the state has to be stored again."""
+        health = {(n, bool(state.error)) for n, state in enumerate(self.rules)}
+        return frozenset(health if with_health else ()) | {
             (n, *labels, each.active_ns, each.fired_ns, each.missing_ns, each.state)
-            for n, run in enumerate(self.rules)
-            for labels, each in run.alerts.items()
-        )
-        if self._is_alone:
-            return alerts
-        # They tell how each rule is.
-        return alerts | {(n, bool(run.error)) for n, run in enumerate(self.rules)}
+            for n, state in enumerate(self.rules)
+            for labels, each in state.alerts.items()
+        }
 
     async def evaluate(self, at_ns: int) -> None:
-        """Evaluate all rules at a time, and hand on what comes of them."""
-        started_ns = self._clock.monotonic_ns()
+        started_ns = self.clock.monotonic_ns()
         before, self._others = self.series() | self._others, frozenset()
-        recorded: dict[Labels, float | None] = {}
-        for run in self.rules:
-            # Of two rules that record the same series, the first one counts.
-            for labels, value in await self._evaluate_rule(run, at_ns):
-                recorded.setdefault(labels, value)
-        self.samples_count = len(recorded)
+        samples: dict[Labels, float | None] = {}
+        for state in self.rules:
+            # If two rules record the same series, the first one wins.
+            for labels, value in await self._evaluate_rule(state, at_ns):
+                samples.setdefault(labels, value)
+        self.samples_count = len(samples)
         for ended in before - self.series():
-            recorded.setdefault(ended, None)
-        await self._tell(at_ns)
-        await self._writer.write(self.tenant, list(recorded.items()), at_ns=at_ns)
+            samples.setdefault(ended, None)
+        for state in self.rules:
+            await self._notify(state, at_ns)
+        await self._evaluator.writer.write(self.tenant, [*samples.items()], at_ns=at_ns)
         self.evaluated_ns = at_ns
-        self.duration_ns = self._clock.monotonic_ns() - started_ns
+        self.duration_ns = self.clock.monotonic_ns() - started_ns
 
     async def end_series(self, at_ns: int) -> None:
-        """Say that there are no more samples, because the group is gone."""
+        """Mark all series as stale, because the group was deleted."""
         ended = [(labels, None) for labels in self.series() | self._others]
-        await self._writer.write(self.tenant, ended, at_ns=at_ns)
+        await self._evaluator.writer.write(self.tenant, ended, at_ns=at_ns)
 
-    async def _evaluate_rule(self, run: RuleRun, at_ns: int) -> Sequence[Sample]:
+    async def _evaluate_rule(self, state: RuleState, at_ns: int) -> Sequence[Sample]:
         """Evaluate a rule; return its samples, none if it fails."""
-        started_ns = self._clock.monotonic_ns()
-        outcome = None
+        started_ns = self.clock.monotonic_ns()
+        samples: Sequence[Sample] = ()
         try:
-            outcome = await self._outcome(run, at_ns)
+            outcome = await self._outcome(state, at_ns)
         except RuleFailed as error:
-            run.error = str(error)
+            state.error = str(error)
         except LokiError as error:
-            run.error = f"rule evaluation failed: {error}"
+            state.error = f"rule evaluation failed: {error}"
         except Exception as error:  # noqa: BLE001  # the other rules go on
-            run.error = f"rule evaluation failed: {type(error).__name__}"
+            state.error = f"rule evaluation failed: {type(error).__name__}"
             _log.exception("rule broke", tenant=self.tenant, group=self.group.name)
-        run.evaluated_ns = at_ns
-        run.duration_ns = self._clock.monotonic_ns() - started_ns
-        if outcome is None:
-            return ()
-        run.error, run.good_ns, run.alerts = "", at_ns, outcome.alerts
-        run.series = frozenset(labels for labels, _ in outcome.samples)
-        return outcome.samples
+        else:
+            samples = outcome.samples
+            state.error, state.good_ns, state.alerts = "", at_ns, outcome.alerts
+            state.series = frozenset(labels for labels, _ in samples)
+        state.evaluated_ns = at_ns
+        state.duration_ns = self.clock.monotonic_ns() - started_ns
+        return samples
 
-    async def _outcome(self, run: RuleRun, at_ns: int) -> Outcome:
-        """Return what a rule comes to.
-
-        Raises: RuleFailed, LokiError.
-        """
-        rule, asked_ns = run.rule, at_ns - self.group.query_offset_ns
+    async def _outcome(self, state: RuleState, at_ns: int) -> Outcome:
+        rule, group = state.rule, self.group
         if isinstance(parse(rule.expr), ast.LogQuery):
             raise RuleFailed(NOT_A_VECTOR)
-        found = samples_of(await self._ask(self.tenant, rule.expr, asked_ns))
+        found = await self._query(rule.expr, at_ns - group.query_offset_ns)
         if rule.record:
-            return recorded(rule.record, run.labels, found, limit=self.group.limit)
-        alerts = AlertRule(
-            rule.alert, run.labels, rule.annotations, self._policy_of(rule)
-        )
+            return recorded(rule.name, group.labels_of(rule), found, limit=group.limit)
+        alerting = AlertRule.of(group, rule)
         texts = Texts(rule.alert, self._surroundings(at_ns), at_ns)
-        if not found or not alerts.has_templates:
-            return alerts.evaluated(run.alerts, found, texts)
-        # Templates may take long, and ask queries of their own.
-        return await in_own_thread(
-            lambda: alerts.evaluated(run.alerts, found, texts), name="rule-texts"
-        )
+        evaluated = partial(alerting.evaluated, state.alerts, found, texts)
+        if not found or not alerting.has_templates:
+            return evaluated()
+        # Templates may take long, and run queries of their own.
+        return await in_own_thread(evaluated, name="rule-texts")
 
-    def _policy_of(self, rule: Rule) -> AlertPolicy:
-        return AlertPolicy(rule.for_ns, rule.keep_firing_for_ns, self.group.limit)
+    async def _query(self, query: str, at_ns: int) -> Sequence[Sample]:
+        return samples_of(await self._evaluator.ask(self.tenant, query, at_ns))
 
     def _surroundings(self, at_ns: int) -> Surroundings:
-        loop = asyncio.get_running_loop()
-        until_ns = self._clock.monotonic_ns() + TEXTS_NS_MAX
+        loop, config = asyncio.get_running_loop(), self._config
+        until_ns = self.clock.monotonic_ns() + TEXTS_NS_MAX
 
         def ask(query: str) -> Sequence[Sample]:
-            if self._clock.monotonic_ns() > until_ns:
+            if self.clock.monotonic_ns() > until_ns:
                 raise RuleFailed(f"templates take longer than {TEXTS_NS_MAX / 1e9} s")
+            found = asyncio.run_coroutine_threadsafe(self._query(query, at_ns), loop)
+            return found.result()
 
-            async def found() -> Data:
-                return await self._ask(self.tenant, query, at_ns)
-
-            return samples_of(asyncio.run_coroutine_threadsafe(found(), loop).result())
-
-        config = self._config
         return Surroundings(config.external_labels, config.external_url, ask)
 
-    async def _tell(self, at_ns: int) -> None:
-        """Send the alerts that Alertmanager is to hear of."""
-        for run in self.rules:
-            if run.alerts and at_ns - run.good_ns <= self._config.outage_ns_max:
-                notices = list(self._notices(run, at_ns))
-                if notices:
-                    await self._notifier.send(self.tenant, notices)
-
-    def _notices(self, run: RuleRun, at_ns: int) -> Iterator[Notice]:
+    async def _notify(self, state: RuleState, at_ns: int) -> None:
+        """Send those alerts of a rule to Alertmanager that are due."""
         config = self._config
-        due = [
-            alert
-            for alert in run.alerts.values()
+        due = {
+            labels: replace(alert, sent_ns=at_ns)
+            for labels, alert in state.alerts.items()
             if due_for_sending(alert, at_ns=at_ns, resend_ns=config.resend_ns)
-        ]
-        if not due:
-            return
-        run.alerts = {
-            **run.alerts,
-            **{alert.labels: replace(alert, sent_ns=at_ns) for alert in due},
         }
+        if not due or at_ns - state.good_ns > config.outage_ns_max:
+            return
+        state.alerts = {**state.alerts, **due}
         link = link_to(
-            run.rule.expr,
+            state.rule.expr,
             external_url=config.external_url,
             datasource_uid=config.datasource_uid,
         )
         repeated_ns = max(self.interval_ns, config.resend_ns)
-        for alert in due:
-            yield notice_of(alert, link, at_ns=at_ns, repeated_ns=repeated_ns)
+        notice = partial(notice_of, link=link, at_ns=at_ns, repeated_ns=repeated_ns)
+        await self._evaluator.notifier.send(self.tenant, map(notice, due.values()))

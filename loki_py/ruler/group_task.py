@@ -1,8 +1,8 @@
 """Evaluate a group again and again, at times that are the same after each restart.
 
 A group is due at T = k · interval + offset, where the offset follows from its name, so
-groups of one interval are spread over it. An evaluation that is due while an earlier
-one is at work is left out, unless it is the newest.
+groups of one interval are spread over it. If an evaluation takes so long that several
+others become due, only the newest of these runs.
 """
 
 import asyncio
@@ -12,11 +12,9 @@ from functools import partial
 import mmh3
 
 from loki_py.errors import LokiError
-from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import backoff_s, end_task
 from loki_py.runtime.tenant_turns import TenantTurns
@@ -40,48 +38,13 @@ def last_due_ns(now_ns: int, *, interval_ns: int, offset_ns: int) -> int:
     return (now_ns - offset_ns) // interval_ns * interval_ns + offset_ns
 
 
-@dataclass(slots=True)
-class KeptAlerts:
-    """The alerts of a group as they were stored last.
-
-    Attributes:
-        marks: what others know by that; None if it has to be stored again.
-        at_ns: the evaluation that they are from.
-    """
-
-    store: AlertStore
-    marks: frozenset[tuple[object, ...]] | None = frozenset()
-    at_ns: int = 0
-    _has_failed: bool = False
-
-    async def keep(
-        self, run: GroupRun, at_ns: int, *, now_ns: int, is_last: bool = False
-    ) -> None:
-        """Store alerts if others could not know them; else try again next time."""
-        marks = run.marks()
-        has_alerts = any(rule.alerts for rule in run.rules)
-        is_old = has_alerts and (is_last or at_ns - self.at_ns >= STORED_NS)
-        if marks == self.marks and not is_old:
-            return
-        rules = [(rule.id, rule.alerts, rule.error or "") for rule in run.rules]
-        write = partial(self.store.write, encode_alerts(at_ns, rules), now_ns=now_ns)
-        try:
-            await asyncio.to_thread(write)
-        except (LokiError, OSError) as error:
-            if not self._has_failed:
-                name = run.group.name
-                _log.warning("alerts are not stored yet", group=name, error=str(error))
-            self._has_failed = True
-            return
-        self.marks, self.at_ns, self._has_failed = marks, at_ns, False
-
-
 class GroupTask:
     """Evaluates a group until it is told to end.
 
     Args:
-        turns: how many groups are evaluated at once.
-        before: evaluates an earlier version of the group, and is ended.
+        turns: limits how many groups are evaluated at once.
+        before: the task of an earlier version of the group; this one ends it.
+        has_peers: whether other rulers read the health of its rules from the store.
     """
 
     def __init__(
@@ -89,16 +52,19 @@ class GroupTask:
         run: GroupRun,
         store: AlertStore,
         turns: TenantTurns,
-        clock: Clock,
         metrics: GroupMetrics,
-        before: "GroupTask | None" = None,
+        before: "GroupTask | None",
+        *,
+        has_peers: bool,
     ) -> None:
         self.run = run
-        self.kept = KeptAlerts(store)
-        self._turns = turns
-        self._clock = clock
-        self._metrics = metrics
-        self._label = run.tenant, f"{run.named.namespace};{run.group.name}"
+        self._store, self._turns, self._metrics = store, turns, metrics
+        self._clock = run.clock
+        self._marks = partial(run.marks, with_health=has_peers)
+        # The marks of the stored state, and its time; None if it must be stored again.
+        self._stored: tuple[object, int] = frozenset(), 0
+        self._store_failed = False
+        self._label = run.tenant, ";".join(run.named.place)
         self._has_taken_up = False
         self._ends = asyncio.Event()
         self._task = asyncio.create_task(self._run(before), name="rule-group")
@@ -109,16 +75,16 @@ class GroupTask:
         return self._task.done() and not self._ends.is_set()
 
     async def finish(self) -> None:
-        """Return after the evaluation that is at work; there are no others."""
+        """Wait for the running evaluation, and start no other."""
         self._ends.set()
         await asyncio.wait({self._task})
 
     async def stop(self) -> None:
-        """End at once; the next ruler goes on with what was evaluated."""
+        """End at once, and store the alerts for the next ruler."""
         await end_task(self._task)
-        if self._has_taken_up:  # else what is stored is newer than what we have
-            now_ns = self._clock.now_ns()
-            await self.kept.keep(self.run, now_ns, now_ns=now_ns, is_last=True)
+        self._metrics.forget(*self._label)
+        if self._has_taken_up:  # else the stored alerts are newer than ours
+            await self._keep(self._clock.now_ns(), is_last=True)
 
     async def forget(self) -> None:
         """End because the group is gone, and with it its series and alerts."""
@@ -126,7 +92,7 @@ class GroupTask:
         await self.run.end_series(self._clock.now_ns())
         self._metrics.forget(*self._label)
         with suppress(LokiError, OSError):
-            await asyncio.to_thread(self.kept.store.forget)
+            await asyncio.to_thread(self._store.forget)
 
     async def _run(self, before: "GroupTask | None") -> None:
         try:
@@ -140,16 +106,15 @@ class GroupTask:
         else:
             await before.finish()
             self.run.take_over(before.run)
-            self.kept = before.kept
+            self._store, self._stored = before._store, before._stored  # noqa: SLF001
         self._has_taken_up = True
         interval_ns = self.run.interval_ns
-        named = self.run.named
-        place = self.run.tenant, named.namespace, named.group.name
+        place = self.run.tenant, *self.run.named.place
         offset_ns = offset_ns_of(*place, interval_ns=interval_ns)
         due = partial(last_due_ns, interval_ns=interval_ns, offset_ns=offset_ns)
         self._metrics.interval.labels(*self._label).set(interval_ns / 1e9)
         self._metrics.rules.labels(*self._label).set(len(self.run.rules))
-        # What was due before this ruler had the group is not made up for.
+        # Evaluations that were due before this ruler had the group are skipped.
         at_ns = due(self._clock.now_ns())
         while not self._ends.is_set():
             next_ns = due(self._clock.now_ns())
@@ -166,12 +131,12 @@ class GroupTask:
                 async with self._turns.turn(self.run.tenant):
                     await self.run.evaluate(at_ns)
                 self._count()
-                await self.kept.keep(self.run, at_ns, now_ns=self._clock.now_ns())
+                await self._keep(at_ns)
             except Exception:  # noqa: BLE001  # the next evaluation may do better
                 _log.exception("group broke", group=self._label)
 
     async def _wait_until(self, time_ns: int) -> None:
-        """Return at a time, or when there is nothing more to do."""
+        """Return at this time, or earlier if the task is told to end."""
         seconds = (time_ns - self._clock.now_ns()) / 1e9
         with suppress(TimeoutError):
             async with asyncio.timeout(max(seconds, 0.001)):
@@ -185,7 +150,7 @@ class GroupTask:
         failures = 0
         while True:
             try:
-                stored = await asyncio.to_thread(self.kept.store.read)
+                stored = await asyncio.to_thread(self._store.read)
             except (LokiError, OSError) as error:
                 failures += 1
                 if failures == 1:
@@ -194,9 +159,28 @@ class GroupTask:
                 continue
             if stored is not None:
                 self.run.take_up(stored, now_ns=self._clock.now_ns())
-                # What is stored may have changed by that, and is stored again.
-                self.kept.marks = None if stored.rules else self.run.marks()
+                # That may have changed the alerts, so they are stored again.
+                self._stored = None if stored.rules else self._marks(), 0
             return
+
+    async def _keep(self, at_ns: int, *, is_last: bool = False) -> None:
+        """Store the alerts if they changed; after a failure, the next call retries."""
+        marks, (stored_marks, stored_ns) = self._marks(), self._stored
+        has_alerts = any(state.alerts for state in self.run.rules)
+        is_old = has_alerts and (is_last or at_ns - stored_ns >= STORED_NS)
+        if marks == stored_marks and not is_old:
+            return
+        rules = [(key, each.alerts, each.error or "") for key, each in self.run.by_id()]
+        data, now_ns = encode_alerts(at_ns, rules), self._clock.now_ns()
+        try:
+            await asyncio.to_thread(self._store.write, data, now_ns=now_ns)
+        except (LokiError, OSError) as error:
+            if not self._store_failed:
+                name = self.run.group.name
+                _log.warning("alerts are not stored yet", group=name, error=str(error))
+            self._store_failed = True
+        else:
+            self._stored, self._store_failed = (marks, at_ns), False
 
     def _count(self) -> None:
         run, metrics, label = self.run, self._metrics, self._label

@@ -3,8 +3,16 @@
 import base64
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
+from typing import TypeAlias
 
 from loki_py.model.values import dataclass
+
+RuleId: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
+"""Identifies a rule when its group changes: its name, and its labels as written."""
+
+
+def rule_id(name: str, labels: Mapping[str, str]) -> RuleId:
+    return name, tuple(sorted(labels.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +39,10 @@ class Rule:
     labels: Mapping[str, str] = field(default_factory=dict)
     annotations: Mapping[str, str] = field(default_factory=dict)
 
+    @property
+    def name(self) -> str:
+        return self.record or self.alert
+
 
 @dataclass(frozen=True, slots=True)
 class RuleGroup:
@@ -50,13 +62,22 @@ class RuleGroup:
     labels: Mapping[str, str] = field(default_factory=dict)
     rules: tuple[Rule, ...] = ()
 
+    def labels_of(self, rule: Rule) -> Mapping[str, str]:
+        """Return the labels that a rule adds, including those of the group."""
+        return {**self.labels, **rule.labels}
+
+    def rule_ids(self) -> Sequence[RuleId]:
+        return [rule_id(rule.name, self.labels_of(rule)) for rule in self.rules]
+
 
 @dataclass(frozen=True, slots=True)
 class NamedGroup:
-    """A group and the namespace that it is in."""
-
     namespace: str
     group: RuleGroup
+
+    @property
+    def place(self) -> tuple[str, str]:
+        return self.namespace, self.group.name
 
 
 def in_order(groups: Iterable[NamedGroup]) -> Sequence[NamedGroup]:

@@ -1,142 +1,117 @@
 """What a ruler counts, by the names that Loki's dashboards and alerts use."""
 
+from typing import Any
+
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-_GROUP = ("user", "rule_group")
-_ALERTMANAGER = ("user", "alertmanager")
-_RECEIVER = ("tenant", "remote_name", "url")
+
+class Family:
+    """Makes metrics that have the same labels, and removes their series together."""
+
+    def __init__(self, registry: CollectorRegistry, prefix: str, *labels: str) -> None:
+        self._registry, self._prefix, self._labels = registry, prefix, labels
+        self._metrics: list[Counter | Gauge] = []
+
+    def add(self, name: str, text: str, *, prefix: str = "") -> Any:
+        """Return a new counter if the name ends in `_total`, else a gauge."""
+        kind = Counter if name.endswith("_total") else Gauge
+        name = (prefix or self._prefix) + name
+        self._metrics.append(kind(name, text, self._labels, registry=self._registry))
+        return self._metrics[-1]
+
+    def forget(self, *values: str) -> None:
+        for metric in self._metrics:
+            metric.remove(*values)
 
 
-class GroupMetrics:
+class GroupMetrics(Family):
     """About evaluations; `rule_group` is the namespace and the name of the group."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        def counter(name: str, text: str) -> Counter:
-            return Counter(f"loki_prometheus_{name}", text, _GROUP, registry=registry)
-
-        def gauge(name: str, text: str) -> Gauge:
-            return Gauge(f"loki_prometheus_{name}", text, _GROUP, registry=registry)
-
-        self.evaluations = counter("rule_evaluations_total", "Evaluations of rules.")
-        self.failures = counter(
-            "rule_evaluation_failures_total", "Evaluations of rules that failed."
+        super().__init__(registry, "loki_prometheus_rule_", "user", "rule_group")
+        add = self.add
+        self.evaluations = add("evaluations_total", "Evaluations of rules.")
+        self.failures = add(
+            "evaluation_failures_total", "Evaluations of rules that failed."
         )
-        self.iterations = counter(
-            "rule_group_iterations_total",
+        self.iterations = add(
+            "group_iterations_total",
             "Evaluations of groups that were due, missed ones included.",
         )
-        self.missed = counter(
-            "rule_group_iterations_missed_total",
+        self.missed = add(
+            "group_iterations_missed_total",
             "Evaluations that were left out because an earlier one took long.",
         )
-        self.interval = gauge(
-            "rule_group_interval_seconds", "The time between two evaluations."
+        self.interval = add(
+            "group_interval_seconds", "The time between two evaluations."
         )
-        self.duration = gauge(
-            "rule_group_last_duration_seconds", "How long the last evaluation took."
+        self.duration = add(
+            "group_last_duration_seconds", "How long the last evaluation took."
         )
-        self.evaluated_at = gauge(
-            "rule_group_last_evaluation_timestamp_seconds",
-            "When the last evaluation was.",
+        self.evaluated_at = add(
+            "group_last_evaluation_timestamp_seconds", "When the last evaluation was."
         )
-        self.samples = gauge(
-            "rule_group_last_evaluation_samples",
-            "Samples that the last evaluation made.",
+        self.samples = add(
+            "group_last_evaluation_samples", "Samples that the last evaluation made."
         )
-        self.rules = gauge("rule_group_rules", "The rules of the group.")
-        self.delay = Gauge(
-            "loki_py_rule_group_last_delay_seconds",
+        self.rules = add("group_rules", "The rules of the group.")
+        self.delay = add(
+            "group_last_delay_seconds",
             "How much later than it was due the last evaluation ended.",
-            _GROUP,
-            registry=registry,
+            prefix="loki_py_rule_",
         )
-        self.read = Gauge(
-            "loki_ruler_config_last_reload_successful",
+        self.read = Family(registry, "loki_ruler_", "user").add(
+            "config_last_reload_successful",
             "Whether the rules of the tenant could be read the last time.",
-            ("user",),
-            registry=registry,
         )
 
-    def forget(self, user: str, group: str) -> None:
-        """Have no more metrics of a group that is gone."""
-        for metric in vars(self).values():
-            if metric is not self.read:
-                metric.remove(user, group)
 
-
-class NotifierMetrics:
-    """About what Alertmanager is told."""
-
+class NotifierMetrics(Family):
     def __init__(self, registry: CollectorRegistry) -> None:
-        def counter(name: str, text: str) -> Counter:
-            full = f"loki_prometheus_notifications_{name}"
-            return Counter(full, text, _ALERTMANAGER, registry=registry)
-
-        self.sent = counter("sent_total", "Alerts that Alertmanager took.")
-        self.errors = counter(
+        prefix, add = "loki_prometheus_notifications_", self.add
+        super().__init__(registry, prefix, "user", "alertmanager")
+        self.sent = add("sent_total", "Alerts that Alertmanager took.")
+        self.errors = add(
             "errors_total", "Alerts in requests that failed; most are sent again."
         )
-        self.dropped = counter(
+        self.dropped = add(
             "dropped_total",
             "Alerts that were not sent: they were refused, or too many waited.",
         )
-        self.waiting = Gauge(
-            "loki_prometheus_notifications_queue_length",
-            "Alerts that wait to be sent.",
-            _ALERTMANAGER,
-            registry=registry,
-        )
-
-    def forget(self, user: str, alertmanager: str) -> None:
-        """Have no more metrics of an Alertmanager that is gone."""
-        for metric in vars(self).values():
-            metric.remove(user, alertmanager)
+        self.waiting = add("queue_length", "Alerts that wait to be sent.")
 
 
-class WriterMetrics:
-    """About the samples that receivers of remote writes get."""
+class WriterMetrics(Family):
+    """About remote writes, by receiver; those of `tenants` by tenant only."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        prefix = "loki_ruler_wal_"
-        remote = f"{prefix}prometheus_remote_storage_"
-
-        def counter(name: str, text: str) -> Counter:
-            return Counter(f"{remote}{name}", text, _RECEIVER, registry=registry)
-
-        def gauge(name: str, text: str) -> Gauge:
-            return Gauge(f"{remote}{name}", text, _RECEIVER, registry=registry)
-
-        self.ready = Gauge(
-            f"{prefix}appender_ready",
-            "1 if samples of the tenant can be kept on disk, else 0.",
-            ("tenant",),
-            registry=registry,
+        prefix, add = "loki_ruler_wal_prometheus_remote_storage_", self.add
+        super().__init__(registry, prefix, "tenant", "remote_name", "url")
+        self.tenants = Family(registry, "loki_ruler_wal_", "tenant")
+        self.ready = self.tenants.add(
+            "appender_ready", "1 if samples of the tenant can be kept on disk, else 0."
         )
-        self.appended = Counter(
-            f"{prefix}samples_appended_total",
-            "Samples kept on disk until they are sent.",
-            ("tenant",),
-            registry=registry,
+        self.appended = self.tenants.add(
+            "samples_appended_total", "Samples kept on disk until they are sent."
         )
-        self.newest = Gauge(
-            f"{remote}highest_timestamp_in_seconds",
+        self.newest = self.tenants.add(
+            "highest_timestamp_in_seconds",
             "The time of the newest samples.",
-            ("tenant",),
-            registry=registry,
+            prefix=prefix,
         )
-        self.sent = counter("samples_total", "Samples that the receiver took.")
-        self.failed = counter(
+        self.sent = add("samples_total", "Samples that the receiver took.")
+        self.failed = add(
             "samples_failed_total", "Samples that the receiver refused for good."
         )
-        self.retried = counter(
+        self.retried = add(
             "samples_retried_total", "Samples in requests that were repeated."
         )
-        self.dropped = counter(
+        self.dropped = add(
             "samples_dropped_total",
             "Samples that were not sent because they were too old, or too many waited.",
         )
-        self.pending = gauge("samples_pending", "Samples that wait to be sent.")
-        self.sent_newest = gauge(
+        self.pending = add("samples_pending", "Samples that wait to be sent.")
+        self.sent_newest = add(
             "queue_highest_sent_timestamp_seconds",
             "The time of the newest samples that were sent.",
         )

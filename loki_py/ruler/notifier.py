@@ -1,7 +1,7 @@
-"""Tell every Alertmanager of alerts that fire or are resolved.
+"""Send firing and resolved alerts to every Alertmanager.
 
 Each tenant has a queue of its own for each of its Alertmanagers, so none waits for
-another. A request that fails is sent again, with what is known then.
+another. A failed request is repeated with the newest state of its alerts.
 """
 
 import asyncio
@@ -33,17 +33,17 @@ BATCH_MAX = 256
 """Notices of one request."""
 
 _ENDS_AFTER = 4
-"""An alert is taken for resolved when so many notices of it are missing."""
+"""Alertmanager considers an alert resolved when it has missed this many notices."""
 
 _HTML = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """An alert as Alertmanager hears of it, by `POST /api/v2/alerts`.
+    """An alert as it is sent to `POST /api/v2/alerts`.
 
     Attributes:
-        ends_ns: when it was resolved, or will be taken for it without another notice.
+        ends_ns: when it was resolved, or when it expires if no other notice follows.
         link: to the query of its rule.
     """
 
@@ -54,7 +54,6 @@ class Notice:
     link: str
 
     def as_json(self) -> Mapping[str, object]:
-        """Return the object that is sent."""
         return {
             "annotations": dict(self.annotations),
             "endsAt": _time_of(self.ends_ns),
@@ -85,7 +84,6 @@ def link_to(query: str, *, external_url: str, datasource_uid: str) -> str:
 
 
 def encode_notices(notices: Iterable[Notice]) -> bytes:
-    """Return the body of a request."""
     return msgspec.json.encode([each.as_json() for each in notices])
 
 
@@ -95,13 +93,7 @@ def _time_of(time_ns: int) -> str:
 
 
 class NoticeQueue:
-    """Notices that wait for one Alertmanager, of each alert the newest.
-
-    So one that comes back hears how things are now.
-
-    Args:
-        count_max: beyond it, the oldest are dropped.
-    """
+    """The newest unsent notice of each alert; beyond `count_max` the oldest go."""
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
@@ -111,7 +103,7 @@ class NoticeQueue:
         return len(self._waiting)
 
     def add(self, notices: Iterable[Notice]) -> int:
-        """Take notices in the place of older ones; return how many were dropped."""
+        """Queue notices, replacing older ones; return how many were dropped."""
         for notice in notices:
             self._waiting.pop(notice.labels, None)
             self._waiting[notice.labels] = notice
@@ -123,10 +115,7 @@ class NoticeQueue:
         return [self._waiting.pop(each) for each in labels]
 
     def give_back(self, notices: Iterable[Notice]) -> int:
-        """Take notices that could not be sent, unless there are newer ones of them.
-
-        Returns how many were dropped.
-        """
+        """Queue unsent notices again unless there are newer ones; return as `add`."""
         self._waiting = {each.labels: each for each in notices} | self._waiting
         return self._drop()
 
@@ -147,9 +136,6 @@ LAST_S = 2.0
 _HEADERS = {"Content-Type": "application/json"}
 _log = logger_of("ruler")
 
-AlertmanagersOf = Callable[[str], AlertmanagerConfig]
-"""Returns who hears of the alerts of a tenant."""
-
 
 def alertmanager_of(config: RulerConfig, limits: Limits) -> AlertmanagerConfig:
     """Return where the alerts of a tenant are sent; its own keys win."""
@@ -160,31 +146,29 @@ class Notifier:
     """Sends the notices of all tenants.
 
     Args:
-        external_labels: given to alerts that do not have them.
-        alertmanagers: looks up where they are.
+        config_of: returns the settings of a tenant.
+        external_labels: added to alerts that do not have them.
     """
 
     def __init__(
         self,
-        config_of: AlertmanagersOf,
+        config_of: Callable[[str], AlertmanagerConfig],
         external_labels: Mapping[str, str],
         clock: Clock,
         metrics: NotifierMetrics,
-        alertmanagers: Alertmanagers | None = None,
     ) -> None:
-        self._alertmanagers = alertmanagers or Alertmanagers(clock)
+        self._alertmanagers = Alertmanagers(clock)
         self._config_of = config_of
         self._external = external_labels
         self._clock = clock
         self._metrics = metrics
-        self._queues: dict[tuple[str, str], _Queue] = {}
+        self._queues: dict[str, dict[str, _Queue]] = {}  # by tenant and URL
 
     async def start(self) -> None:
         """Do nothing: queues begin with their first notices."""
 
     async def stop(self) -> None:
-        """Send what is sent soon."""
-        queues = list(self._queues.values())
+        queues = [queue for own in self._queues.values() for queue in own.values()]
         await asyncio.gather(*(queue.stop() for queue in queues))
 
     async def send(self, tenant: str, notices: Iterable[Notice]) -> None:
@@ -196,19 +180,22 @@ class Notifier:
             _log.error("alerts are not sent", tenant=tenant, error=str(error))
             return
         urls = await self._alertmanagers.urls_of(config)
+        queues = self._queues.setdefault(tenant, {})
         for url in urls:
-            self._queue(tenant, url, config).add(changed)
-        for key in [key for key in self._queues if key[0] == tenant]:
-            if key[1] not in urls:
-                await self._queues.pop(key).drop()
+            if url not in queues:
+                queues[url] = _Queue(tenant, url, config, self._clock, self._metrics)
+            queues[url].config = config
+            queues[url].add(changed)
+        for removed in [queues.pop(url) for url in queues.keys() - urls]:
+            self._metrics.forget(*removed.label)
+            await removed.close()
 
     async def forget(self, tenant: str) -> None:
-        """Send what the tenant's Alertmanagers can take soon, and end its queues."""
-        for key in [key for key in self._queues if key[0] == tenant]:
-            queue = self._queues.pop(key)
+        """Stop the queues of a tenant that has no groups here any more."""
+        for url, queue in self._queues.pop(tenant, {}).items():
             await queue.stop()
-            if key not in self._queues:  # it may have come back
-                queue.forget_metrics()
+            if url not in self._queues.get(tenant, ()):  # it may have come back
+                self._metrics.forget(*queue.label)
 
     def _changed(
         self, notices: Iterable[Notice], config: AlertmanagerConfig
@@ -219,14 +206,6 @@ class Notifier:
             labels = relabelled(own, config.alert_relabel_configs)
             if labels:
                 yield replace(notice, labels=labels)
-
-    def _queue(self, tenant: str, url: str, config: AlertmanagerConfig) -> "_Queue":
-        queue = self._queues.get((tenant, url))
-        if queue is None:
-            queue = _Queue(tenant, url, config, self._clock, self._metrics)
-            self._queues[tenant, url] = queue
-        queue.config = config
-        return queue
 
 
 class _Queue:
@@ -252,8 +231,7 @@ class _Queue:
             clock,
             refresh_ns=config.refresh_ns,
         )
-        self._metrics = metrics
-        self._label = label = tenant, url.rpartition("@")[2]
+        self.label = label = tenant, url.rpartition("@")[2]
         self._sent = metrics.sent.labels(*label)
         self._errors = metrics.errors.labels(*label)
         self._dropped = metrics.dropped.labels(*label)
@@ -263,29 +241,21 @@ class _Queue:
         self._task = asyncio.create_task(self._run(), name="notifier")
 
     def add(self, notices: Iterable[Notice]) -> None:
-        """Take notices in the place of older ones of the same alerts."""
         self._dropped.inc(self._waiting.add(notices))
         self._added.set()
 
     async def stop(self) -> None:
-        """Send what is sent soon."""
+        """Try for LAST_S to send the waiting notices, then close."""
         try:
             async with asyncio.timeout(LAST_S):
                 await self._send_all()
         except TimeoutError:
             _log.info("alerts are sent after the next start", count=len(self._waiting))
+        await self.close()
+
+    async def close(self) -> None:
         await end_task(self._task)
         self._receiver.close()
-
-    async def drop(self) -> None:
-        """End, because this Alertmanager is not one of the tenant's any more."""
-        await end_task(self._task)
-        self._receiver.close()
-        self.forget_metrics()
-
-    def forget_metrics(self) -> None:
-        """Have no more metrics of this Alertmanager for the tenant."""
-        self._metrics.forget(*self._label)
 
     async def _run(self) -> None:
         while True:
@@ -293,7 +263,6 @@ class _Queue:
             await self._send_all()
 
     async def _send_all(self) -> None:
-        """Send notices until none waits."""
         async with self._sending:
             self._added.clear()
             failures = 0
@@ -307,7 +276,7 @@ class _Queue:
                 )
 
     async def _send(self, notices: Sequence[Notice], *, is_first: bool) -> bool:
-        """Send a request; return whether its notices are done with."""
+        """Send a request; return False if it has to be repeated."""
         try:
             await self._receiver.post(PATH, encode_notices(notices), _HEADERS)
         except RequestFailed as error:

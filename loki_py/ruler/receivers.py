@@ -17,7 +17,6 @@ from loki_py.config.ruler_schema import (
     RemoteWriteClientConfig,
 )
 from loki_py.config.units import NS_PER_S
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import in_own_thread
@@ -28,11 +27,11 @@ USER_AGENT = "loki-py-ruler"
 class Receiver:
     """Sends requests to one server.
 
-    Names are resolved and files with credentials are read anew now and then.
+    It reconnects periodically, to resolve names and read credential files again.
 
     Args:
         server_of: reads the settings; raises OSError, ValueError.
-        refresh_ns: how long they hold.
+        refresh_ns: the period.
     """
 
     def __init__(
@@ -141,7 +140,7 @@ def remote_write_server(
 
 
 def _headers_of(kind: str, credentials: str) -> Mapping[str, str]:
-    """Return who we are, and what proves it if there is something."""
+    """Return the user agent, and the authorization if there are credentials."""
     headers = {"User-Agent": USER_AGENT}
     if credentials:
         headers["Authorization"] = f"{kind} {credentials}"
@@ -149,10 +148,7 @@ def _headers_of(kind: str, credentials: str) -> Mapping[str, str]:
 
 
 def _text_of(path: str) -> str:
-    """Return what a file with a secret holds, "" for no file.
-
-    Raises: OSError.
-    """
+    """Return what a file with a secret holds, "" for no file."""
     return Path(path).read_text().strip() if path else ""
 
 
@@ -166,7 +162,7 @@ def srv_hosts(name: str) -> Sequence[tuple[str, int]]:
 
     Raises: OSError.
     """
-    import dns.resolver  # noqa: PLC0415  # only who looks them up pays
+    import dns.resolver  # noqa: PLC0415  # slow, and needed only for discovery
 
     try:
         found = dns.resolver.resolve(name, "SRV", search=True, lifetime=LOOKUP_S_MAX)
@@ -177,14 +173,8 @@ def srv_hosts(name: str) -> Sequence[tuple[str, int]]:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class _Found:
-    urls: Sequence[str]
-    looked_ns: int
-
-
 class Alertmanagers:
-    """Knows where alerts go.
+    """Finds the URLs of Alertmanagers, by SRV records if discovery is on.
 
     Args:
         look_up: returns host and port of each record of a name; raises OSError.
@@ -197,7 +187,7 @@ class Alertmanagers:
     ) -> None:
         self._clock = clock
         self._look_up = look_up
-        self._found: dict[str, _Found] = {}
+        self._found: dict[str, tuple[Sequence[str], int]] = {}  # URLs, and when
         self._one_at_a_time: dict[str, asyncio.Lock] = {}
 
     async def urls_of(self, config: AlertmanagerConfig) -> Sequence[str]:
@@ -213,16 +203,16 @@ class Alertmanagers:
             return urls
         found: list[str] = []
         for url in urls:
-            # Who has another name does not wait for a slow name server of this one.
+            # One lock per name, so that a slow look-up does not delay other names.
             async with self._one_at_a_time.setdefault(url, asyncio.Lock()):
                 found += await self._behind(url, config.refresh_ns)
         return found
 
     async def _behind(self, url: str, refresh_ns: int) -> Sequence[str]:
-        known = self._found.get(url)
+        urls, looked_ns = self._found.get(url, ((), None))
         now_ns = self._clock.monotonic_ns()
-        if known is not None and now_ns - known.looked_ns < refresh_ns:
-            return known.urls
+        if looked_ns is not None and now_ns - looked_ns < refresh_ns:
+            return urls
         parts = urlsplit(url)
         user, at, _ = parts.netloc.rpartition("@")
         name = parts.hostname or ""
@@ -232,11 +222,10 @@ class Alertmanagers:
             )
         except OSError as error:
             _log.warning("Alertmanagers are not looked up", name=name, error=str(error))
-            urls = known.urls if known else ()
         else:
             urls = [
                 parts._replace(netloc=f"{user}{at}{host}:{port}").geturl()
                 for host, port in hosts
             ]
-        self._found[url] = _Found(urls, now_ns)
+        self._found[url] = urls, now_ns
         return urls

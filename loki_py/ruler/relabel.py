@@ -20,7 +20,7 @@ _REGEXPS_MAX = 1024
 def relabelled(labels: Labels, steps: Sequence[RelabelConfig]) -> Labels | None:
     """Return the labels after all steps; None if one drops them.
 
-    Raises: ConfigInvalid for an expression that is none.
+    Raises: ConfigInvalid if a regular expression is invalid.
     """
     if not steps:
         return labels
@@ -32,10 +32,7 @@ def relabelled(labels: Labels, steps: Sequence[RelabelConfig]) -> Labels | None:
 
 
 def check_steps(steps: Sequence[RelabelConfig]) -> None:
-    """Refuse steps that can not be taken.
-
-    Raises: ConfigInvalid.
-    """
+    """Raise ConfigInvalid if a regular expression is invalid."""
     for step in steps:
         _compiled(step.regex)
 

@@ -1,12 +1,14 @@
-"""Send samples to receivers of Prometheus's remote writes, by way of the disk.
+"""Send samples by Prometheus's remote write; they wait on disk until then.
 
 Each tenant has a queue of its own for each of its receivers, so none waits for another.
-Requests are repeated until the receiver answers, in order, for hours. Of one that it
-refuses, the parts are sent alone: samples that it does not like cost no others.
+Requests are repeated until the receiver answers, in order, for hours. If it refuses
+a request, the halves are sent separately, so that bad samples do not cost good ones.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import field
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 from urllib.parse import quote, unquote
@@ -38,8 +40,8 @@ LAST_S = 2.0
 """How long samples may still be sent at the stop; the next process sends the rest."""
 
 SPLITS_MAX, SPLITS_MIN = 16, 4
-"""How often a request that is refused is cut in two, to find what is good of it; fewer
-times if nothing of the one before was."""
+"""How often a refused request is halved; less often if the receiver refused every part
+of the previous one."""
 
 _HEADERS = {
     "Content-Type": "application/x-protobuf",
@@ -53,7 +55,7 @@ Samples: TypeAlias = Sequence[tuple[Labels, float | None]]
 """Labels and values; None where a series ends."""
 
 Receivers: TypeAlias = Callable[[str], Mapping[str, RemoteWriteClientConfig]]
-"""Returns by name who gets the samples of a tenant."""
+"""Returns the receivers of a tenant by name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +74,7 @@ class WriterSettings:
 def remote_write_of(
     config: RulerConfig, limits: Limits
 ) -> Mapping[str, RemoteWriteClientConfig]:
-    """Return by name who receives the series of a tenant; its own keys win."""
+    """Return the receivers of a tenant by name; its overrides win."""
     if not config.remote_write.enabled or limits.remote_write_disabled:
         return {}
     clients = dict(config.remote_write.clients)
@@ -81,28 +83,22 @@ def remote_write_of(
     return clients
 
 
+@dataclass(slots=True)
 class RemoteWriter:
     """Sends the samples of all tenants."""
 
-    def __init__(
-        self,
-        settings: WriterSettings,
-        receivers_of: Receivers,
-        clock: Clock,
-        metrics: WriterMetrics,
-    ) -> None:
-        self._settings = settings
-        self._receivers_of = receivers_of
-        self._clock = clock
-        self._metrics = metrics
-        self._queues: dict[tuple[str, str], _Queue] = {}
+    settings: WriterSettings
+    receivers_of: Receivers
+    clock: Clock
+    metrics: WriterMetrics
+    _queues: "dict[tuple[str, str], _Queue]" = field(default_factory=dict)
 
     async def start(self) -> None:
-        """Go on with what an earlier process did not send."""
-        folder = self._settings.folder
+        """Send the samples that an earlier process left on disk."""
+        folder = self.settings.folder
         for path in await asyncio.to_thread(lambda: sorted(folder.glob("*/*"))):
             tenant, name = unquote(path.parent.name), unquote(path.name)
-            config = self._receivers_of(tenant).get(name)
+            config = self.receivers_of(tenant).get(name)
             if config is None:
                 _log.warning("nobody receives these samples", folder=str(path))
                 continue
@@ -114,7 +110,7 @@ class RemoteWriter:
                 )
 
     async def stop(self) -> None:
-        """Send what is sent soon; the rest stays on disk."""
+        """Try for LAST_S to send the waiting samples; the rest stays on disk."""
         queues = list(self._queues.values())
         await asyncio.gather(*(queue.stop() for queue in queues))
 
@@ -122,7 +118,7 @@ class RemoteWriter:
         """Return when the samples are on disk; a failure is logged and counted."""
         if not samples:
             return
-        for name, config in self._receivers_of(tenant).items():
+        for name, config in self.receivers_of(tenant).items():
             try:
                 kept = _relabelled(samples, config)
                 if not kept:
@@ -132,40 +128,48 @@ class RemoteWriter:
                 queue = await self._queue(tenant, name, config)
                 await queue.add(part)
             except (OSError, ConfigInvalid) as error:
-                self._metrics.ready.labels(tenant).set(0)
+                self.metrics.ready.labels(tenant).set(0)
                 _log.error("samples are lost", tenant=tenant, error=str(error))
                 continue
-            self._metrics.ready.labels(tenant).set(1)
-            self._metrics.appended.labels(tenant).inc(len(kept))
-            self._metrics.newest.labels(tenant).set(at_ns / NS_PER_S)
+            self.metrics.ready.labels(tenant).set(1)
+            self.metrics.appended.labels(tenant).inc(len(kept))
+            self.metrics.newest.labels(tenant).set(at_ns / NS_PER_S)
+
+    def release(self, tenant: str) -> None:
+        """Free the tenant's queues when they are empty, unless it writes again."""
+        for key, queue in list(self._queues.items()):
+            if key[0] == tenant:
+                queue.end_when_empty(partial(self._remove, key))
+
+    def _remove(self, key: tuple[str, str]) -> None:
+        self.metrics.forget(*self._queues.pop(key).label)
+        if all(tenant != key[0] for tenant, _ in self._queues):
+            self.metrics.tenants.forget(key[0])
 
     async def _queue(
         self, tenant: str, name: str, config: RemoteWriteClientConfig
     ) -> "_Queue":
         queue = self._queues.get((tenant, name))
         if queue is None:
-            queue = _Queue(
-                tenant, name, config, self._settings, self._clock, self._metrics
-            )
-            self._queues[tenant, name] = queue
-        queue.config = config
+            queue = self._queues[tenant, name] = _Queue(tenant, name, config, self)
+        queue.config, queue.on_empty = config, None
         await queue.start()
         return queue
 
 
 class _Queue:
-    """The samples of one tenant for one receiver."""
+    """The samples of one tenant for one receiver; disk errors raise OSError."""
 
     def __init__(
         self,
         tenant: str,
         name: str,
         config: RemoteWriteClientConfig,
-        settings: WriterSettings,
-        clock: Clock,
-        metrics: WriterMetrics,
+        writer: RemoteWriter,
     ) -> None:
+        settings, clock, metrics = writer.settings, writer.clock, writer.metrics
         self.config = config
+        self.on_empty: Callable[[], None] | None = None
         self._clock = clock
         self._age_ms_max = settings.age_ns_max // _MS
         self._files = SampleFiles(
@@ -178,7 +182,7 @@ class _Queue:
             clock,
             refresh_ns=REFRESH_NS,
         )
-        label = tenant, name, config.url.rpartition("@")[2]
+        self.label = label = tenant, name, config.url.rpartition("@")[2]
         self._sent = metrics.sent.labels(*label)
         self._failed = metrics.failed.labels(*label)
         self._retried = metrics.retried.labels(*label)
@@ -192,17 +196,13 @@ class _Queue:
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Find what is left on disk, and begin to send.
-
-        Raises: OSError.
-        """
+        """Find what is left on disk, and begin to send."""
         async with self._one_at_a_time:
             if self._task is None:
                 await asyncio.to_thread(self._files.start)
                 self._task = asyncio.create_task(self._run(), name="remote-write")
 
     async def stop(self) -> None:
-        """Send what is sent soon."""
         try:
             async with asyncio.timeout(LAST_S):
                 await self._send_all()
@@ -212,13 +212,15 @@ class _Queue:
         self._receiver.close()
 
     async def add(self, part: Part) -> None:
-        """Keep samples on disk.
-
-        Raises: OSError.
-        """
         async with self._one_at_a_time:
             self._dropped.inc(await asyncio.to_thread(self._files.add, part))
         self._added.set()
+
+    def end_when_empty(self, on_empty: Callable[[], None]) -> None:
+        self.on_empty = on_empty
+        self._added.set()
+        if self._task is None:  # its folder could not be opened
+            on_empty()
 
     async def _run(self) -> None:
         while True:
@@ -226,14 +228,15 @@ class _Queue:
                 await self._send_all()
             except OSError as error:
                 _log.error("samples can not be read", error=str(error))
+            if self.on_empty is not None and not self._added.is_set():
+                self._receiver.close()
+                self._files.remove_folder()
+                self.on_empty()
+                return
             await self._added.wait()
             await asyncio.sleep(self.config.queue_config.wait_ns_max / NS_PER_S)
 
     async def _send_all(self) -> None:
-        """Send all that is there.
-
-        Raises: OSError.
-        """
         async with self._sending:
             self._added.clear()
             async with self._one_at_a_time:
@@ -260,14 +263,15 @@ class _Queue:
             self._splits = SPLITS_MIN
 
     async def _send(self, parts: Sequence[Part]) -> bool:
-        """Send samples until the receiver has them, or never will; return which."""
+        """Send with retries; return whether the receiver took any of the samples."""
         count = sum(part.count for part in parts)
         request = b"".join(decompressed(part.request) for part in parts)
         body = compressed(request)
+        query = "".join(self.config.url.partition("?")[1:])
         failures = 0
         while parts and not self._is_too_old(parts):
             try:
-                await self._receiver.post(self._query, body, _HEADERS)
+                await self._receiver.post(query, body, _HEADERS)
             except RequestFailed as error:
                 failures += 1
                 if not self._may_be_repeated(error):
@@ -294,12 +298,6 @@ class _Queue:
         first = await self._send(parts[:middle])
         return await self._send(parts[middle:]) or first
 
-    @property
-    def _query(self) -> str:
-        """What follows the path of the receiver's address."""
-        mark, query = self.config.url.partition("?")[1:]
-        return mark + query
-
     def _may_be_repeated(self, error: RequestFailed) -> bool:
         """Return whether the receiver may take the same request later."""
         if error.status == 429:
@@ -320,10 +318,6 @@ class _Queue:
 
 
 def _relabelled(samples: Samples, config: RemoteWriteClientConfig) -> Samples:
-    """Return the samples that a receiver wants, as it wants them.
-
-    Raises: ConfigInvalid.
-    """
     steps = config.write_relabel_configs
     if not steps:
         return samples
@@ -332,6 +326,6 @@ def _relabelled(samples: Samples, config: RemoteWriteClientConfig) -> Samples:
 
 
 def _part_of(name: str) -> str:
-    """Return a name as one of a folder."""
+    """Return a name escaped for use as the name of a folder."""
     part = quote(name, safe="")
     return "%2E" + part[1:] if part.startswith(".") else part

@@ -8,18 +8,19 @@ Format (docs/formats/samples.md):
     file    := frame*                  frames as in `encoding.framing`, seed 0
     payload := time:u64le count:u32le request:u8[*]
 
-`request` is that of `wire.remote_write`, compressed. Whatever is in a file is sent in
-one request, also if it has to be sent again: a receiver that has it already then
-refuses nothing that is new. A file is written without fsync: a process that is killed
-loses nothing, a machine that loses its power may lose the last seconds.
+`request` is that of `wire.remote_write`, compressed. A file is always sent as one
+request, so a repeated request has no new samples that the receiver could refuse with
+the duplicates. Files are written without fsync: a killed process loses nothing, a power
+failure may lose the last seconds.
 
-Blocking; for one thread at a time.
+Blocking, for one thread at a time; disk errors raise OSError.
 """
 
 import re
 import struct
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from errno import ENOSPC
 from pathlib import Path
 from typing import BinaryIO
@@ -43,11 +44,7 @@ _log = logger_of("ruler")
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Samples of one time, as they were added.
-
-    Attributes:
-        request: compressed.
-    """
+    """The samples of one evaluation, as a compressed request."""
 
     at_ms: int
     count: int
@@ -56,11 +53,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Closed:
-    """A file that gets no more samples.
-
-    Attributes:
-        newest_ms: the time of its newest samples.
-    """
+    """A file that is complete, with the time of its newest samples."""
 
     path: Path
     count: int
@@ -91,10 +84,7 @@ class SampleFiles:
         return self._count + sum(each.count for each in tuple(self.closed))
 
     def start(self) -> None:
-        """Find what an earlier process left.
-
-        Raises: OSError.
-        """
+        """Find what an earlier process left."""
         self._folder.mkdir(parents=True, exist_ok=True)
         opened = [path for path in self._folder.iterdir() if _OPEN.fullmatch(path.name)]
         for left in opened:
@@ -118,10 +108,7 @@ class SampleFiles:
         self._number = found[-1][0] if found else 0
 
     def add(self, part: Part) -> int:
-        """Keep samples; return how many old ones are dropped for them.
-
-        Raises: OSError.
-        """
+        """Keep samples; return how many old ones are dropped for them."""
         if self._open is None:
             self._number += 1
             self._open = self._open_path().open("wb", buffering=0)
@@ -134,13 +121,14 @@ class SampleFiles:
         self._newest_ms = max(self._newest_ms, part.at_ms)
         if self._count >= self._samples_max or self._open.tell() >= FILE_BYTES_MAX:
             self.cut()
-        return self._drop()
+        dropped = 0
+        while self._closed_bytes > QUEUE_BYTES_MAX:
+            dropped += self.closed[0].count
+            self.done(self.closed[0])
+        return dropped
 
     def cut(self) -> None:
-        """Make a request of the samples that have been added.
-
-        Raises: OSError.
-        """
+        """Close the open file, so that it can be sent."""
         if self._open is None:
             return
         size = self._open.tell()
@@ -153,23 +141,16 @@ class SampleFiles:
         self._count = self._newest_ms = 0
 
     def done(self, closed: Closed) -> None:
-        """Forget a file, because it is sent or too old.
-
-        Raises: OSError.
-        """
+        """Forget a file, because it is sent or too old."""
         if closed in self.closed:
             self.closed.remove(closed)
             self._closed_bytes -= closed.size
         closed.path.unlink(missing_ok=True)
 
-    def _drop(self) -> int:
-        """Drop the oldest files beyond the limit; return how many samples they had."""
-        dropped = 0
-        while self._closed_bytes > QUEUE_BYTES_MAX:
-            oldest = self.closed[0]
-            self.done(oldest)
-            dropped += oldest.count
-        return dropped
+    def remove_folder(self) -> None:
+        """Remove the folder if it is empty, so that no start makes a queue for it."""
+        with suppress(OSError):
+            self._folder.rmdir()
 
     def _open_path(self) -> Path:
         return self._folder / f"{self._number}.open"
@@ -182,8 +163,6 @@ def read_parts(path: Path) -> Sequence[Part]:
     """Return the samples of a file; what is damaged is logged and left out.
 
     A torn end is no damage: its samples were not kept yet when the process was killed.
-
-    Raises: OSError.
     """
     parts = []
     for item in iter_frames_or_damage(path.read_bytes(), seed=0):

@@ -1,7 +1,7 @@
-"""The ruler: looks which groups there are, and has its own ones evaluated.
+"""The ruler: polls the rule groups, and evaluates those that this process owns.
 
-Owns a task per group. Rules that change are noticed at once if somebody tells, else
-within `poll_ns`; the first rules of a tenant later if there are many tenants.
+Owns a task per group. It notices a change at once if `changed` is called, otherwise
+within `poll_ns`. With many tenants, a tenant's first rules may take several polls.
 """
 
 import asyncio
@@ -9,19 +9,15 @@ from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypeAlias
 
-from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LokiError
 from loki_py.model.tenant_shares import Shares
 from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import AlertStore, alerts_prefix
-from loki_py.ruler.group_run import Ask, GroupRun
+from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.group_task import GroupTask
 from loki_py.ruler.groups import NamedGroup
 from loki_py.ruler.metrics import GroupMetrics
-from loki_py.ruler.notifier import Notifier
-from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.store import RuleStore
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import end_task
 from loki_py.runtime.tenant_turns import TenantTurns
@@ -34,14 +30,14 @@ GROUPS_AT_ONCE_EACH = 4
 """The same for those of one tenant: its other queries take turns with them."""
 
 MOVES_S = 5.0
-"""How soon it is noticed at the latest that groups have moved to another ruler."""
+"""How often the ruler checks whether groups have moved to another ruler."""
 
 TENANTS_EACH_TIME = 100
 """If there are more tenants, those without rules are looked at in turn, because each
 look is a request to the object store."""
 
 TURNS = 10
-"""Polls in which each of them has had its turn."""
+"""Each of these tenants is then checked once in this many polls."""
 
 _log = logger_of("ruler")
 
@@ -51,12 +47,7 @@ Place: TypeAlias = tuple[str, str, str]
 
 @dataclass(frozen=True, slots=True)
 class _Looked:
-    """What there is.
-
-    Attributes:
-        groups: of all tenants that could be read.
-        unread: the other tenants.
-    """
+    """The groups of a poll, and the tenants whose groups could not be read."""
 
     groups: Mapping[Place, NamedGroup]
     unread: frozenset[str]
@@ -71,34 +62,24 @@ class Ruler:
     """Evaluates the groups that are ours.
 
     Args:
-        groups: where rules come from.
         store: keeps alerts for the next ruler.
-        ask: answers queries.
-        notifier, writer: take what comes of evaluations.
-        owns: tells whether this ruler evaluates a group; None if it is not known who
-            does, and then whoever has it goes on. Without it, this is the only ruler.
+        owns: returns whether this ruler evaluates a group, or None if the ring cannot
+            tell; then the group stays where it is. Not given if this is the only ruler.
     """
 
     def __init__(
         self,
         groups: RuleStore,
         store: ObjectStore,
-        ask: Ask,
-        notifier: Notifier,
-        writer: RemoteWriter,
-        config: RulerConfig,
-        clock: Clock,
+        evaluator: Evaluator,
         metrics: GroupMetrics,
         owns: Callable[[Place], bool | None] | None = None,
     ) -> None:
         self._groups = groups
         self._store = store
-        self._ask = ask
-        self._notifier = notifier
-        self._writer = writer
-        self._config = config
+        self._evaluator = evaluator
+        self._config, self._clock = evaluator.config, evaluator.clock
         self._owns = owns
-        self._clock = clock
         self._metrics = metrics
         turns = Shares(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
         self._turns = TenantTurns(turns)
@@ -112,7 +93,6 @@ class Ruler:
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Begin to look for groups."""
         self._task = asyncio.create_task(self._follow(), name="ruler")
 
     async def stop(self) -> None:
@@ -125,10 +105,6 @@ class Ruler:
         """Look for groups at once: those of a tenant, or all, have changed."""
         self._told.add(tenant)
         self._changed.set()
-
-    async def tell(self, tenant: str) -> None:
-        """Do the same."""
-        self.changed(tenant)
 
     def runs(self, tenant: str) -> Sequence[GroupRun]:
         """Return the groups of a tenant that are evaluated here."""
@@ -172,11 +148,7 @@ class Ruler:
     def _look(
         self, tenants: Collection[str], before: Mapping[Place, NamedGroup]
     ) -> _Looked:
-        """Return which groups there are. Blocking.
-
-        Args:
-            before: the groups of others, which did not change.
-        """
+        """Return the groups of these tenants, and others from `before`. Blocking."""
         found = {at: group for at, group in before.items() if at[0] not in tenants}
         unread = set()
         for tenant in filter(self._config.serves, tenants):
@@ -186,11 +158,11 @@ class Ruler:
                 unread.add(tenant)
                 _log.warning("rules can not be read", tenant=tenant, error=str(error))
             else:
-                found |= {(tenant, g.namespace, g.group.name): g for g in groups}
+                found |= {(tenant, *g.place): g for g in groups}
         return _Looked(found, frozenset(unread))
 
     def _take(self, looked: _Looked) -> None:
-        """Begin, change and end evaluations as the groups want it."""
+        """Start, replace and end tasks, so that each group of ours has one."""
         for place, named in looked.groups.items():
             known = self._tasks.get(place)
             if known is not None and known.is_broken:
@@ -201,17 +173,17 @@ class Ruler:
                 if known is None or known.run.named != named:
                     self._tasks[place] = self._task_of(place, named, known)
             elif known is not None:
-                self._end(place, known.stop())
+                self._in_background(self._tasks.pop(place).stop())
         for place in self._tasks.keys() - looked.groups.keys():
             if place[0] not in looked.unread:
-                self._end(place, self._tasks[place].forget())
+                self._in_background(self._tasks.pop(place).forget())
         self._forget_tenants(looked)
 
     def _forget_tenants(self, looked: _Looked) -> None:
         """Keep nothing of tenants whose groups are gone, or elsewhere."""
         served = frozenset(place[0] for place in self._tasks)
         for tenant in self._served - served:
-            self._go_on(self._forget(tenant, tuple(self._ending)))
+            self._in_background(self._forget(tenant, tuple(self._ending)))
         for tenant in self._known - looked.tenants:
             self._metrics.read.remove(tenant)
         for tenant in looked.tenants:
@@ -224,31 +196,20 @@ class Ruler:
         """Forget a tenant after its groups have ended, unless it has come back."""
         await asyncio.gather(*ending, return_exceptions=True)
         if tenant not in self._served:
-            await self._notifier.forget(tenant)
+            self._evaluator.writer.release(tenant)
+            await self._evaluator.notifier.forget(tenant)
 
     def _task_of(
         self, place: Place, named: NamedGroup, before: GroupTask | None
     ) -> GroupTask:
-        tenant, namespace, name = place
-        run = GroupRun(
-            tenant,
-            named,
-            self._config,
-            self._ask,
-            self._notifier,
-            self._writer,
-            self._clock,
-            is_alone=self._owns is None,
+        run = GroupRun(place[0], named, self._evaluator)
+        store = AlertStore(self._store, alerts_prefix(*place))
+        shares = self._owns is not None
+        return GroupTask(
+            run, store, self._turns, self._metrics, before, has_peers=shares
         )
-        store = AlertStore(self._store, alerts_prefix(tenant, namespace, name))
-        return GroupTask(run, store, self._turns, self._clock, self._metrics, before)
 
-    def _end(self, place: Place, ending: Coroutine[Any, Any, None]) -> None:
-        """Have a group end beside the others."""
-        del self._tasks[place]
-        self._go_on(ending)
-
-    def _go_on(self, ending: Coroutine[Any, Any, None]) -> None:
+    def _in_background(self, ending: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(ending, name="rule-group-end")
         self._ending.add(task)
         task.add_done_callback(self._ending.discard)

@@ -9,10 +9,10 @@ Blocking; called on worker threads.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
+from typing import Literal
 from urllib.parse import unquote
 
 import msgspec
@@ -43,11 +43,7 @@ _log = logger_of("rules")
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """A file as it was when it was read.
-
-    Attributes:
-        mark: changes with the file.
-    """
+    """The groups of a file; `mark` changes when the file does."""
 
     mark: tuple[int, int, int]
     groups: Sequence[NamedGroup]
@@ -56,8 +52,8 @@ class _Read:
 class RuleFiles:
     """The groups in files, `<directory>/<tenant>/<namespace>`, as Prometheus has them.
 
-    The directory need not exist. A file that can not be read harms only itself: what
-    was read of it before stays.
+    The directory need not exist. If a file cannot be read, the groups that were last
+    read from it stay in force.
     """
 
     def __init__(self, folder: Path | None) -> None:
@@ -86,7 +82,7 @@ class RuleFiles:
 
 
 def _read_of(path: Path, known: _Read | None) -> _Read | None:
-    """Return a file as it is now, as it was if it can not be read; None if gone."""
+    """Return the file's groups; the known ones if it is invalid, None if it is gone."""
     mark = (0, 0, 0)  # of no file
     try:
         found = path.stat()
@@ -137,23 +133,12 @@ READS_MAX = 10
 _HASH_CHARS = 32
 
 
-def rules_prefix(tenant: str) -> str:
-    """Return what the keys of all groups of a tenant, and no others, start with."""
-    return prefix_of(tenant, "rules")
-
-
-def namespace_prefix(tenant: str, namespace: str) -> str:
-    """Return what the keys of all groups of a namespace start with."""
-    return f"{rules_prefix(tenant)}{_part_of(namespace)}/"
-
-
-def group_prefix(tenant: str, namespace: str, name: str) -> str:
-    """Return what the keys of all versions of a group start with."""
-    return f"{namespace_prefix(tenant, namespace)}{_part_of(name)}/"
-
-
-def _part_of(name: str) -> str:
-    return sha256(name.encode()).hexdigest()[:_HASH_CHARS]
+def key_prefix(
+    tenant: str, *names: str, kind: Literal["rules", "alerts"] = "rules"
+) -> str:
+    """Return the prefix of all groups of a tenant, of a namespace, or of one group."""
+    hashes = (sha256(name.encode()).hexdigest()[:_HASH_CHARS] for name in names)
+    return prefix_of(tenant, kind) + "".join(f"{each}/" for each in hashes)
 
 
 def newest_of(keys: Iterable[str]) -> Mapping[str, str]:
@@ -170,15 +155,13 @@ class StoredGroup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RuleStore:
-    """Reads and writes them; for several threads.
+    """Reads and writes rule groups; may be used from several threads.
 
-    Objects never change, so those that were read are kept as long as they are listed:
-    a group that did not change is the same object as before. Every verb raises
-    Unavailable where the store can not be read or written now.
+    Objects never change, so they are cached as long as they are listed. Every method
+    may raise Unavailable. Changing a namespace that is a file raises RequestRejected.
 
     Args:
-        folder: of files with more groups, which can only be read; None for none. A file
-            is a whole namespace.
+        folder: of read-only files with more groups, a namespace each; None for none.
     """
 
     def __init__(self, store: ObjectStore, folder: Path | None = None) -> None:
@@ -187,9 +170,7 @@ class RuleStore:
         self._read: dict[str, dict[str, NamedGroup | None]] = {}
 
     def tenants(self) -> Sequence[str]:
-        """Return the tenants that have anything; which of them have groups is told by
-        `groups`, at the price of one more request each.
-        """
+        """Return all tenants, including those that have logs but no groups."""
         stored = map(unquote, self._store.folders(""))
         return sorted({*stored, *self._files.tenants()})
 
@@ -203,7 +184,7 @@ class RuleStore:
     def _stored(self, tenant: str) -> Iterable[NamedGroup | None]:
         known = self._read.get(tenant, {})
         read: dict[str, NamedGroup | None] = {}
-        for prefix, key in newest_of(self._store.list(rules_prefix(tenant))).items():
+        for prefix, key in newest_of(self._store.list(key_prefix(tenant))).items():
             read[key] = known[key] if key in known else self._read_newest(prefix)
         self._read[tenant] = read
         if not read:
@@ -215,18 +196,15 @@ class RuleStore:
         filed = [e for e in self._files.groups(tenant) if e.namespace == namespace]
         if filed:
             return next((e.group for e in filed if e.group.name == name), None)
-        found = self._read_newest(group_prefix(tenant, namespace, name))
+        found = self._read_newest(key_prefix(tenant, namespace, name))
         return found.group if found else None
 
     def put(
         self, tenant: str, namespace: str, group: RuleGroup, *, now_ns: int
     ) -> None:
-        """Store a group in the place of the one with its name.
-
-        Raises: RequestRejected where groups can only be read.
-        """
+        """Store a group in the place of the one with its name."""
         self._check_not_filed(tenant, namespace)
-        prefix = group_prefix(tenant, namespace, group.name)
+        prefix = key_prefix(tenant, namespace, group.name)
         versions = sorted(self._store.list(prefix))
         ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
         stored = StoredGroup(namespace=namespace, group=group)
@@ -235,20 +213,14 @@ class RuleStore:
             self._store.delete(old)
 
     def delete(self, tenant: str, namespace: str, name: str) -> bool:
-        """Delete a group; return whether it was there.
-
-        Raises: RequestRejected where groups can only be read.
-        """
+        """Delete a group; return whether it was there."""
         self._check_not_filed(tenant, namespace)
-        return self._delete(group_prefix(tenant, namespace, name))
+        return self._delete(key_prefix(tenant, namespace, name))
 
     def delete_namespace(self, tenant: str, namespace: str) -> bool:
-        """Delete all groups of a namespace; return whether there were any.
-
-        Raises: RequestRejected where groups can only be read.
-        """
+        """Delete all groups of a namespace; return whether there were any."""
         self._check_not_filed(tenant, namespace)
-        return self._delete(namespace_prefix(tenant, namespace))
+        return self._delete(key_prefix(tenant, namespace))
 
     def _check_not_filed(self, tenant: str, namespace: str) -> None:
         if any(each.namespace == namespace for each in self._files.groups(tenant)):
@@ -269,18 +241,14 @@ class RuleStore:
             key = max(self._store.list(prefix), default=None)
             if key is None:
                 return None
-            # What is not there any more was deleted, or replaced several times.
-            with suppress(ObjectNotFound):
-                return _decoded(key, self._store.get(key))
+            try:
+                return decode_group(self._store.get(key))
+            except ObjectNotFound:
+                continue  # deleted or replaced since it was listed
+            except CorruptData as error:
+                _log.error("rule group can not be read", key=key, error=str(error))
+                return None
         raise Unavailable(f"{prefix} changed {READS_MAX} times while it was read")
-
-
-def _decoded(key: str, data: bytes) -> NamedGroup | None:
-    try:
-        return decode_group(data)
-    except CorruptData as error:
-        _log.error("rule group can not be read", key=key, error=str(error))
-        return None
 
 
 def decode_group(data: bytes) -> NamedGroup:

@@ -3,11 +3,9 @@
 import ipaddress
 import math
 import re
-from collections.abc import Sequence
 from datetime import UTC
-from urllib.parse import urlsplit
 
-from loki_py.logql.literals import parse_float, parse_prometheus_duration
+from loki_py.logql.literals import parse_float, parse_prometheus_duration, print_float
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import NS, GoTime
@@ -29,7 +27,6 @@ _SECONDS_MAX = 2**63 / NS
 
 
 def _number(value: Value) -> float:
-    """Return a value as a number."""
     match value:
         case Duration():
             return int(value) / NS
@@ -43,10 +40,8 @@ def _number(value: Value) -> float:
 
 
 def _shown(number: float) -> str:
-    """Return a number with four digits that count."""
-    if math.isinf(number):
-        return "+Inf" if number > 0 else "-Inf"
-    return "NaN" if math.isnan(number) else f"{number:.4g}"
+    """Return a number with four significant digits."""
+    return f"{number:.4g}" if math.isfinite(number) else print_float(number)
 
 
 def _scaled(number: float, prefixes: str, factor: float) -> tuple[float, str]:
@@ -96,16 +91,12 @@ def _humanized_duration(value: Value) -> str:
     return ("-" if number < 0 else "") + " ".join(parts[first:])
 
 
-def _humanized_share(value: Value) -> str:
-    return f"{_shown(_number(value) * 100)}%"
-
-
 def _time_of(value: Value) -> GoTime:
     number = _number(value)
     if not abs(number) < _SECONDS_MAX:
         raise CallFailed(f"{_shown(number)} is no time")
     whole = math.floor(number)
-    # Milliseconds are as exact as numbers of seconds are in our days.
+    # Rounded to milliseconds: a float cannot hold today's times much more exactly.
     return GoTime(whole * NS + round((number - whole) * 1000) * (NS // 1000), UTC)
 
 
@@ -171,7 +162,7 @@ def _link(tab: int) -> Signature:
 SAMPLE = "*template.sample"
 """The type of what `query` returns a list of, with `Labels` and `Value`."""
 
-_OF_EVERY_ALERT = {
+ALERT_FUNCTIONS = {
     **BUILTINS,
     "args": Signature(
         "*a", lambda *values: {f"arg{n}": each for n, each in enumerate(values)}
@@ -186,7 +177,7 @@ _OF_EVERY_ALERT = {
     "humanize": Signature("a", _humanized),
     "humanize1024": Signature("a", _humanized_1024),
     "humanizeDuration": Signature("a", _humanized_duration),
-    "humanizePercentage": Signature("a", _humanized_share),
+    "humanizePercentage": Signature("a", lambda v: f"{_shown(_number(v) * 100)}%"),
     "humanizeTimestamp": Signature("a", _humanized_time),
     "toTime": Signature("a", _time_of, returns=GoTime),
     "toDuration": Signature("a", _duration_of, returns=Duration),
@@ -207,23 +198,3 @@ _OF_EVERY_ALERT = {
     "graphLink": _link(0),
     "tableLink": _link(1),
 }
-
-NAMES: Sequence[str] = (*_OF_EVERY_ALERT, "query", "now", "externalURL", "pathPrefix")
-"""Everything that a template of an alert may call."""
-
-
-def functions_at(
-    query: Signature, *, external_url: str, at_ns: int
-) -> dict[str, Signature]:
-    """Return the functions of an evaluation, by name.
-
-    Args:
-        query: returns records of type SAMPLE.
-    """
-    return {
-        **_OF_EVERY_ALERT,
-        "query": query,
-        "now": Signature("", lambda: at_ns // 1_000_000 / 1000),
-        "externalURL": Signature("", lambda: external_url),
-        "pathPrefix": Signature("", lambda: urlsplit(external_url).path),
-    }

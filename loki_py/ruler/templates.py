@@ -7,6 +7,7 @@ does I/O; `query` calls what the caller gave, on the thread that expands the tem
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from functools import lru_cache
+from urllib.parse import urlsplit
 
 from loki_py.errors import LokiError
 from loki_py.logql.template.errors import CallFailed, TemplateError, TemplateInvalid
@@ -17,19 +18,22 @@ from loki_py.logql.template.template import Execution
 from loki_py.logql.template.values import Record, TextMap, Value
 from loki_py.model.results import Labels
 from loki_py.model.values import dataclass
-from loki_py.ruler.template_functions import NAMES, SAMPLE, functions_at
+from loki_py.ruler.template_functions import ALERT_FUNCTIONS, SAMPLE
 
 _VARIABLES = (
     "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}"
     "{{$externalURL := .ExternalURL}}{{$value := .Value}}"
 )
-"""What stands before each text, as in Prometheus; places in errors count it."""
+"""Prepended to each text, as in Prometheus; columns in errors include it."""
 
 _DATA = (
     "struct { Labels map[string]string; ExternalLabels map[string]string; "
     "ExternalURL string; Value interface {} }"
 )
 _TREES_MAX = 4096
+_NAMES = (*ALERT_FUNCTIONS, "query", "now", "externalURL", "pathPrefix")
+_NAME_PREFIX = "__alert_"
+"""In errors, a template is called by this and the name of its rule."""
 QUERIES_MAX = 1_000
 """Different queries that the templates of a rule may ask for all its alerts."""
 
@@ -70,7 +74,7 @@ class Texts:
     def expanded(
         self, texts: Mapping[str, str], labels: Labels, value: float
     ) -> dict[str, str]:
-        """Return the texts by the same names; one that fails says why."""
+        """Return the expanded texts by name; if one fails, its error is the text."""
         if not any("{{" in text for text in texts.values()):
             return dict(texts)
         around = self.surroundings
@@ -83,20 +87,18 @@ class Texts:
                 "Value": value,
             },
         )
-        functions = functions_at(
-            Signature("s", self._found),
-            external_url=around.external_url,
-            at_ns=self.at_ns,
-        )
+        functions = {
+            **ALERT_FUNCTIONS,
+            "query": Signature("s", self._found),
+            "now": Signature("", lambda: self.at_ns // 1_000_000 / 1000),
+            "externalURL": Signature("", lambda: around.external_url),
+            "pathPrefix": Signature("", lambda: urlsplit(around.external_url).path),
+        }
         return {
             name: self._expanded(text, data, functions) for name, text in texts.items()
         }
 
     def _found(self, query: str) -> Value:
-        """Return what a query finds.
-
-        Raises: CallFailed.
-        """
         if query not in self.asked:
             if len(self.asked) >= QUERIES_MAX:
                 raise CallFailed(f"more than {QUERIES_MAX} queries")
@@ -123,7 +125,7 @@ class Texts:
     def _expanded(
         self, text: str, data: Record, functions: Mapping[str, Signature]
     ) -> str:
-        name = template_name(self.rule)
+        name = _NAME_PREFIX + self.rule
         try:
             return Execution(_parsed(text, name), functions).text(data)
         except TemplateInvalid as error:
@@ -133,19 +135,11 @@ class Texts:
         return f"<error expanding template: {told}>"
 
 
-def template_name(rule: str) -> str:
-    """Return the name of a rule's templates in errors."""
-    return f"__alert_{rule}"
-
-
 def check_template(text: str, *, rule: str) -> None:
-    """Refuse a text that is no template.
-
-    Raises: TemplateInvalid.
-    """
-    _parsed(text, template_name(rule))
+    """Raise TemplateInvalid if the text is not a valid template."""
+    _parsed(text, _NAME_PREFIX + rule)
 
 
 @lru_cache(maxsize=_TREES_MAX)
 def _parsed(text: str, name: str) -> Tree:
-    return parse_template(_VARIABLES + text, name=name, functions=NAMES)
+    return parse_template(_VARIABLES + text, name=name, functions=_NAMES)

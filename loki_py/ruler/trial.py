@@ -1,12 +1,13 @@
 """Try a group of rules over past hours: when would it have fired, what does it cost?
 
-A range query gives what an instant query would have found at each evaluation. Where it
-fails, its halves are asked, down to the evaluations that fail.
+A range query gives what an instant query would have found at each evaluation. If it
+fails, its range is halved until the evaluations that fail are found.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
+from functools import partial
 from typing import Protocol, TypeAlias
 
 import numpy as np
@@ -16,12 +17,11 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.model.results import Data, Labels, Matrix
 from loki_py.model.values import dataclass
-from loki_py.ruler.alerts import Alert, AlertPolicy, Alerts, AlertState, RuleFailed
+from loki_py.ruler.alerts import Alert, Alerts, AlertState, RuleFailed
 from loki_py.ruler.evaluation import (
     NOT_A_VECTOR,
     AlertRule,
     Sample,
-    labels_of,
     recorded,
 )
 from loki_py.ruler.groups import Rule, RuleGroup
@@ -29,21 +29,21 @@ from loki_py.ruler.templates import Surroundings, Texts
 from loki_py.runtime.tasks import in_own_thread
 
 EVALUATIONS_MAX = 11_000
-"""Of each rule."""
+"""The most evaluations of a rule."""
 
 VALUES_MAX = 200_000
-"""That a rule may find in all evaluations together."""
+"""The most values that a rule may find in all evaluations together."""
 
 FAILURES_MAX = 30
 """Queries that may fail before the rest of a rule's evaluations count as failed."""
 
 FIRINGS_MAX = 1_000
-"""Alerts of a rule that are told; the others are only counted."""
+"""Alerts of a rule that are listed; the others are only counted."""
 
 
 @dataclass(frozen=True, slots=True)
 class RunCost:
-    """What the evaluation of a rule costs that finds most."""
+    """The cost of a rule's evaluation with the largest result."""
 
     duration_ns: int = 0
     read_bytes: int = 0
@@ -51,23 +51,15 @@ class RunCost:
 
 
 class Answers(Protocol):
-    """Answers metric queries under the limits of their tenant."""
+    """Answers metric queries under the limits of their tenant; raises LokiError."""
 
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
     ) -> Data:
-        """Return what a query finds from start to end, both included.
-
-        Raises: RequestRejected, Unavailable.
-        """
-        ...
+        """Return what a query finds from start to end, both included."""
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
-        """Return what it costs to ask once.
-
-        Raises: RequestRejected, Unavailable.
-        """
-        ...
+        """Return what it costs to ask once."""
 
 
 Found: TypeAlias = Mapping[int, Sequence[Sample] | str]
@@ -84,7 +76,7 @@ class TriedRule:
         error: why it would have failed first.
         series_count: different series that it would have recorded.
         pending_count: alerts that were gone before they fired.
-        firings: alerts that fired, as they were when they began or ended to.
+        firings: alerts that fired, in their last state.
         firings_count: how many there were.
     """
 
@@ -127,26 +119,19 @@ class RuleTrials:
     async def _tried(
         self, tenant: str, group: RuleGroup, rule: Rule, times: range
     ) -> TriedRule:
-        asked = range(
-            times.start - group.query_offset_ns,
-            times.stop - group.query_offset_ns,
-            times.step,
-        )
+        offset_ns = group.query_offset_ns
+        asked = range(times.start - offset_ns, times.stop - offset_ns, times.step)
         cost = RunCost()
         if isinstance(parse(rule.expr), ast.LogQuery):
             found: Found = dict.fromkeys(asked, NOT_A_VECTOR)
         else:
             found = await self._found(tenant, rule.expr, asked)
-            with suppress(RequestRejected):  # as `found` tells
+            with suppress(RequestRejected):  # `found` has the error
                 most_ns = max(asked, key=lambda at_ns: _size_of(found[at_ns]))
                 cost = await self.answers.cost(tenant, rule.expr, at_ns=most_ns)
-        by_time = {
-            at_ns: found[asked_ns] for at_ns, asked_ns in zip(times, asked, strict=True)
-        }
-        tried = await in_own_thread(
-            lambda: _replayed(group, rule, by_time, self.surroundings),
-            name="rule-trial",
-        )
+        by_time = {at_ns: found[at_ns - offset_ns] for at_ns in times}
+        replay = partial(_replayed, group, rule, by_time, self.surroundings)
+        tried = await in_own_thread(replay, name="rule-trial")
         tried.cost = cost
         return tried
 
@@ -161,11 +146,7 @@ class RuleTrials:
             part = waiting.pop()
             try:
                 data = await self.answers.over(
-                    tenant,
-                    query,
-                    start_ns=part[0],
-                    end_ns=part[-1],
-                    step_ns=part.step,
+                    tenant, query, start_ns=part[0], end_ns=part[-1], step_ns=part.step
                 )
             except RequestRejected as error:
                 failures += 1
@@ -223,9 +204,7 @@ def _replayed(
 ) -> TriedRule:
     """Return what a rule would have made of what its query finds."""
     tried = TriedRule(rule, len(found))
-    labels = labels_of(group, rule)
-    policy = AlertPolicy(rule.for_ns, rule.keep_firing_for_ns, group.limit)
-    alerting = AlertRule(rule.alert, labels, rule.annotations, policy)
+    labels, alerting = group.labels_of(rule), AlertRule.of(group, rule)
     series: set[Labels] = set()
     alerts: Alerts = {}
     for at_ns, samples in found.items():

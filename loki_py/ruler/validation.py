@@ -1,7 +1,4 @@
-"""Which groups of rules are refused, with Loki's texts.
-
-Pure.
-"""
+"""Validate rule groups, with Loki's error texts. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -10,12 +7,11 @@ from loki_py.config.limits import Limits
 from loki_py.errors import QueryInvalid, ValidationFailed
 from loki_py.logql.parser import parse
 from loki_py.logql.template.errors import TemplateInvalid
-from loki_py.model.labels import quote
+from loki_py.model.labels import NAME_PATTERN, quote
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.templates import check_template
 
 _SERIES_NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
-_LABEL_NAME = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 
 
 def check_groups(groups: Sequence[RuleGroup]) -> None:
@@ -39,10 +35,9 @@ def check_groups(groups: Sequence[RuleGroup]) -> None:
 
 def _faults_of(rule: Rule, group: str) -> Iterator[str]:
     """Yield what is wrong with a rule, in Loki's order."""
-    name = rule.record or rule.alert
     if rule.record and rule.alert:
         yield "only one of 'record' and 'alert' must be set"
-    if not name:
+    if not rule.name:
         yield "one of 'record' or 'alert' must be set"
     if not rule.expr:
         yield "field 'expr' must be set in rule"
@@ -50,7 +45,7 @@ def _faults_of(rule: Rule, group: str) -> Iterator[str]:
         parse(rule.expr)
     except QueryInvalid as error:
         kind = "record" if rule.record else "alert"
-        where = f"for {kind} '{name}' in group '{group}'"
+        where = f"for {kind} '{rule.name}' in group '{group}'"
         yield f"could not parse expression {where}: {error}"
     if rule.record:
         yield from _record_faults_of(rule)
@@ -70,10 +65,10 @@ def _record_faults_of(rule: Rule) -> Iterator[str]:
 
 def _name_faults_of(rule: Rule) -> Iterator[str]:
     for name in rule.labels:
-        if not _LABEL_NAME.fullmatch(name) or name == "__name__":
+        if not NAME_PATTERN.fullmatch(name) or name == "__name__":
             yield f"invalid label name: {name}"
     for name in rule.annotations:
-        if not _LABEL_NAME.fullmatch(name):
+        if not NAME_PATTERN.fullmatch(name):
             yield f"invalid annotation name: {name}"
 
 

@@ -50,14 +50,7 @@ def print_namespaces(groups: Iterable[NamedGroup]) -> str:
 
 
 def print_group(group: RuleGroup) -> str:
-    """Return one group."""
     return _text_of(_group_values(group))
-
-
-def print_file(groups: Iterable[RuleGroup], *, namespace: str = "") -> str:
-    """Return a file of groups, as `yaml_reading.read_file` reads it."""
-    named = {"namespace": namespace} if namespace else {}
-    return _text_of({**named, "groups": [_group_values(each) for each in groups]})
 
 
 def _group_values(group: RuleGroup) -> Values:
@@ -143,7 +136,7 @@ def _may_be_block(text: str) -> bool:
 
 
 def _hints(text: str, indent: int) -> str:
-    """Return what says where the lines of a block begin, and how it ends."""
+    """Return the indentation and chomping indicators of a block scalar."""
     begins = str(indent) if text[0] in " \t\n" else ""
     if not text.endswith("\n"):
         return f"{begins}-"

@@ -1,10 +1,11 @@
 """Read groups of rules from YAML, as Loki's API and Prometheus's files have them.
 
 Scalars keep their text, because YAML's types are not those of rules: a group may be
-named 12. Pure.
+named 12. The `read_` functions raise RulesUnreadable. Pure.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, TypeAlias, TypeVar
 
 import yaml
@@ -42,8 +43,8 @@ class RulesUnreadable(ValidationFailed):
 class _Composer(Composer):
     """Makes nodes of the events of a text.
 
-    libyaml's own nodes are not used: they take the time of a square for deep nesting,
-    and end the process at some depth.
+    libyaml's own nodes are not used: with deep nesting they take quadratic time, and at
+    some depth they crash the process.
     """
 
     def __init__(self, text: str) -> None:
@@ -61,7 +62,7 @@ class _Composer(Composer):
         return self.compose_node(None, None)
 
     def compose_node(self, parent: Any, index: Any) -> Any:
-        """Let an anchor stand for another node from here on."""
+        """Allow an anchor to be defined again."""
         if not self.check_event(yaml.AliasEvent):
             self.anchors.pop(self.peek_event().anchor, None)
         return super().compose_node(parent, index)
@@ -86,29 +87,19 @@ def unreadable(place: Any, problem: str) -> RulesUnreadable:
 
 @dataclass(frozen=True, slots=True)
 class RuleFile:
-    """A file of groups.
+    """A file of groups; `namespace` is "" if the file names none."""
 
-    Attributes:
-        namespace: that the file names; "" if it names none.
-    """
-
-    namespace: str
-    groups: tuple[RuleGroup, ...]
+    namespace: str = ""
+    groups: tuple[RuleGroup, ...] = ()
 
 
 def read_group(text: str) -> RuleGroup:
-    """Return the group that a request has; keys that no group has are ignored.
-
-    Raises: RulesUnreadable.
-    """
+    """Return the group that a request has; keys that no group has are ignored."""
     return _read(_Reader(allows_unknown=True).group, text)
 
 
 def read_file(text: str) -> RuleFile:
-    """Return the groups of a file, in which unknown keys are errors.
-
-    Raises: RulesUnreadable.
-    """
+    """Return the groups of a file, in which unknown keys are errors."""
     return _read(_Reader(allows_unknown=False).file, text)
 
 
@@ -133,10 +124,7 @@ def read_named(text: str, *, namespace: str) -> Sequence[NamedGroup]:
 
 
 def read_namespaces(text: str) -> Sequence[NamedGroup]:
-    """Return the groups that the API lists below the names of their namespaces.
-
-    Raises: RulesUnreadable.
-    """
+    """Return the groups that the API lists below the names of their namespaces."""
     return _read(_Reader(allows_unknown=True).namespaces, text)
 
 
@@ -183,7 +171,7 @@ class _Reader:
             "namespace": ("namespace", self._text),
             "groups": ("groups", lambda each: tuple(map(self.group, _items(each)))),
         }
-        return RuleFile(**{"namespace": "", "groups": (), **self._values(node, keys)})
+        return RuleFile(**self._values(node, keys))
 
     def namespaces(self, node: Node) -> Sequence[NamedGroup]:
         return [
@@ -290,17 +278,9 @@ def _items(node: Node) -> Sequence[Node]:
 
 
 def _whole(node: Node) -> int:
-    """Return a whole number, and another one without what follows its point."""
-    if (
-        isinstance(node, ScalarNode)
-        and node.tag == _PLAIN
-        and len(node.value) < _DIGITS_MAX
-    ):
-        try:
-            value = int(float(node.value))
-        except (ValueError, OverflowError):
-            pass
-        else:
-            if abs(value) < _WHOLE_MAX:
+    """Return a whole number; a fraction is cut off."""
+    if node.tag == _PLAIN and len(node.value) < _DIGITS_MAX:
+        with suppress(ValueError, OverflowError, TypeError):
+            if abs(value := int(float(node.value))) < _WHOLE_MAX:
                 return value
     raise unreadable(node, "not a whole number")

@@ -7,16 +7,14 @@ import pytest
 
 from loki_py.errors import CorruptData
 from loki_py.ruler.alert_store import (
-    RESTART_NS,
     AlertStore,
-    Outage,
-    alerts_of,
     alerts_prefix,
     decode_alerts,
     encode_alerts,
-    rule_id,
+    stored_rules,
 )
-from loki_py.ruler.alerts import Alert, AlertPolicy
+from loki_py.ruler.alerts import RESTART_NS, Alert, AlertPolicy, after_outage
+from loki_py.ruler.groups import rule_id
 from tests.fakes.format_pages import FORMATS
 from tests.fakes.memory_store import MemoryStore
 
@@ -24,6 +22,10 @@ S = 1_000_000_000
 START_NS = 1_700_000_000 * S
 FOR_20_M = AlertPolicy(for_ns=1200 * S)
 PAGE = rule_id("ManyErrors", {"severity": "page"})
+
+
+def alerts_of(stored, ids):
+    return [{a.labels: a for a in rule.alerts} for rule in stored_rules(stored, ids)]
 
 
 def alert(number=0, **times):
@@ -79,41 +81,41 @@ def test_object_that_is_cut_or_of_another_version_is_refused():
         decode_alerts(b'{"at_ns":1,"version":2}')
 
 
-def after_outage(alerts, seconds, policy=FOR_20_M):
-    outage = Outage(START_NS + 60 * S, START_NS + (60 + seconds) * S)
-    return outage.after(alerts, policy, grace_ns=600 * S, tolerated_ns=3600 * S)
+def after_down(alerts, seconds, policy=FOR_20_M):
+    outage = range(START_NS + 60 * S, START_NS + (60 + seconds) * S)
+    return after_outage(alerts, policy, outage, grace_ns=600 * S, tolerated_ns=3600 * S)
 
 
 def test_restart_changes_no_alert():
     alerts = by_labels(FIRING, alert(1))
 
-    assert after_outage(alerts, RESTART_NS // S) == alerts
+    assert after_down(alerts, RESTART_NS // S) == alerts
 
 
 def test_longer_outage_is_no_time_that_an_alert_was_pending():
     pending = alert(1)
-    [changed] = after_outage(by_labels(pending), 1800).values()
+    [changed] = after_down(by_labels(pending), 1800).values()
     assert changed.active_ns == pending.active_ns + 1800 * S
 
     firing = by_labels(FIRING)
-    assert after_outage(firing, 1800) == firing
+    assert after_down(firing, 1800) == firing
 
 
 def test_alert_stays_pending_for_a_while_after_an_outage():
     nearly = replace(alert(1), active_ns=START_NS - 1100 * S)
     until_ns = START_NS + 1860 * S
 
-    [changed] = after_outage(by_labels(nearly), 1800).values()
+    [changed] = after_down(by_labels(nearly), 1800).values()
     assert changed.active_ns + FOR_20_M.for_ns == until_ns + 600 * S
 
     # A shorter `for` begins anew.
     short = AlertPolicy(for_ns=60 * S)
-    [changed] = after_outage(by_labels(nearly), 1800, short).values()
+    [changed] = after_down(by_labels(nearly), 1800, short).values()
     assert changed.active_ns == until_ns
 
 
 def test_alerts_begin_anew_after_an_outage_that_is_too_long():
-    assert after_outage(by_labels(FIRING, alert(1)), 3601) == {}
+    assert after_down(by_labels(FIRING, alert(1)), 3601) == {}
 
 
 def test_newest_object_of_a_group_counts_and_is_the_only_one():

@@ -10,7 +10,7 @@ from loki_py.errors import LimitExceeded
 from loki_py.model.results import Vector
 from loki_py.ruler.alert_store import decode_alerts, encode_alerts
 from loki_py.ruler.alerts import AlertState
-from loki_py.ruler.group_run import GroupRun
+from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 from loki_py.runtime.clock import ManualClock
 
@@ -33,6 +33,7 @@ class World:
         self.told = []
         self.samples = []
         self.forgotten = []
+        self.released = []
 
     async def ask(self, tenant, query, at_ns):
         self.asked.append((tenant, query, at_ns))
@@ -52,10 +53,15 @@ class World:
     async def forget(self, tenant):
         self.forgotten.append(tenant)
 
+    def release(self, tenant):
+        self.released.append(tenant)
+
     def run(self, *rules, **options):
         group = RuleGroup("g", rules=rules, **options)
         return GroupRun(
-            "t", NamedGroup("ns", group), CONFIG, self.ask, self, self, ManualClock()
+            "t",
+            NamedGroup("ns", group),
+            Evaluator(CONFIG, self.ask, self, self, ManualClock()),
         )
 
 
@@ -161,7 +167,7 @@ async def test_alert_of_a_rule_that_fails_is_not_resolved(world):
 
 def restarted(world, run, *rules, seconds=1):
     """Return the group in another process, as it finds it."""
-    data = encode_alerts(T0, [(rule.id, rule.alerts, "") for rule in run.rules])
+    data = encode_alerts(T0, [(key, rule.alerts, "") for key, rule in run.by_id()])
     later = world.run(*rules)
     later.take_up(decode_alerts(data), now_ns=T0 + seconds * S)
     return later
@@ -230,9 +236,20 @@ async def test_templates_do_not_ask_for_ever(world):
     world.found["vector(2)"] = [SHOP]
     text = "{{ range $n := 9 }}{{ query (printf `vector(%d)` $n) | len }}{{ end }}"
     run = world.run(replace(ALERT, annotations={"a": text}))
-    run._ask, run._clock = ask, clock
+    run._evaluator, run.clock = replace(run._evaluator, ask=ask), clock
     await run.evaluate(T0)
 
     [(_, told)] = world.told[0].annotations
     assert "templates take longer than 60.0 s" in told
     assert len(world.asked) == 3
+
+
+async def test_series_end_although_their_group_changes_twice_between_evaluations(world):
+    first, second, third = world.run(RECORD), world.run(), world.run()
+    world.found["vector(1)"] = [SHOP]
+    await first.evaluate(T0)
+    second.take_over(first)
+    third.take_over(second)
+    await third.evaluate(T0 + S)
+
+    assert world.samples[-1] == (T0 + S, {named("a:b", SHOP): None})

@@ -240,7 +240,7 @@ async def test_receiver_that_hangs_delays_no_other_tenant(
         hanging.hang()
         one = Writing(tmp_path, receiver.url)
         other = one.config.model_copy(update={"url": hanging.url})
-        one.writer._receivers_of = lambda t: {"p": other if t == "slow" else one.config}
+        one.writer.receivers_of = lambda t: {"p": other if t == "slow" else one.config}
         async with one:
             await one.write(1, tenant="slow")
             await one.write(2)
@@ -298,3 +298,29 @@ def test_samples_before_a_torn_end_are_read(tmp_path):
         path.write_bytes(whole[:size])
         parts = sample_files.read_parts(path)
         assert [part.at_ms for part in parts] == list(range(size * 3 // len(whole)))
+
+
+async def test_released_queue_sends_its_samples_and_leaves_nothing(tmp_path, receiver):
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
+        [queue] = writing.writer._queues.values()
+        writing.writer.release("t")
+        await asyncio.wait_for(queue._task, 10)
+
+        assert arrived(receiver) == [1]
+        assert writing.writer._queues == {}
+        assert not any(metric.samples for metric in writing.registry.collect())
+        assert not (tmp_path / "t" / "prom").exists()
+        await writing.write(2)
+
+    assert arrived(receiver) == [1, 2]
+
+
+async def test_released_queue_stays_if_its_tenant_writes_again(tmp_path, receiver):
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
+        writing.writer.release("t")
+        await writing.write(2)
+
+    assert arrived(receiver) == [1, 2]
+    assert writing.metric("storage_samples_total") == 2

@@ -20,7 +20,7 @@ from loki_py.ruler.alert_store import (
 )
 from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.catalog import RuleCatalog
-from loki_py.ruler.group_run import GroupRun
+from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
@@ -49,16 +49,18 @@ class Rulers:
         ruler = Ruler(
             RuleStore(self.objects),
             self.objects,
-            world.ask,
-            world,
-            world,
-            RulerConfig(
-                evaluation_ns=INTERVAL_NS,
-                resend_ns=S,
-                poll_ns=poll_ns,
-                disabled_tenants="off",
+            Evaluator(
+                RulerConfig(
+                    evaluation_ns=INTERVAL_NS,
+                    resend_ns=S,
+                    poll_ns=poll_ns,
+                    disabled_tenants="off",
+                ),
+                world.ask,
+                world,
+                world,
+                SystemClock(),
             ),
-            SystemClock(),
             GroupMetrics(registry),
             owns,
         )
@@ -188,6 +190,15 @@ async def test_nothing_is_kept_ready_for_a_tenant_whose_rules_are_gone(rulers, w
     await until(lambda: world.forgotten == ["t"])
 
     assert 'user="t"' not in exposed(ruler)
+    assert world.released == ["t"]
+
+
+async def test_group_that_moves_to_another_ruler_leaves_no_metrics(rulers, world):
+    rulers.put(RECORD)
+    ruler = await rulers.start(world, owns=lambda _: len(world.samples) < 2)
+    await until(lambda: world.forgotten == ["t"])
+
+    assert "rule_group=" not in exposed(ruler)
 
 
 async def test_tenant_that_is_not_served_has_no_evaluations(rulers, world):
@@ -340,7 +351,7 @@ async def test_other_rulers_tell_how_rules_are(rulers, world):
         None,
         SystemClock(),
         INTERVAL_NS,
-        other.tell,
+        None,
     )
 
     async with asyncio.timeout(10):

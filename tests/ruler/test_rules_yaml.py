@@ -5,8 +5,8 @@ import pytest
 import yaml
 from hypothesis import given
 
-from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.yaml_printing import in_order, print_file, print_group
+from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
+from loki_py.ruler.yaml_printing import in_order, print_group, print_namespaces
 from loki_py.ruler.yaml_reading import RuleFile, RulesUnreadable, read_file, read_group
 
 M = 60_000_000_000
@@ -100,8 +100,10 @@ def test_files_name_what_is_wrong_that_requests_ignore():
 def test_a_file_is_printed_as_it_is_read():
     groups = (RuleGroup("a"), read_group(FULL))
 
-    assert read_file(print_file(groups)) == RuleFile("", groups)
-    assert read_file(print_file(groups, namespace="b")) == RuleFile("b", groups)
+    text = print_namespaces(NamedGroup("groups", each) for each in groups)
+
+    assert read_file(text) == RuleFile("", groups)
+    assert read_file(f"namespace: b\n{text}") == RuleFile("b", groups)
     assert read_file("") == RuleFile("", ())
 
 
