@@ -1,73 +1,81 @@
-"""The commands that query a server, and `fmt`: their options, and what they call.
+"""The commands that ask a server, except `query` and `tail`; and `fmt`.
 
 Modules are imported by the commands that need them, so that each starts quickly.
 """
 
-import io
 import json
-import re
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated, Any
+from urllib.parse import quote
 
+import msgspec
 import typer
 
-from loki_py.cli.connection import Connection, path_of
-from loki_py.cli.inert import shown_json
+from loki_py.cli.ask import Asker, print_lines
+from loki_py.cli.connection import Connection
+from loki_py.cli.inert import read_text, shown, shown_json
 from loki_py.cli.options import (
     Coloured,
     Quiet,
     Span,
+    Stats,
     Timezone,
-    Told,
+    argument,
     has_colours,
     moment_of,
-    read_text,
+    option,
+    zone_of,
 )
-from loki_py.cli.query_commands import DEFAULT, JSONL, Output, check_output, query, tail
+from loki_py.cli.printing import Look, print_labels
+from loki_py.cli.push import push
+from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
+from loki_py.client.connection import API, QUERY, Params, path_of
+from loki_py.querier.texts import decimal_size_text
 
-if TYPE_CHECKING:
-    from loki_py.cli.ask import Asker
-
-PUSH_RETRIES = 10
-
-Query = Annotated[str, typer.Argument(metavar="QUERY", help="A stream selector.")]
-Limit = Annotated[int, typer.Option(min=1, help="Largest number of series.")]
-Step = Annotated[str, typer.Option(help="Length of an interval, such as 1m.")]
-TargetLabels = Annotated[
-    list[str] | None,
-    typer.Option("--targetLabels", help="Sum by these labels, not the query's."),
-]
-FieldLimit = Annotated[
-    int, typer.Option("--field-limit", "--limit", min=1, help="Most fields or values.")
-]
-LineLimit = Annotated[int, typer.Option(min=1, help="Lines searched for fields.")]
-ByLabel = Annotated[
-    bool, typer.Option("--aggregateByLabels", help="Sum by label name.")
-]
+Selector = Annotated[str, argument("A stream selector.", "QUERY")]
+Step = Annotated[str, option("Length of an interval, such as 1m.")]
 
 
 @dataclass(frozen=True, slots=True)
 class Volumes:
     """Options for the bytes of streams."""
 
-    limit: Limit = 30
-    target_labels: TargetLabels = None
-    by_label: ByLabel = False
+    limit: Annotated[int, option("Largest number of series.", min=1)] = 30
+    target_labels: Annotated[
+        list[str] | None,
+        option("Sum by these labels, not the query's.", "--targetLabels"),
+    ] = None
+    by_label: Annotated[bool, option("Sum by label name.", "--aggregateByLabels")] = (
+        False
+    )
+    quiet: Quiet = False
+    stats: Stats = False
 
-    def params(self) -> list[tuple[str, str]]:
-        params = [("limit", str(self.limit))]
+    def show(self, connection: Connection, route: str, params: Params) -> None:
+        params = [*params, ("limit", str(self.limit))]
         if self.target_labels:
             params.append(("targetLabels", ",".join(self.target_labels)))
-        return [*params, ("aggregateBy", "labels")] if self.by_label else params
+        if self.by_label:
+            params.append(("aggregateBy", "labels"))
+        asker = Asker(connection.client(), _look(), self.quiet, self.stats)
+        asker.samples(f"{API}/index/{route}", params)
+
+
+def _look(*, coloured: bool = False) -> Look:
+    return Look(has_colours=coloured or has_colours())
+
+
+def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> Any:
+    asker = Asker(connection.client(), _look(), quiet)
+    return msgspec.json.decode(asker.get(f"{API}/{route}", params))
 
 
 def compact(
     *,
     closed: Annotated[
-        bool, typer.Option("--closed", help="Also days that are not over yet.")
+        bool, option("Also days that are not over yet.", "--closed")
     ] = False,
     connection: Connection,
 ) -> None:
@@ -84,184 +92,127 @@ def compact(
 
 
 def instant_query(
-    logql: Annotated[str, typer.Argument(metavar="QUERY", help="A metric query.")],
+    logql: Annotated[str, argument("A metric query.", "QUERY")],
     *,
     limit: Annotated[
-        int,
-        typer.Option(min=1, help="Accepted as logcli does; does not limit samples."),
+        int, option("Accepted as logcli does; does not limit samples.", min=1)
     ] = 30,
-    now: Annotated[str, typer.Option("--now", help="RFC 3339 or unix time.")] = "",
+    now: Annotated[str, option("RFC 3339 or unix time.")] = "",
     timezone: Timezone = "Local",
     coloured: Coloured = False,
-    told: Told,
+    quiet: Quiet = False,
+    stats: Stats = False,
     connection: Connection,
 ) -> None:
     """Evaluate a LogQL metric query at one time."""
-    from loki_py.cli.ask import Asker  # noqa: PLC0415
-    from loki_py.cli.printing import Look  # noqa: PLC0415
-
     params = [("limit", str(limit)), ("query", logql)]
     if now:
-        params.append(("time", str(moment_of(now, "--now", timezone))))
-    look = Look(has_colours=coloured or has_colours())
-    asker = Asker(connection.answering(), look, quiet=told.quiet, has_stats=told.stats)
-    asker.instant_query(params)
+        params.append(("time", str(moment_of(now, "--now", zone_of(timezone)))))
+    look = _look(coloured=coloured)
+    Asker.of(connection, look, quiet=quiet, stats=stats).samples(QUERY, params)
 
 
 def labels(
-    name: Annotated[
-        str | None, typer.Argument(help="List this label's values.")
-    ] = None,
+    name: Annotated[str | None, argument("List this label's values.")] = None,
     *,
     span: Span,
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
     """List label names, or the values of one label."""
-    _asker_of(connection, Told(quiet)).labels(name, span.params())
+    route = f"label/{quote(name, safe='')}/values" if name else "labels"
+    found = _get(connection, route, span.params(), quiet=quiet)
+    print_lines(map(shown, found.get("data", ())))
 
 
 def series(
     matchers: Annotated[
-        list[str] | None,
-        typer.Argument(metavar="MATCHER…", help="Selectors; all streams without one."),
+        list[str] | None, argument("Selectors; all streams without one.", "MATCHER…")
     ] = None,
     *,
     span: Span,
-    analyze_labels: Annotated[
-        bool,
-        typer.Option("--analyze-labels", help="Count each label's values instead."),
+    analyze: Annotated[
+        bool, option("Count each label's values instead.", "--analyze-labels")
     ] = False,
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
     """List the label sets of streams."""
     params = span.params() + [("match[]", matcher) for matcher in matchers or ()]
-    _asker_of(connection, Told(quiet)).series(params, analyze=analyze_labels)
+    found = _get(connection, "series", params, quiet=quiet).get("data", ())
+    if analyze:
+        print_lines(map(shown, _analysis_of(found)))
+    else:
+        print_lines(sorted(print_labels(tuple(sorted(s.items()))) for s in found))
 
 
-def push(
-    files: Annotated[
-        list[Path] | None, typer.Argument(help="Standard input if not given, or if -.")
-    ] = None,
-    *,
-    label: Annotated[
-        list[str] | None, typer.Option("--label", "-l", help="name=value, repeatable.")
-    ] = None,
-    timestamp_regex: Annotated[
-        str, typer.Option(help="Finds the time: its first group, or the whole match.")
-    ] = "",
-    timestamp_format: Annotated[
-        str, typer.Option(help="For strptime. Default: RFC 3339 or unix time.")
-    ] = "",
-    encoding: Annotated[
-        str,
-        typer.Option(
-            help="Encoding of the input, such as cp1252. Default: UTF-8, or UTF-16"
-            " with a byte order mark."
-        ),
-    ] = "",
-    batch_lines: Annotated[
-        int, typer.Option(min=1, help="Most lines in a request.")
-    ] = 5_000,
-    batch_bytes: Annotated[
-        int, typer.Option(min=1, help="Most bytes; a longer line is sent alone.")
-    ] = 1 << 20,
-    quiet: Quiet = False,
-    connection: Connection,
-) -> None:
-    """Push the lines of files or standard input; each file is a stream."""
-    from loki_py.cli import push as pushing  # noqa: PLC0415
-
-    pattern = _pattern_of(timestamp_regex)
-    if timestamp_format and pattern is None:
-        raise typer.BadParameter(
-            "--timestamp-format needs --timestamp-regex, which finds a line's time"
-        )
-    _check_encoding(encoding)
-    inputs = pushing.inputs_of(files or (), _labels_of(label or ()))
-    refused = pushing.push_all(
-        inputs,
-        connection.client(retries_max=PUSH_RETRIES),
-        pushing.BatchSize(batch_bytes, batch_lines),
-        pattern=pattern,
-        time_format=timestamp_format,
-        encoding=encoding,
-        has_progress=not quiet and sys.stderr.isatty(),
-    )
-    raise typer.Exit(1 if refused else 0)
+def _analysis_of(found: Sequence[dict[str, str]]) -> list[str]:
+    """Return a table of labels: how many values each has, and in how many streams."""
+    values: dict[str, list[str]] = {}
+    for labels in found:
+        for name, value in labels.items():
+            values.setdefault(name, []).append(value)
+    ranked = sorted(values.items(), key=lambda item: -len(set(item[1])))
+    width = max([len("Label Name"), *map(len, values)]) + 2
+    lines = [
+        f"Total Streams:  {len(found)}",
+        f"Unique Labels:  {len(values)}",
+        "",
+        f"{'Label Name'.ljust(width)}Unique Values  Found In Streams",
+    ]
+    return lines + [
+        f"{name.ljust(width)}{len(set(held)):<15}{len(held)}" for name, held in ranked
+    ]
 
 
-def _pattern_of(timestamp_regex: str) -> "re.Pattern[str] | None":
-    try:
-        return re.compile(timestamp_regex) if timestamp_regex else None
-    except re.error as error:
-        raise typer.BadParameter(f"--timestamp-regex: {error}") from None
-
-
-def _check_encoding(name: str) -> None:
-    try:
-        io.TextIOWrapper(io.BytesIO(), name or "utf-8")  # refuses codecs of bytes
-    except LookupError as error:
-        raise typer.BadParameter(f"--encoding: {error}") from None
-
-
-def _labels_of(pairs: "tuple[str, ...] | list[str]") -> dict[str, str]:
-    labels = {}
-    for pair in pairs:
-        name, equals, value = pair.partition("=")
-        if not equals or not name:
-            raise typer.BadParameter(f"--label {pair!r} is not name=value")
-        labels[name] = value
-    return labels
+def print_size(size_bytes: int) -> str:
+    """Return a size as logcli prints it: `1.5kB`."""
+    return decimal_size_text(size_bytes).replace(" ", "")
 
 
 def stats(
-    query: Query, *, span: Span, quiet: Quiet = False, connection: Connection
+    query: Selector, *, span: Span, quiet: Quiet = False, connection: Connection
 ) -> None:
     """Print how many streams, chunks, entries and bytes a selector matches."""
-    _asker_of(connection, Told(quiet)).stats(span.params(query))
+    found = _get(connection, "index/stats", span.params(query), quiet=quiet)
+    print("{")
+    for name in ("bytes", "chunks", "streams", "entries"):
+        count = int(found.get(name) or 0)
+        text = print_size(count) if name == "bytes" else count
+        print(f"  {_look().blue(name)}: {text}")
+    print("}")
 
 
 def volume(
-    query: Query, *, span: Span, volumes: Volumes, told: Told, connection: Connection
+    query: Selector, *, span: Span, volumes: Volumes, connection: Connection
 ) -> None:
     """Print the bytes of streams, summed by labels."""
-    params = span.params(query) + volumes.params()
-    _asker_of(connection, told).volume("volume", params)
+    volumes.show(connection, "volume", span.params(query))
 
 
 def volume_range(
-    query: Query,
+    query: Selector,
     *,
     span: Span,
     step: Step = "1h",
     volumes: Volumes,
-    told: Told,
     connection: Connection,
 ) -> None:
     """Print the bytes of streams, summed by labels and interval."""
-    params = [*span.params(query), *volumes.params(), ("step", step)]
-    _asker_of(connection, told).volume("volume_range", params)
-
-
-def _asker_of(connection: Connection, told: Told) -> "Asker":
-    from loki_py.cli.ask import Asker  # noqa: PLC0415
-    from loki_py.cli.printing import Look  # noqa: PLC0415
-
-    look = Look(has_colours=has_colours())
-    return Asker(connection.client(), look, told.quiet, told.stats)
+    volumes.show(connection, "volume_range", [*span.params(query), ("step", step)])
 
 
 def detected_fields(
-    logql: Annotated[str, typer.Argument(metavar="QUERY", help="A log query.")],
-    field: Annotated[str, typer.Argument(help="List this field's values.")] = "",
+    logql: LogQuery,
+    field: Annotated[str, argument("List this field's values.")] = "",
     *,
     span: Span,
-    limit: FieldLimit = 100,
-    line_limit: LineLimit = 1000,
+    limit: Annotated[
+        int, option("Most fields or values.", "--field-limit", "--limit", min=1)
+    ] = 100,
+    line_limit: Annotated[int, option("Lines searched for fields.", min=1)] = 1000,
     step: Step = "",
-    output: Output = DEFAULT,
+    output: Output = "default",
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
@@ -271,22 +222,29 @@ def detected_fields(
     params += [("limit", str(limit)), ("line_limit", str(line_limit))]
     if step:
         params.append(("step", step))
-    asker = _asker_of(connection, Told(quiet))
-    asker.fields(field, params, is_json=output == JSONL)
+    route = f"field/{quote(field, safe='')}/values" if field else "fields"
+    answer = _get(connection, f"detected_{route}", params, quiet=quiet)
+    found = answer.get("values" if field else "fields") or ()
+    if field:
+        print_lines(map(shown, found))
+    elif output == "jsonl":
+        print_lines(shown_json(msgspec.json.encode(each).decode()) for each in found)
+    else:
+        keys, bold = ("label", "type", "cardinality"), _look().bold
+        cells = ([f"{k}: {bold(shown(str(each[k])))}" for k in keys] for each in found)
+        print_lines(sorted(map("\t\t".join, cells)))
 
 
 def fmt(
     logql: Annotated[
-        str,
-        typer.Argument(metavar="QUERY", help="Standard input if not given, or if -."),
+        str, argument("Standard input if not given, or if -.", "QUERY")
     ] = "-",
 ) -> None:
     """Format a LogQL query."""
-    from loki_py.logql.parser import parse_form  # noqa: PLC0415
-    from loki_py.logql.pretty import pretty  # noqa: PLC0415
+    from loki_py.logql import parser, pretty  # noqa: PLC0415  # slow to import
 
     text = read_text(None) if logql == "-" else logql
-    print(pretty(parse_form(text.strip())))
+    print(pretty.pretty(parser.parse_form(text.strip())))
 
 
 COMMANDS: Mapping[str, Callable[..., None]] = {

@@ -1,14 +1,13 @@
 """The connection to the server: its options, and the client that they make."""
 
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Any, Protocol
-from urllib.parse import urlencode
+from typing import Annotated, Any
 
 import typer
 
-from loki_py.cli.options import read_text
+from loki_py.cli.inert import read_text
+from loki_py.cli.options import option, usage_errors
 from loki_py.client.connection import (
     AUTHORIZATION,
     BACKOFF_S_MAX,
@@ -21,81 +20,17 @@ from loki_py.client.connection import (
 
 TIMEOUT_S = 300.0
 AGENT = "loki-py-cli"
-QUERY_RANGE = "/loki/api/v1/query_range"
-QUERY = "/loki/api/v1/query"
-
-
-class Answering(Protocol):
-    """Something that answers queries: a server, or this process."""
-
-    def get(self, path: str, params: Sequence[tuple[str, str]] = ()) -> bytes:
-        """Return the body of a successful answer.
-
-        Raises: LokiError.
-        """
-        ...
-
-    def url_of(self, path: str, params: Sequence[tuple[str, str]] = ()) -> str:
-        """Return the URL of a request, for messages."""
-        ...
-
-
-@dataclass(slots=True)
-class LokiClient:
-    """The client of one server, for use from several threads.
-
-    Attributes:
-        retries_max: how often a request is repeated if the server cannot be reached
-            or answers 429 or 5xx.
-    """
-
-    server: Server
-    retries_max: int = 0
-    _connections: Connections = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._connections = Connections(self.server)
-
-    def get(self, path: str, params: Sequence[tuple[str, str]] = ()) -> bytes:
-        return self._connections.request(
-            "GET", path_of(path, params), retries_max=self.retries_max
-        )
-
-    def post(self, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
-        return self._connections.request(
-            "POST", path, body=body, headers=headers, retries_max=self.retries_max
-        )
-
-    def send(self, method: str, path: str, params: Sequence[tuple[str, str]]) -> None:
-        """Send a request that has no body; it is not repeated.
-
-        Raises: RequestFailed.
-        """
-        self._connections.request(method, path_of(path, params))
-
-    def url_of(self, path: str, params: Sequence[tuple[str, str]] = ()) -> str:
-        return self.server.url.rstrip("/") + path_of(path, params)
-
-
-def path_of(path: str, params: Sequence[tuple[str, str]]) -> str:
-    return f"{path}?{urlencode(params)}" if params else path
 
 
 ADDRESS = "http://localhost:3100"
 
 
-def _option(name: str, environment: str | None, told: str, **more: Any) -> Any:
-    return typer.Option(
-        name,
-        envvar=environment,
-        help=told,
-        rich_help_panel="Connection",
-        show_default=bool(more.pop("shown", False)),
-        **more,
-    )
+def _option(name: str, environment: str | None, text: str, **more: Any) -> Any:
+    more.setdefault("show_default", False)
+    return option(text, name, envvar=environment, rich_help_panel="Connection", **more)
 
 
-_ADDR = _option("--addr", "LOKI_ADDR", "Address of the server.", shown=True)
+_ADDR = _option("--addr", "LOKI_ADDR", "Address of the server.", show_default=True)
 _ORG_ID = _option("--org-id", "LOKI_ORG_ID", "Tenant, sent as X-Scope-OrgID.")
 _USERNAME = _option("--username", "LOKI_USERNAME", "For HTTP basic authentication.")
 _PASSWORD = _option("--password", "LOKI_PASSWORD", "For HTTP basic authentication.")
@@ -148,24 +83,12 @@ class Connection:
     backoff_s_max: Annotated[float, _MOST] = BACKOFF_S_MAX
     stdin: Annotated[bool, _STDIN] = False
 
-    def client(self, *, retries_max: int = 0) -> LokiClient:
-        """Return the client.
-
-        Args:
-            retries_max: the default if `--retries` is not given.
-        """
+    def client(self, *, retries_max: int = 0) -> Connections:
+        """Return the client; `retries_max` is the default of `--retries`."""
         if self.stdin:
             raise typer.BadParameter("--stdin goes with query and instant-query only")
         retries = retries_max if self.retries < 0 else self.retries
-        return LokiClient(self._server(), retries)
-
-    def answering(self) -> "Answering":
-        """Return the client, or with `--stdin` what answers from standard input."""
-        if not self.stdin:
-            return self.client()
-        from loki_py.cli.stdin_client import StdinClient  # noqa: PLC0415  # slow
-
-        return StdinClient()
+        return Connections(self._server(), retries)
 
     def _server(self) -> Server:
         headers = {"User-Agent": AGENT}
@@ -176,15 +99,11 @@ class Connection:
         token = self.bearer_token
         if self.bearer_token_file is not None:
             token = read_text(self.bearer_token_file).strip()
-        files = {
-            "--ca-cert": self.ca_file,
-            "--cert": self.certificate,
-            "--key": self.key,
-        }
-        for option, name in files.items():
+        files = self.ca_file, self.certificate, self.key
+        for flag, name in zip(("--ca-cert", "--cert", "--key"), files, strict=True):
             if name and not Path(name).is_file():
-                raise typer.BadParameter(f"{option}: there is no file {name}")
-        try:
+                raise typer.BadParameter(f"{flag}: there is no file {name}")
+        with usage_errors():
             return Server(
                 self.address,
                 tenant=self.org_id or None,
@@ -201,5 +120,3 @@ class Connection:
                     self.backoff_s_min, max(self.backoff_s_min, self.backoff_s_max)
                 ),
             )
-        except ValueError as error:
-            raise typer.BadParameter(str(error)) from None

@@ -1,18 +1,17 @@
 """`loki-py delete`: delete lines, list what was deleted, and cancel it."""
 
-from collections.abc import Sequence
+import json
 from typing import Annotated
 
 import typer
 
 from loki_py.cli.connection import Connection
-from loki_py.cli.options import From, Timezone, To, bounds_of, expanded
+from loki_py.cli.inspect_commands import print_rows
+from loki_py.cli.options import From, Span, Timezone, To, group_of, option
+from loki_py.client.connection import path_of
+from loki_py.config.units import print_time
 
 PATH = "/loki/api/v1/delete"
-
-app = typer.Typer(
-    help="Delete lines, list delete requests, cancel them.", no_args_is_help=True
-)
 
 
 def create(
@@ -21,34 +20,27 @@ def create(
     since: Annotated[str, typer.Option("--since", help="How far back.")] = "",
     start: From = "",
     end: To = "",
-    max_interval: Annotated[
-        str, typer.Option("--max-interval", help="Sent along; without effect here.")
-    ] = "",
+    max_interval: Annotated[str, option("Sent along; without effect here.")] = "",
     timezone: Timezone = "Local",
     connection: Connection,
 ) -> None:
     """Delete the lines that a query returns."""
     if not since and not start:
         raise typer.BadParameter("--from or --since says from when on")
-    start_ns, end_ns = bounds_of(since, start, end, timezone)
+    start_ns, end_ns = Span(since, start, timezone, end).bounds()
     asked = [("query", query), ("start", str(start_ns // 10**9))]
     if end:
         asked.append(("end", str(end_ns // 10**9)))
     if max_interval:
         asked.append(("max_interval", max_interval))
-    connection.client().send("POST", PATH, asked)
+    connection.client().request("POST", path_of(PATH, asked))
     print("Deleted. `loki-py delete list` shows the request.")
 
 
 def list_requests(*, connection: Connection) -> None:
     """List the delete requests that are not cancelled."""
-    import msgspec  # noqa: PLC0415
-
-    from loki_py.cli.inspect_commands import aligned_lines  # noqa: PLC0415
-    from loki_py.config.units import print_time  # noqa: PLC0415
-
-    found = msgspec.json.decode(connection.client().get(PATH))
-    for line in aligned_lines(
+    found = json.loads(connection.client().get(PATH))
+    print_rows(
         {
             "id": each["request_id"],
             "status": each["status"],
@@ -59,8 +51,7 @@ def list_requests(*, connection: Connection) -> None:
             "query": each["query"],
         }
         for each in found
-    ):
-        print(line)
+    )
 
 
 def cancel(
@@ -72,13 +63,14 @@ def cancel(
     connection: Connection,
 ) -> None:
     """Cancel a delete request: its lines are back."""
-    asked: Sequence[tuple[str, str]] = [("request_id", request_id)]
-    if force:
-        asked = [*asked, ("force", "true")]
-    connection.client().send("DELETE", PATH, asked)
+    asked = [("request_id", request_id)] + ([("force", "true")] if force else [])
+    connection.client().request("DELETE", path_of(PATH, asked))
     print("Cancelled.")
 
 
-app.command("create")(expanded(create))
-app.command("list")(expanded(list_requests))
-app.command("cancel")(expanded(cancel))
+app = group_of(
+    "Delete lines, list delete requests, cancel them.",
+    create=create,
+    list=list_requests,
+    cancel=cancel,
+)

@@ -2,38 +2,21 @@
 
 import asyncio
 import sys
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from loki_py.cli.ask import LogAsk
-from loki_py.cli.connection import LokiClient
 from loki_py.cli.inert import say
 from loki_py.cli.printing import Look, Row, lines_of, notes_of, print_labels, rows_of
 from loki_py.client.answers import DroppedEntry
+from loki_py.client.connection import Connections
 from loki_py.client.tail import TAIL, Tail
 
-
-class Screen(Protocol):
-    """Shows entries and messages about the tail."""
-
-    def show(self, rows: list[Row]) -> None:
-        """Show entries in the order in which they arrived."""
-        ...
-
-    def note(self, text: str) -> None:
-        """Show a message about the tail, such as a lost connection."""
-        ...
-
-    def drop(self, dropped: list[DroppedEntry]) -> None:
-        """Report entries that the server dropped because we read too slowly."""
-        ...
+if TYPE_CHECKING:
+    from loki_py.cli.live import LiveScreen
 
 
 class Printer:
-    """Prints entries on standard output and messages on standard error.
-
-    Args:
-        quiet: print entries only.
-    """
+    """Prints entries on standard output and, unless `quiet`, messages on stderr."""
 
     def __init__(self, look: Look, *, quiet: bool) -> None:
         self._look = look
@@ -56,7 +39,9 @@ class Printer:
             self.note(f"dropped by the server, we are slow: {entry.timestamp} {labels}")
 
 
-def follow(client: LokiClient, asked: LogAsk, delay_s: int, screen: Screen) -> None:
+def follow(
+    client: Connections, asked: LogAsk, delay_s: int, screen: "Printer | LiveScreen"
+) -> None:
     """Show entries as they arrive, until interrupted.
 
     Args:

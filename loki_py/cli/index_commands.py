@@ -1,30 +1,21 @@
-"""`loki-py index`: repair what finds the packs of a store."""
+"""`loki-py index`: repair the index of a store."""
 
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-app = typer.Typer(
-    help="Repair the index of a store.",
-    no_args_is_help=True,
-    context_settings={"help_option_names": ["-h", "--help"]},
-)
+from loki_py.cli.options import argument, option
 
-
-@app.callback()
-def index() -> None:
-    """Repair the index of a store."""
+app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
 
 
 @app.command()
 def rebuild(
-    tenants: Annotated[
-        list[str] | None, typer.Argument(metavar="TENANT…", help="None means all.")
-    ] = None,
+    tenants: Annotated[list[str] | None, argument("None means all.", "TENANT…")] = None,
     *,
     config: Annotated[
-        Path | None, typer.Option("--config", "-c", help="That of the server.")
+        Path | None, option("That of the server.", "--config", "-c")
     ] = None,
     data_dir: Annotated[
         str, typer.Option(help="Where everything is kept; ./data if not given.")
@@ -37,10 +28,8 @@ def rebuild(
     from loki_py.app.index_rebuild import rebuild_all  # noqa: PLC0415  # quick start
     from loki_py.cli import settings as reading  # noqa: PLC0415
 
-    shortcuts = reading.typed({"common.path_prefix": data_dir}, ())
-    settings, _ = reading.read_config(
-        config, shortcuts, assignments or (), expand_env=False, like_loki=False
-    )
+    shortcuts = {"common.path_prefix": data_dir}
+    settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
     has_problems = False
     for tenant, day, packs_count, problems in rebuild_all(settings, tenants or ()):
         for problem in problems:

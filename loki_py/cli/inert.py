@@ -1,10 +1,14 @@
-"""Text that cannot control the terminal, whatever was stored or answered.
+"""Read the text of files, and print text so that it cannot control the terminal.
 
 Files and pipes get the text unchanged.
 """
 
 import sys
+from pathlib import Path
 from typing import TextIO
+
+from loki_py.encoding.text import text_of
+from loki_py.errors import ConfigInvalid
 
 _KEPT = {0x09, 0x0A}  # tab and line feed
 _PICTURES = 0x2400
@@ -54,3 +58,15 @@ def shown_json(text: str) -> str:
 
 def say(text: str) -> None:
     print(shown(text, sys.stderr), file=sys.stderr)
+
+
+def read_text(path: Path | None) -> str:
+    """Return the text of a file, or of standard input if the path is None.
+
+    Raises: ConfigInvalid with file and line if it is not text; OSError.
+    """
+    data = sys.stdin.buffer.read() if path is None else path.read_bytes()
+    try:
+        return text_of(data)
+    except ValueError as error:
+        raise ConfigInvalid(f"{path or 'standard input'}: {error}") from None

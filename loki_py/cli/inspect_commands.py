@@ -3,7 +3,6 @@
 import json
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from datetime import UTC
 from itertools import chain, islice
 from pathlib import Path
@@ -44,30 +43,17 @@ def aligned_lines(rows: Iterable[Row]) -> Iterator[str]:
         if list(row) != names:
             names = list(row)
             alike = [other for other in first if list(other) == names] or [row]
-            columns = [_column_of(name, alike) for name in names]
-            yield _line(names, columns)
-        yield _line([_text(name, row[name]) for name in names], columns)
+            layout = "  ".join(_layout_of(name, alike) for name in names)
+            yield layout.format(*names).rstrip()
+        yield layout.format(*(_text(name, row[name]) for name in names)).rstrip()
 
 
-@dataclass(frozen=True, slots=True)
-class _Column:
-    width: int
-    is_number: bool
-
-
-def _column_of(name: str, rows: Sequence[Row]) -> _Column:
+def _layout_of(name: str, rows: Sequence[Row]) -> str:
+    """Return the format of a column, such as `{:>8}`."""
     values = [row[name] for row in rows]
     width = max(len(name), *(len(_text(name, value)) for value in values))
     is_number = all(value is None or isinstance(value, int | float) for value in values)
-    return _Column(width, is_number)
-
-
-def _line(texts: Sequence[str], columns: Sequence[_Column]) -> str:
-    cells = [
-        text.rjust(column.width) if column.is_number else text.ljust(column.width)
-        for text, column in zip(texts, columns, strict=True)
-    ]
-    return "  ".join(cells).rstrip()
+    return f"{{:{'>' if is_number else '<'}{width}}}"
 
 
 def _text(name: str, value: Any) -> str:
@@ -80,9 +66,7 @@ def _text(name: str, value: Any) -> str:
 
 
 app = typer.Typer(
-    help="Print what a file of a data directory holds.",
-    no_args_is_help=True,
-    context_settings={"help_option_names": ["-h", "--help"]},
+    help="Print what a file of a data directory holds.", no_args_is_help=True
 )
 
 File = Annotated[
@@ -102,7 +86,7 @@ def wal(path: File, *, as_json: Json = False) -> None:
     """Print the records and damaged parts of a WAL segment."""
     from loki_py.cli.inspect_wal import wal_rows  # noqa: PLC0415  # quick start
 
-    _print(wal_rows(_mapped(path)), as_json=as_json)
+    print_rows(wal_rows(_mapped(path)), as_json=as_json)
 
 
 @app.command()
@@ -110,7 +94,7 @@ def blocks(path: File, *, check: Check = False, as_json: Json = False) -> None:
     """Print the tenants, blocks and streams of a block file."""
     from loki_py.chunks.inspect import block_file_rows  # noqa: PLC0415
 
-    _print(block_file_rows(_mapped(path), check=check), as_json=as_json)
+    print_rows(block_file_rows(_mapped(path), check=check), as_json=as_json)
 
 
 @app.command()
@@ -118,7 +102,7 @@ def pack(path: File, *, check: Check = False, as_json: Json = False) -> None:
     """Print the row groups and chunks of a pack."""
     from loki_py.chunks.inspect import pack_rows  # noqa: PLC0415
 
-    _print(pack_rows(_mapped(path), check=check), as_json=as_json)
+    print_rows(pack_rows(_mapped(path), check=check), as_json=as_json)
 
 
 @app.command()
@@ -126,7 +110,7 @@ def index(path: File, *, as_json: Json = False) -> None:
     """Print the packs and chunks listed in an index file."""
     from loki_py.index.inspect import index_rows  # noqa: PLC0415
 
-    _print(index_rows(_mapped(path)), as_json=as_json)
+    print_rows(index_rows(_mapped(path)), as_json=as_json)
 
 
 def _mapped(path: Path) -> "pa.Buffer":
@@ -139,7 +123,7 @@ def _mapped(path: Path) -> "pa.Buffer":
         return file.read_buffer()
 
 
-def _print(rows: Iterable[Row], *, as_json: bool) -> None:
+def print_rows(rows: Iterable[Row], *, as_json: bool = False) -> None:
     lines = map(shown_json, json_lines(rows)) if as_json else aligned_lines(rows)
     for line in lines:
         sys.stdout.write(f"{shown(line)}\n")

@@ -1,21 +1,16 @@
-"""The records and damaged parts of a WAL segment as rows.
+"""The records and damaged parts of a WAL segment as rows. Pure."""
 
-Pure: the caller maps the file.
-"""
-
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import UTC
-from typing import Any, TypeAlias
 
 import pyarrow as pa
 
+from loki_py.cli.inspect_commands import Row
 from loki_py.cli.moments import print_moment
 from loki_py.encoding.framing import Damaged, Frame
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.wal.records import SeriesRecord
 from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
-
-Row: TypeAlias = Mapping[str, Any]
 
 
 def wal_rows(buffer: "pa.Buffer") -> Iterator[Row]:
@@ -25,12 +20,8 @@ def wal_rows(buffer: "pa.Buffer") -> Iterator[Row]:
         segment, or one that this version cannot read.
     """
     header = decode_header(buffer)
-    yield {
-        "offset": 0,
-        "kind": "header",
-        "bytes": None,
-        "detail": f"segment {header.number} of {header.ingester}",
-    }
+    detail = f"segment {header.number} of {header.ingester}"
+    yield {"offset": 0, "kind": "header", "bytes": None, "detail": detail}
     for found in iter_records_or_damage(buffer):
         if isinstance(found, Damaged):
             kind = "torn" if found.torn else "damaged"

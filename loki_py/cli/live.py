@@ -3,7 +3,6 @@
 import sys
 import threading
 from collections import Counter, deque
-from types import TracebackType
 from typing import Self
 
 from rich.console import Console, Group, RenderableType
@@ -64,14 +63,12 @@ class LiveScreen:
         self._live.start()
         return self
 
-    def __exit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._live.stop()
-        print(self._summary(), file=sys.stderr)
+        summary = f"{self._levels.total():,} entries"
+        if self._dropped_count:
+            summary += f"; {self._dropped_count:,} dropped by the server, we are slow"
+        print(summary, file=sys.stderr)
 
     def show(self, rows: list[Row]) -> None:
         with self._changing:
@@ -125,12 +122,6 @@ class LiveScreen:
             labels.truncate(width // LABELS_WIDTH_SHARE, overflow="ellipsis")
             line.append_text(labels).append(" ")
         return line.append(inert_row(row.line.strip()), style=style)
-
-    def _summary(self) -> str:
-        counted = f"{self._levels.total():,} entries"
-        if not self._dropped_count:
-            return counted
-        return f"{counted}; {self._dropped_count:,} dropped by the server, we are slow"
 
 
 def level_of(labels: Labels) -> str:

@@ -13,8 +13,9 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Mapping
+from importlib import import_module
 from pathlib import Path
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import typer
 
@@ -31,51 +32,47 @@ HINTS = {
 """Advice by HTTP status; 0 stands for no answer."""
 
 
-ConfigFile: TypeAlias = Annotated[
+ConfigFile = Annotated[
     Path | None, typer.Option("--config", "-c", help="Configuration file (YAML).")
 ]
-Target: TypeAlias = Annotated[
-    str, typer.Option(help="Components to run. Default: all.")
-]
-DataDir: TypeAlias = Annotated[
-    str, typer.Option(help="Directory for all data. Default: ./data.")
-]
-HttpPort: TypeAlias = Annotated[
+Target = Annotated[str, typer.Option(help="Components to run. Default: all.")]
+DataDir = Annotated[str, typer.Option(help="Directory for all data. Default: ./data.")]
+HttpPort = Annotated[
     int | None,
     typer.Option(
         min=0, max=65_535, help="Port of the API; 0: any free one. Default: 3100."
     ),
 ]
-GrpcPort: TypeAlias = Annotated[
+GrpcPort = Annotated[
     int | None,
     typer.Option(min=0, max=65_535, help="Port inside a cluster. Default: 9095."),
 ]
-Assignments: TypeAlias = Annotated[
+Assignments = Annotated[
     list[str] | None,
     typer.Option(
         "--set", help="Set a configuration key, as key.path=value in YAML; repeatable."
     ),
 ]
-ExpandEnv: TypeAlias = Annotated[
+ExpandEnv = Annotated[
     bool,
     typer.Option(
         "--config.expand-env",
         help="Replace ${NAME:default} in the file by environment variables.",
     ),
 ]
-VerifyConfig: TypeAlias = Annotated[
+VerifyConfig = Annotated[
     bool, typer.Option("--verify-config", help="Check the configuration and exit.")
 ]
-PrintConfig: TypeAlias = Annotated[
+PrintConfig = Annotated[
     bool,
     typer.Option("--print-config-stderr", help="Print the resulting configuration."),
 ]
-ListTargets: TypeAlias = Annotated[
+ListTargets = Annotated[
     bool, typer.Option("--list-targets", help="Print the values of --target and exit.")
 ]
 # What Loki's command line is translated to, see `loki_switches`.
-Switches: TypeAlias = Annotated[list[str] | None, typer.Option("--switch", hidden=True)]
-LikeLoki: TypeAlias = Annotated[bool, typer.Option("--like-loki", hidden=True)]
+Switches = Annotated[list[str] | None, typer.Option("--switch", hidden=True)]
+LikeLoki = Annotated[bool, typer.Option("--like-loki", hidden=True)]
 
 
 LOCK_S = 0.001
@@ -104,10 +101,12 @@ def serve(
 ) -> None:
     """Run the server until it is stopped. Loki's own switches work too."""
     _prepare_process()
-    from loki_py.cli import settings as reading  # noqa: PLC0415  # imports libraries
+    from loki_py.app.components import TARGETS  # noqa: PLC0415  # imports libraries
+    from loki_py.cli import settings as reading  # noqa: PLC0415
+    from loki_py.config import loader  # noqa: PLC0415
 
     if list_targets:
-        reading.list_targets()
+        print("\n".join(TARGETS))
         return
     shortcuts = {
         "target": target,
@@ -117,13 +116,14 @@ def serve(
     }
     settings, notes = reading.read_config(
         config,
-        reading.typed(shortcuts, switches or ()),
+        shortcuts,
+        switches or (),
         assignments or (),
         expand_env=expand_env,
         like_loki=like_loki,
     )
     if print_config:
-        reading.show(settings)
+        print(loader.print_config(settings), file=sys.stderr)
     log_level = reading.start_logs(settings, notes)
     if verify_config:
         reading.verify(settings)
@@ -216,17 +216,9 @@ def _add_client_commands(app: typer.Typer, name: str) -> None:
     for each in [name] if name in commands else commands:
         app.command(each)(expanded(commands[each]))
     if name not in commands:
-        from loki_py.cli import (  # noqa: PLC0415
-            delete_commands,
-            index_commands,
-            inspect_commands,
-            rules_commands,
-        )
-
-        app.add_typer(delete_commands.app, name="delete")
-        app.add_typer(inspect_commands.app, name="inspect")
-        app.add_typer(index_commands.app, name="index")
-        app.add_typer(rules_commands.app, name="rules")
+        for group in ("delete", "inspect", "index", "rules"):
+            module = import_module(f"loki_py.cli.{group}_commands")
+            app.add_typer(module.app, name=group)
 
 
 def speak_utf8() -> None:
@@ -263,7 +255,7 @@ def main() -> None:
             arguments = in_front_moved(arguments, Connection)
         command_line(*arguments[:1])(arguments)
     except BrokenPipeError:
-        # Who read our output has enough of it, as `head` has.
+        # The reader of our output has closed the pipe, as `head` does.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(128 + signal.SIGPIPE)
     except ConfigInvalid as error:

@@ -41,9 +41,7 @@ def parse_moment(text: str, *, zone: tzinfo | None = UTC) -> int:
 def print_clock(time_ns: int, zone: tzinfo | None) -> str:
     """Return the time of day with milliseconds in `zone`; None is the local one."""
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
-    moment = datetime.fromtimestamp(seconds, tz=zone or UTC)
-    if zone is None:
-        moment = moment.astimezone()
+    moment = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
     return f"{moment:%H:%M:%S}.{fraction_ns // 1_000_000:03}"
 
 
@@ -54,12 +52,8 @@ def print_moment(time_ns: int, zone: tzinfo | None, *, digits: bool = False) -> 
         digits: show the fraction of the second, without trailing zeros.
     """
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
-    moment = datetime.fromtimestamp(seconds, tz=zone or UTC)
-    if zone is None:
-        moment = moment.astimezone()
+    moment = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
     offset = moment.strftime("%z")
     shown_offset = "Z" if offset in {"+0000", ""} else f"{offset[:3]}:{offset[3:5]}"
-    fraction = ""
-    if digits and fraction_ns:
-        fraction = "." + f"{fraction_ns:09d}".rstrip("0")
+    fraction = f".{fraction_ns:09d}".rstrip("0") if digits and fraction_ns else ""
     return f"{moment:%Y-%m-%dT%H:%M:%S}{fraction}{shown_offset}"

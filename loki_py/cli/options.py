@@ -6,58 +6,76 @@ An argument of a command is one option, or a dataclass whose fields are options.
 
 import inspect
 import os
+import re
 import sys
-from collections.abc import Callable, Iterable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, fields, is_dataclass
 from datetime import UTC, tzinfo
-from pathlib import Path
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, get_args
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import typer
-from typer.models import OptionInfo
 
-from loki_py.config.units import parse_duration_ns
-from loki_py.encoding.text import text_of
-from loki_py.errors import ConfigInvalid
+from loki_py.cli.moments import parse_moment
+from loki_py.config.units import NS_PER_S, parse_duration_ns
 
-Quiet = Annotated[bool, typer.Option("--quiet", "-q", help="Print only the result.")]
-Stats = Annotated[bool, typer.Option("--stats", help="Print what the query cost.")]
-Since = Annotated[str, typer.Option("--since", help="How far back, such as 1h30m.")]
-From = Annotated[
-    str, typer.Option("--from", help="Start: RFC 3339, a date, or unix time.")
-]
-To = Annotated[str, typer.Option("--to", help="End, exclusive. Default: now.")]
+
+def option(text: str, *names: str, **more: Any) -> Any:
+    """Return an option with this help; by default it is named as its parameter."""
+    return typer.Option(*names, help=text, **more)
+
+
+def argument(text: str, metavar: str | None = None) -> Any:
+    return typer.Argument(help=text, metavar=metavar)
+
+
+@contextmanager
+def usage_errors(text: str = "{}") -> Iterator[None]:
+    """Report an invalid value as a wrong command; `{}` stands for the error."""
+    try:
+        yield
+    except (ValueError, LookupError, re.error) as error:
+        raise typer.BadParameter(text.format(error)) from None
+
+
+Quiet = Annotated[bool, option("Print only the result.", "--quiet", "-q")]
+Stats = Annotated[bool, option("Print what the query cost.", "--stats")]
+Since = Annotated[str, option("How far back, such as 1h30m.")]
+From = Annotated[str, option("Start: RFC 3339, a date, or unix time.", "--from")]
+To = Annotated[str, option("End, exclusive. Default: now.", "--to")]
 Timezone = Annotated[
-    str,
-    typer.Option("--timezone", "-z", help="For times: Local, UTC, Europe/Berlin, …"),
+    str, option("For times: Local, UTC, Europe/Berlin, …", "--timezone", "-z")
 ]
 Coloured = Annotated[
-    bool, typer.Option("--colored-output", help="Colours even without a terminal.")
+    bool, option("Colours even without a terminal.", "--colored-output")
 ]
 
 
 @dataclass(frozen=True, slots=True)
-class Beginning:
-    """A range that ends now."""
+class Span:
+    """A time range; `timezone` is that of times without an offset."""
 
     since: Since = "1h"
     start: From = ""
     timezone: Timezone = "Local"
-
-    def bounds(self) -> tuple[int, int]:
-        """Return start and end in nanoseconds."""
-        return bounds_of(self.since, self.start, "", self.timezone)
-
-
-@dataclass(frozen=True, slots=True)
-class Span(Beginning):
-    """A range with a start and an end."""
-
     end: To = ""
 
     def bounds(self) -> tuple[int, int]:
-        return bounds_of(self.since, self.start, self.end, self.timezone)
+        """Return start and end in nanoseconds."""
+        zone = zone_of(self.timezone)
+        # Rounded up to a second, so that new entries are included.
+        now_ns = (time.time_ns() // NS_PER_S + 1) * NS_PER_S
+        end_ns = moment_of(self.end, "--to", zone) if self.end else now_ns
+        if self.start:
+            start_ns = moment_of(self.start, "--from", zone)
+        else:
+            with usage_errors("--since: {}, as 5m, 1h30m or 2d"):
+                start_ns = end_ns - parse_duration_ns(self.since)
+        if start_ns >= end_ns:
+            raise typer.BadParameter("--from is not before --to, or before now")
+        return start_ns, end_ns
 
     def params(self, query: str = "") -> list[tuple[str, str]]:
         """Return the parameters of a query over the range."""
@@ -66,21 +84,14 @@ class Span(Beginning):
         return [("query", query), *bounds] if query else bounds
 
 
-@dataclass(frozen=True, slots=True)
-class Told:
-    """What is printed besides the result."""
-
-    quiet: Quiet = False
-    stats: Stats = False
-
-
-_TAKEN_EVERYWHERE: dict[str, tuple[Any, Any, Any]] = {
-    "quiet": (bool, False, typer.Option("--quiet", "-q", hidden=True)),
-    "stats": (bool, False, typer.Option("--stats", hidden=True)),
-    "output": (str, "", typer.Option("--output", "-o", hidden=True)),
-    "timezone": (str, "", typer.Option("--timezone", "-z", hidden=True)),
-}
-"""Options that logcli accepts with every command, though few commands use them."""
+def _everywhere(
+    *,
+    quiet: Annotated[bool, option("", "--quiet", "-q", hidden=True)] = False,
+    stats: Annotated[bool, option("", "--stats", hidden=True)] = False,
+    output: Annotated[str, option("", "--output", "-o", hidden=True)] = "",
+    timezone: Annotated[str, option("", "--timezone", "-z", hidden=True)] = "",
+) -> None:
+    """Options that logcli accepts with every command, though few commands use them."""
 
 
 def expanded(command: Callable[..., None]) -> Callable[..., None]:
@@ -88,70 +99,36 @@ def expanded(command: Callable[..., None]) -> Callable[..., None]:
 
     It also accepts the options that logcli accepts everywhere, and ignores them.
     """
-    own = inspect.signature(command, eval_str=True)
-    groups: dict[str, Any] = {
-        parameter.name: parameter.annotation
-        for parameter in own.parameters.values()
-        if is_dataclass(parameter.annotation)
-    }
-    parameters: list[inspect.Parameter] = []
-    for parameter in own.parameters.values():
-        group = groups.get(parameter.name)
-        parameters += [parameter] if group is None else _parameters_of(group)
-    known = _names_of(parameter.annotation for parameter in parameters)
-    ignored = {
-        name: taken
-        for name, taken in _TAKEN_EVERYWHERE.items()
-        if not known.intersection(_declared(taken[2]))
-    }
-    parameters += [
-        _parameter(name, Annotated[kind, option], default)
-        for name, (kind, default, option) in ignored.items()
-    ]
+    own = _parameters_of(command)
+    groups = {n: p.annotation for n, p in own.items() if is_dataclass(p.annotation)}
+    flat: dict[str, inspect.Parameter] = {}
+    for name, parameter in own.items():
+        flat |= _parameters_of(groups[name]) if name in groups else {name: parameter}
+    flat |= {n: p for n, p in _parameters_of(_everywhere).items() if n not in flat}
 
     def run(**given: Any) -> None:
-        heeded = {name: value for name, value in given.items() if name not in ignored}
-        for name, group in groups.items():
-            values = {each.name: heeded.pop(each.name) for each in fields(group)}
-            heeded[name] = group(**values)
-        command(**heeded)
+        for name in groups:
+            group = own[name].annotation
+            given[name] = group(*(given[each.name] for each in fields(group)))
+        command(**{name: given[name] for name in own})
 
     run.__doc__ = command.__doc__
-    run.__name__ = command.__name__
-    run.__annotations__ = {p.name: p.annotation for p in parameters}
-    run.__signature__ = own.replace(parameters=parameters)  # type: ignore[attr-defined]
+    run.__annotations__ = {name: each.annotation for name, each in flat.items()}
+    run.__signature__ = inspect.Signature([*flat.values()])  # type: ignore[attr-defined]
     return run
 
 
-def _parameters_of(group: Any) -> list[inspect.Parameter]:
-    kinds = get_type_hints(group, include_extras=True)
-    return [
-        _parameter(each.name, kinds[each.name], each.default) for each in fields(group)
-    ]
+def group_of(text: str, **commands: Callable[..., None]) -> typer.Typer:
+    """Return a command with this help and these subcommands, `expanded`."""
+    app = typer.Typer(help=text, no_args_is_help=True)
+    for name, command in commands.items():
+        app.command(name)(expanded(command))
+    return app
 
 
-def _parameter(name: str, annotation: Any, default: Any) -> inspect.Parameter:
-    return inspect.Parameter(
-        name,
-        inspect.Parameter.KEYWORD_ONLY,
-        default=default,
-        annotation=annotation,
-    )
-
-
-def _names_of(annotations: Iterable[Any]) -> set[str]:
-    return {
-        name
-        for annotation in annotations
-        for option in getattr(annotation, "__metadata__", ())
-        if isinstance(option, OptionInfo)
-        for name in _declared(option)
-    }
-
-
-def _declared(option: Any) -> set[str]:
-    """Return the names of an option, which Typer keeps in two attributes."""
-    return {option.default, *option.param_decls}
+def _parameters_of(function: Any) -> dict[str, inspect.Parameter]:
+    found = inspect.signature(function).parameters
+    return {name: each.replace(kind=each.KEYWORD_ONLY) for name, each in found.items()}
 
 
 def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
@@ -162,14 +139,11 @@ def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
     Args:
         group: the options that may be there, besides those accepted everywhere.
     """
-    takes_value = {
-        name: kind is not bool
-        for kind, _, option in _TAKEN_EVERYWHERE.values()
-        for name in _declared(option)
-    }
-    for annotation in get_type_hints(group, include_extras=True).values():
-        is_value = annotation.__origin__ is not bool
-        takes_value |= dict.fromkeys(_names_of([annotation]), is_value)
+    takes_value: dict[str, bool] = {}
+    for each in (_parameters_of(_everywhere) | _parameters_of(group)).values():
+        kind, declared = get_args(each.annotation)
+        names = declared.default, *declared.param_decls  # Typer keeps the first apart
+        takes_value |= dict.fromkeys(names, kind is not bool)
     moved: list[str] = []
     rest = list(arguments)
     while rest:
@@ -196,52 +170,12 @@ def zone_of(name: str) -> tzinfo | None:
         ) from None
 
 
-def bounds_of(since: str, start: str, end: str, timezone: str) -> tuple[int, int]:
-    """Return start and end in nanoseconds.
-
-    Args:
-        timezone: for times without an offset.
-    """
-    from loki_py.cli.ask import now_ns  # noqa: PLC0415
-
-    zone_of(timezone)  # refuses an invalid name even if no time needs it
-    end_ns = moment_of(end, "--to", timezone) if end else now_ns()
-    if start:
-        start_ns = moment_of(start, "--from", timezone)
-    else:
-        try:
-            start_ns = end_ns - parse_duration_ns(since)
-        except ValueError as error:
-            raise typer.BadParameter(f"--since: {error}, as 5m, 1h30m or 2d") from None
-    if start_ns >= end_ns:
-        raise typer.BadParameter("--from is not before --to, or before now")
-    return start_ns, end_ns
-
-
-def moment_of(text: str, option: str, timezone: str) -> int:
+def moment_of(text: str, name: str, zone: tzinfo | None) -> int:
     """Return the time of an option in unix nanoseconds."""
-    from loki_py.cli.moments import parse_moment  # noqa: PLC0415
-
-    try:
-        return parse_moment(text, zone=zone_of(timezone))
-    except ValueError as error:
-        raise typer.BadParameter(
-            f"{option}: {error}; write it as 2026-01-31T18:30:00Z or 1769884200"
-        ) from None
+    with usage_errors(name + ": {}; write it as 2026-01-31T18:30:00Z or 1769884200"):
+        return parse_moment(text, zone=zone)
 
 
 def has_colours() -> bool:
     """Return whether to show colours: on a terminal, unless NO_COLOR is set."""
     return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-
-
-def read_text(path: Path | None) -> str:
-    """Return the text of a file, or of standard input if the path is None.
-
-    Raises: ConfigInvalid with file and line if it is not text; OSError.
-    """
-    data = sys.stdin.buffer.read() if path is None else path.read_bytes()
-    try:
-        return text_of(data)
-    except ValueError as error:
-        raise ConfigInvalid(f"{path or 'standard input'}: {error}") from None

@@ -9,7 +9,6 @@ Entries are shown with all labels, because a file has no place for common ones.
 import shutil
 import sys
 import threading
-from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -46,14 +45,7 @@ class Parts:
         Raises: RequestFailed, PartsRefused, OSError; complete parts stay.
         """
         parts = self._parts
-        if parts.workers > 1:
-            asked = replace(
-                asked, limit=0
-            )  # a limit on all parts together would need them in order
-        asks = [
-            replace(asked, start_ns=start_ns, end_ns=end_ns)
-            for start_ns, end_ns in self._spans(asked)
-        ]
+        asks = self._divided(asked) if parts.workers > 1 else [asked]
         with ThreadPoolExecutor(min(parts.workers, len(asks))) as workers:
             tasks = [workers.submit(self._part, ask) for ask in asks]
             try:
@@ -64,14 +56,15 @@ class Parts:
                 workers.shutdown(cancel_futures=True)
                 raise
 
-    def _spans(self, asked: LogAsk) -> list[tuple[int, int]]:
-        """Return start and end of each part, in the order of output."""
-        if self._parts.workers == 1:
-            return [(asked.start_ns, asked.end_ns)]
-        length_ns = self._parts.part_ns()
-        starts = range(asked.start_ns, asked.end_ns, length_ns)
-        spans = [(at, min(at + length_ns, asked.end_ns)) for at in starts]
-        return spans if asked.forward else spans[::-1]
+    def _divided(self, asked: LogAsk) -> list[LogAsk]:
+        """Return the query of each part, in the order of output."""
+        length_ns, end_ns = self._parts.part_ns(), asked.end_ns
+        starts = range(asked.start_ns, end_ns, length_ns)
+        # No limit, because one on all parts together would need them in order.
+        return [
+            replace(asked, start_ns=at, end_ns=min(at + length_ns, end_ns), limit=0)
+            for at in (starts if asked.forward else reversed(starts))
+        ]
 
     def _merge(self, task: "Future[Path | None]") -> None:
         path = task.result()
@@ -102,16 +95,12 @@ class Parts:
         return path
 
     def _write(self, ask: LogAsk, out: TextIO) -> None:
-        for lines in self._pages(ask):
-            with self._printing:
-                print_lines(lines, out)
-
-    def _pages(self, ask: LogAsk) -> Iterator[list[str]]:
         try:
             for found in self._asker.pages(ask):
                 if self._stopped.is_set():
                     raise PartsRefused("another part failed")
-                yield list(lines_of(rows_of(found), self._look, ()))
+                with self._printing:
+                    print_lines(lines_of(rows_of(found), self._look, ()), out)
         except IsMetric:
             raise PartsRefused(
                 "a metric query cannot be divided into parts; leave out"

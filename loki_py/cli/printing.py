@@ -1,8 +1,7 @@
 """Query results as text, as logcli prints them."""
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import tzinfo
 from typing import Any, Literal, TypeAlias
 
@@ -10,6 +9,7 @@ from loki_py.cli.inert import inert, inert_json, shown_json
 from loki_py.cli.moments import print_moment
 from loki_py.client.answers import Rows
 from loki_py.model.labels import quote
+from loki_py.model.values import dataclass
 
 Labels: TypeAlias = tuple[tuple[str, str], ...]
 Mode: TypeAlias = Literal["default", "raw", "jsonl"]
@@ -72,11 +72,7 @@ class Look:
 
 
 def lines_of(rows: Sequence[Row], look: Look, common: Labels) -> Iterator[str]:
-    """Yield one text for each row.
-
-    Args:
-        common: labels that all rows share; not shown unless `look` asks for them.
-    """
+    """Yield one text for each row; `common` are the labels that all rows share."""
     if look.mode == "raw":
         yield from (row.line.removesuffix("\n") for row in rows)
         return
@@ -145,23 +141,14 @@ def _distinct(rows: Iterable[Row]) -> Iterable[Labels]:
 
 
 def shown_labels(labels: Labels, look: Look, common: Labels) -> Labels:
-    """Return the labels of an entry that are shown.
-
-    Args:
-        common: not shown unless `look` asks for them.
-    """
-    hidden: set[tuple[str, str]] = set()
-    if not look.has_common_labels:
-        hidden = {pair for pair in common if pair[0] not in look.labels_shown}
-    wanted: Callable[[str], bool] = (
-        look.labels_shown.__contains__ if look.labels_shown else lambda _name: True
-    )
+    """Return the labels to show; the `common` ones only if `look` asks for them."""
+    wanted = look.labels_shown
+    hidden = () if look.has_common_labels or wanted else common
     return tuple(
         (name, value)
         for name, value in labels
-        if (name, value) not in hidden
-        and wanted(name)
-        and name not in look.labels_hidden
+        if (name, value) not in hidden and name not in look.labels_hidden
+        if not wanted or name in wanted
     )
 
 

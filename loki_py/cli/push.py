@@ -1,33 +1,38 @@
 """Push the lines of files or standard input; each input is a stream."""
 
 import contextlib
+import io
 import os
 import re
 import select
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import field
 from datetime import UTC, datetime
+from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import BinaryIO
+from typing import Annotated, BinaryIO
 
-import msgspec
+import typer
 
-from loki_py.cli.connection import LokiClient
+from loki_py.cli.connection import Connection
 from loki_py.cli.inert import say
 from loki_py.cli.moments import parse_moment
-from loki_py.client.bodies import JSON_HEADERS, PUSH
-from loki_py.client.connection import RequestFailed
+from loki_py.cli.options import Quiet, argument, option, usage_errors
+from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
+from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import unix_ns_of
 from loki_py.encoding.text import in_utf8
 from loki_py.errors import ValidationFailed
+from loki_py.model.values import dataclass
 
 KNOWN_MOMENTS_MAX = 1_000_000
 """Timestamps that are remembered as used; beyond it the older half is forgotten."""
 
-YEAR_WITHOUT = 1900
-"""The year that strptime returns if the format has none."""
+_YEAR = re.compile("%[YyGcx]")
+"""The directives of strptime that read a year."""
 
 
 @dataclass(slots=True)
@@ -61,10 +66,10 @@ class LineClock:
 
     def _stamp_one(self, line: str, pattern: "re.Pattern[str]", now_ns: int) -> int:
         found = pattern.search(line)
-        if found is None:
+        text = found[min(pattern.groups, 1)] if found else None
+        if text is None:
             moment_ns = self._last_ns or now_ns
         else:
-            text = found[1] if pattern.groups else found[0]
             moment_ns = self._parse(text, now_ns)
         self._last_ns = moment_ns
         count = self._used.get(moment_ns, 0)
@@ -77,10 +82,13 @@ class LineClock:
     def _parse(self, text: str, now_ns: int) -> int:
         if not self.time_format:
             return parse_moment(text)
-        moment = datetime.strptime(text, self.time_format)  # noqa: DTZ007  # set below
-        if moment.year == YEAR_WITHOUT:
-            now = datetime.fromtimestamp(now_ns // 1_000_000_000, tz=UTC)
-            moment = moment.replace(year=now.year)
+        layout, year = self.time_format, time.gmtime(now_ns // 1_000_000_000).tm_year
+        moment = None
+        if not _YEAR.search(layout):
+            # The year is added first, because strptime's default has no February 29.
+            with contextlib.suppress(ValueError):  # raised below, in the user's format
+                moment = datetime.strptime(f"{year} {text}", f"%Y {layout}")  # noqa: DTZ007
+        moment = moment or datetime.strptime(text, layout)  # noqa: DTZ007  # set below
         return unix_ns_of(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
 
 
@@ -104,196 +112,137 @@ def cut(lines: Sequence[bytes], size: BatchSize) -> Iterator[Sequence[bytes]]:
 
 
 READ_BYTES = 1 << 20
-NOBODY_MAY = {401, 403}
-"""Statuses that every push would get."""
+RETRIES = 10
+NO_RIGHT = {401, 403}
+"""After one of these statuses we give up, because every push would get it."""
 
 WAIT_S = 0.05
 """If a pipe is silent for this long, the lines read so far are pushed."""
 
-
-class Push(msgspec.Struct):
-    streams: "list[PushedStream]"
-
-
-class PushedStream(msgspec.Struct):
-    stream: dict[str, str]
-    values: list[tuple[str, str]]
+_ENCODING_HELP = (
+    "Encoding of the input, such as cp1252. Default: UTF-8, or UTF-16 with a byte order"
+    " mark."
+)
 
 
-@dataclass(frozen=True, slots=True)
-class Input:
-    """A file to push, or standard input if the path is None, and its labels."""
+def push(
+    files: Annotated[
+        list[Path] | None, argument("Standard input if not given, or if -.")
+    ] = None,
+    *,
+    label: Annotated[
+        list[str] | None, option("name=value, repeatable.", "--label", "-l")
+    ] = None,
+    timestamp_regex: Annotated[
+        str, option("Finds the time: its first group, or the whole match.")
+    ] = "",
+    timestamp_format: Annotated[
+        str, option("For strptime. Default: RFC 3339 or unix time.")
+    ] = "",
+    encoding: Annotated[str, option(_ENCODING_HELP)] = "",
+    batch_lines: Annotated[int, option("Most lines in a request.", min=1)] = 5_000,
+    batch_bytes: Annotated[
+        int, option("Most bytes; a longer line is sent alone.", min=1)
+    ] = 1 << 20,
+    quiet: Quiet = False,
+    connection: Connection,
+) -> None:
+    """Push the lines of files or standard input; each file is a stream."""
+    with usage_errors("--timestamp-regex: {}"):
+        pattern = re.compile(timestamp_regex) if timestamp_regex else None
+    if timestamp_format and pattern is None:
+        raise typer.BadParameter(
+            "--timestamp-format needs --timestamp-regex, which finds a line's time"
+        )
+    with usage_errors("--encoding: {}"):
+        io.TextIOWrapper(io.BytesIO(), encoding or "utf-8")  # refuses codecs of bytes
+    labels = dict(map(_label_of, label or ()))
+    paths = [None if str(path) == "-" else path for path in files or ()] or [None]
+    client = connection.client(retries_max=RETRIES)
+    pusher = Pusher(client, BatchSize(batch_bytes, batch_lines), encoding)
+    has_progress = not quiet and sys.stderr.isatty()
+    with pusher.progress(paths) if has_progress else contextlib.nullcontext():
+        for path in paths:
+            own = {"filename": str(path)} if path and len(paths) > 1 else {}
+            pusher.push(path, own | labels, LineClock(pattern, timestamp_format))
+    raise typer.Exit(1 if pusher.refused else 0)
 
-    path: Path | None
-    labels: Mapping[str, str]
 
-    @property
-    def name(self) -> str:
-        return "standard input" if self.path is None else str(self.path)
-
-
-@dataclass(slots=True)
-class PushCount:
-    lines: int = 0
-    refused_pushes: int = 0
-    has_warned: bool = False
+def _label_of(pair: str) -> tuple[str, str]:
+    name, equals, value = pair.partition("=")
+    if not equals or not name:
+        raise typer.BadParameter(f"--label {pair!r} is not name=value")
+    return name, value
 
 
 @dataclass(slots=True)
 class Pusher:
-    """Pushes lines, one request after the other.
+    """Pushes lines, one request after the other; counts lines and refused requests.
 
     Attributes:
-        encoding: of the input; "" means UTF-8, or UTF-16 with a byte order mark.
         advance: called with the number of bytes that were pushed.
-        say: called with messages about refused pushes and changed lines.
     """
 
-    client: LokiClient
+    client: Connections
     size: BatchSize
-    pattern: "re.Pattern[str] | None"
-    time_format: str
     encoding: str
-    advance: Callable[[int], None]
-    say: Callable[[str], None]
+    advance: Callable[[int], None] = lambda _: None
+    lines: int = 0
+    refused: int = 0
 
-    def push(self, source: Input) -> PushCount:
-        """Push every line; pushes that the server refuses as invalid are not repeated.
+    def push(self, path: Path | None, labels: dict[str, str], clock: LineClock) -> None:
+        """Push a file or standard input; requests refused as invalid are not repeated.
 
         Raises: RequestFailed if the server cannot be reached or refuses our
         credentials; ValidationFailed if the time in a line is invalid; OSError.
         """
-        clock = LineClock(self.pattern, self.time_format)
-        count = PushCount()
-        for lines in lines_of_input(source.path, self.encoding):
-            for part in cut(lines, self.size):
-                self._push_one(source, part, clock, count)
-                self.advance(sum(map(len, part)) + len(part))
-        return count
+        name, first, has_warned = path or "standard input", self.lines, False
+        read = lines_of_input(path, self.encoding)
+        for lines in chain.from_iterable(cut(each, self.size) for each in read):
+            texts, invalid = texts_of(lines)
+            if invalid and not has_warned:
+                has_warned = True
+                say(
+                    f"{name}: line {self.lines - first + invalid} is not "
+                    f"{self.encoding or 'UTF-8'}; what cannot be read is stored as "
+                    "\ufffd. --encoding says what a file is in, such as cp1252"
+                )
+            try:
+                stamps = clock.stamp(texts, now_ns=time.time_ns())
+            except ValueError as error:
+                raise ValidationFailed(f"{name}: {error}") from None
+            streams = {key_of(labels): list(zip(map(str, stamps), texts, strict=True))}
+            try:
+                self.client.post(PUSH, encode_push(streams), JSON_HEADERS)
+            except RequestFailed as error:
+                if error.status in NO_RIGHT or not 400 <= error.status < 429:
+                    raise
+                self.refused += 1
+                say(f"{name}: {error}")
+            self.lines += len(lines)
+            self.advance(sum(map(len, lines)) + len(lines))
 
-    def _push_one(
-        self,
-        source: Input,
-        lines: Sequence[bytes],
-        clock: LineClock,
-        count: PushCount,
-    ) -> None:
-        texts = texts_of(lines, lambda number: self._warn(source, number, count))
-        try:
-            stamps = clock.stamp(texts, now_ns=time.time_ns())
-        except ValueError as error:
-            raise ValidationFailed(f"{source.name}: {error}") from None
-        values = list(zip(map(str, stamps), texts, strict=True))
-        body = msgspec.json.encode(Push([PushedStream(dict(source.labels), values)]))
-        try:
-            self.client.post(PUSH, body, JSON_HEADERS)
-        except RequestFailed as error:
-            if error.status in NOBODY_MAY or not 400 <= error.status < 429:
-                raise
-            count.refused_pushes += 1
-            self.say(f"{source.name}: {error}")
-        count.lines += len(lines)
+    @contextlib.contextmanager
+    def progress(self, paths: Sequence[Path | None]) -> Iterator[None]:
+        """Show a progress bar while the block runs, and the counts after it."""
+        from rich.console import Console  # noqa: PLC0415  # slow to import
+        from rich.progress import Progress  # noqa: PLC0415
 
-    def _warn(self, source: Input, number: int, count: PushCount) -> None:
-        """Tell once that a line is not of the encoding."""
-        if not count.has_warned:
-            count.has_warned = True
-            self.say(
-                f"{source.name}: line {count.lines + number} is not "
-                f"{self.encoding or 'UTF-8'}; what cannot be read is stored as \ufffd. "
-                "--encoding says what a file is in, such as cp1252"
-            )
+        sizes = [path.stat().st_size for path in paths if path and path.is_file()]
+        total = sum(sizes) if len(sizes) == len(paths) else None
+        with Progress(console=Console(stderr=True), transient=True) as bar:
+            self.advance = partial(bar.advance, bar.add_task("pushing", total=total))
+            yield
+        say(f"{self.lines} lines pushed, {self.refused} pushes refused")
 
 
-def texts_of(lines: Sequence[bytes], tell: Callable[[int], None]) -> list[str]:
-    """Return lines as text.
-
-    Args:
-        tell: is told the number, from 1, of the first line in which bytes are replaced.
-    """
+def texts_of(lines: Sequence[bytes]) -> tuple[list[str], int]:
+    """Return lines as text, and the number from 1 of the first invalid one, or 0."""
     try:
-        return b"\n".join(lines).decode().split("\n") if lines else []
+        return b"\n".join(lines).decode().split("\n") if lines else [], 0
     except UnicodeDecodeError as error:
-        tell(error.object.count(b"\n", 0, error.start) + 1)
-    return [line.decode("utf-8", "replace") for line in lines]
-
-
-def push_all(
-    inputs: Sequence[Input],
-    client: LokiClient,
-    size: BatchSize,
-    *,
-    pattern: "re.Pattern[str] | None",
-    time_format: str,
-    encoding: str = "",
-    has_progress: bool,
-) -> int:
-    """Push every input in order; return how many pushes were refused.
-
-    Raises: RequestFailed, ValidationFailed, OSError.
-    """
-    refused = lines = 0
-    shown = _progress_of(inputs) if has_progress else contextlib.nullcontext(_ignore)
-    with shown as advance:
-        pusher = Pusher(
-            client,
-            size,
-            pattern,
-            time_format,
-            encoding,
-            advance=advance,
-            say=say,
-        )
-        for source in inputs:
-            count = pusher.push(source)
-            refused += count.refused_pushes
-            lines += count.lines
-    if has_progress:
-        print(f"{lines} lines pushed, {refused} pushes refused", file=sys.stderr)
-    return refused
-
-
-@contextlib.contextmanager
-def _progress_of(inputs: Sequence[Input]) -> Iterator[Callable[[int], None]]:
-    """Show a progress bar; yield a function that takes the bytes pushed."""
-    from rich.console import Console  # noqa: PLC0415  # slow to import
-    from rich.progress import Progress  # noqa: PLC0415
-
-    with Progress(console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task("pushing", total=total_bytes_of(inputs))
-        yield lambda count: progress.advance(task, count)
-
-
-def _ignore(_count: int) -> None:
-    """Show no progress."""
-
-
-def inputs_of(paths: Sequence[Path], labels: Mapping[str, str]) -> list[Input]:
-    """Return what to push; with several files, each gets a label `filename`.
-
-    No path, or the path `-`, means standard input.
-    """
-    inputs = []
-    for path in paths or [Path("-")]:
-        if str(path) == "-":
-            inputs.append(Input(None, labels))
-        else:
-            own = {"filename": str(path)} if len(paths) > 1 else {}
-            inputs.append(Input(path, {**own, **labels}))
-    return inputs
-
-
-def total_bytes_of(inputs: Sequence[Input]) -> int | None:
-    """Return the size of all inputs, None if one is not a file.
-
-    Raises: OSError.
-    """
-    total = 0
-    for source in inputs:
-        if source.path is None or not source.path.is_file():
-            return None
-        total += source.path.stat().st_size
-    return total
+        invalid = error.object.count(b"\n", 0, error.start) + 1
+    return [line.decode("utf-8", "replace") for line in lines], invalid
 
 
 def lines_of_input(path: Path | None, encoding: str = "") -> Iterator[list[bytes]]:

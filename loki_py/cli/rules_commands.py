@@ -1,47 +1,54 @@
 """`loki-py rules`: see, load, compare, check and try rules."""
 
+import difflib
+import json
 from collections.abc import Mapping, Sequence
+from itertools import groupby
+from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any, TypeAlias
 from urllib.parse import quote
 
 import typer
 
-from loki_py.cli.connection import Connection, LokiClient
-from loki_py.cli.options import From, Since, Timezone, To, bounds_of, expanded
-
-if TYPE_CHECKING:
-    from loki_py.cli.rules_files import Change, Groups
-
-# The commands import the rest when they run, because `loki-py query` must not wait.
+from loki_py.cli.connection import Connection
+from loki_py.cli.inert import read_text, shown
+from loki_py.cli.inspect_commands import print_rows
+from loki_py.cli.options import (
+    From,
+    Since,
+    Span,
+    Timezone,
+    To,
+    argument,
+    group_of,
+    option,
+)
+from loki_py.client.connection import Connections, RequestFailed, path_of
+from loki_py.errors import ConfigInvalid, ValidationFailed
+from loki_py.ruler.groups import RuleGroup
+from loki_py.ruler.yaml_printing import print_group
+from loki_py.ruler.yaml_reading import read_named, read_namespaces
 
 PATH = "/loki/api/v1/rules"
 TEST_PATH = "/loki/api/v1/test_rules"
 _YAML = {"Content-Type": "application/yaml"}
 
-app = typer.Typer(
-    help="List, load, compare, check and try rules.", no_args_is_help=True
-)
-
-Files = Annotated[
-    list[Path], typer.Argument(metavar="FILE…", help="Rules, as Prometheus has them.")
-]
-Namespaces = Annotated[
-    str,
-    typer.Option("--namespaces", help="Touch only these, separated by commas."),
-]
+Files = Annotated[list[Path], argument("Rules, as Prometheus has them.", "FILE…")]
+Namespaces = Annotated[str, option("Touch only these, separated by commas.")]
+Place: TypeAlias = tuple[str, str]
+"""The names of a namespace and of a group in it."""
+Groups: TypeAlias = Mapping[Place, RuleGroup]
+Change: TypeAlias = tuple[Place, RuleGroup | None, RuleGroup | None]
+"""A group on the server and in the files; None where it is missing."""
 
 
 def list_groups(*, connection: Connection) -> None:
     """List the groups of rules."""
-    from loki_py.cli.inspect_commands import aligned_lines  # noqa: PLC0415
-
-    groups = _groups_at(connection.client())
-    for line in aligned_lines(
+    print_rows(
         {"namespace": namespace, "group": name, "rules": len(group.rules)}
-        for (namespace, name), group in groups.items()
-    ):
-        _show(line)
+        for (namespace, name), group in _groups_at(connection.client()).items()
+    )
 
 
 def get(
@@ -56,10 +63,8 @@ def get(
 
 def load(files: Files, *, connection: Connection) -> None:
     """Store the groups of files; others stay."""
-    from loki_py.cli.rules_files import changes_of, groups_in  # noqa: PLC0415
-
-    wanted, client = groups_in(files), connection.client()
-    _carry_out(client, changes_of(_groups_at(client), wanted, deletes=False))
+    client = connection.client()
+    _carry_out(client, [each for each in _differences(client, files) if each[2]])
 
 
 def sync(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
@@ -70,8 +75,10 @@ def sync(files: Files, *, namespaces: Namespaces = "", connection: Connection) -
 
 def diff(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
     """Print what sync would change."""
-    for change in _differences(connection.client(), files, namespaces):
-        for line in change.lines():
+    for place, *groups in _differences(connection.client(), files, namespaces):
+        old, new = (print_group(each).splitlines() if each else [] for each in groups)
+        name = "/".join(place)
+        for line in difflib.unified_diff(old, new, name, name, lineterm=""):
             _show(line)
 
 
@@ -82,15 +89,12 @@ def delete(
     connection: Connection,
 ) -> None:
     """Delete a group, or a namespace with all of its groups."""
-    connection.client().send("DELETE", _path_of(namespace, group), ())
+    connection.client().request("DELETE", _path_of(namespace, group))
     print("Deleted.")
 
 
 def lint(files: Files) -> None:
     """Check files without a server."""
-    from loki_py.cli.rules_files import groups_in  # noqa: PLC0415
-    from loki_py.errors import ConfigInvalid  # noqa: PLC0415
-
     has_faults = False
     for path in files:
         try:
@@ -115,16 +119,10 @@ def try_file(
     connection: Connection,
 ) -> None:
     """Say when the rules of a file would have fired, and what they cost."""
-    import msgspec  # noqa: PLC0415
-
-    from loki_py.cli.options import read_text  # noqa: PLC0415
-    from loki_py.cli.rules_files import groups_in  # noqa: PLC0415
-
     groups_in([file])
-    start_ns, end_ns = bounds_of(since, start, end, timezone)
-    path = f"{TEST_PATH}?start={start_ns}&end={end_ns}"
+    path = path_of(TEST_PATH, Span(since, start, timezone, end).params())
     body = read_text(file).encode()
-    answer = msgspec.json.decode(connection.client().post(path, body, _YAML))
+    answer = json.loads(connection.client().post(path, body, _YAML))
     for group in answer["data"]["groups"]:
         for rule in group["rules"]:
             for line in trial_lines(group["name"], rule):
@@ -148,44 +146,63 @@ def trial_lines(group: str, rule: Mapping[str, Any]) -> Sequence[str]:
     return lines
 
 
+def groups_in(files: Sequence[Path]) -> Groups:
+    """Return the groups of files, which may also be what `loki-py rules get` prints.
+
+    The namespace of a file that names none is its name.
+
+    Raises: ConfigInvalid if a file has a fault, or two have the same group.
+    """
+    from loki_py.ruler.validation import check_groups  # noqa: PLC0415  # slow to import
+
+    found: dict[Place, RuleGroup] = {}
+    for path in files:
+        try:
+            read = read_named(read_text(path), namespace=path.stem)
+            for _, same in groupby(read, key=attrgetter("namespace")):
+                check_groups([each.group for each in same])
+        except ValidationFailed as error:
+            raise ConfigInvalid(f"{path}: {error}") from None
+        for place, group in ((each.place, each.group) for each in read):
+            if place in found:
+                raise ConfigInvalid(f"{path}: {'/'.join(place)} is in another file too")
+            found[place] = group
+    return found
+
+
 def _differences(
-    client: LokiClient, files: Sequence[Path], namespaces: str
-) -> "Sequence[Change]":
-    from loki_py.cli.rules_files import changes_of, groups_in  # noqa: PLC0415
+    client: Connections, files: Sequence[Path], namespaces: str = ""
+) -> Sequence[Change]:
+    """Return the groups that differ, sorted; only of these namespaces, if any."""
+    wanted, there = groups_in(files), _groups_at(client)
+    names = {name.strip() for name in namespaces.split(",")} - {""}
+    return [
+        (place, there.get(place), wanted.get(place))
+        for place in sorted({*wanted, *there})
+        if there.get(place) != wanted.get(place) and (not names or place[0] in names)
+    ]
 
-    wanted = groups_in(files)
-    names = [name.strip() for name in namespaces.split(",") if name.strip()]
-    return changes_of(_groups_at(client), wanted, deletes=True, namespaces=names)
 
-
-def _carry_out(client: LokiClient, changes: "Sequence[Change]") -> None:
-    from loki_py.ruler.yaml_printing import print_group  # noqa: PLC0415
-
-    for change in changes:
-        namespace, name = change.place
-        if change.after is None:
-            client.send("DELETE", _path_of(namespace, name), ())
+def _carry_out(client: Connections, changes: Sequence[Change]) -> None:
+    for (namespace, name), before, after in changes:
+        if after is None:
+            client.request("DELETE", _path_of(namespace, name))
+            _show(f"deleted {namespace}/{name}")
         else:
-            headers = {"Content-Type": "application/yaml"}
-            client.post(
-                _path_of(namespace), print_group(change.after).encode(), headers
-            )
-        _show(f"{change.verb}d {namespace}/{name}")
+            client.post(_path_of(namespace), print_group(after).encode(), _YAML)
+            _show(f"{'changed' if before else 'created'} {namespace}/{name}")
     if not changes:
         print("Nothing to change.")
 
 
-def _groups_at(client: LokiClient) -> "Groups":
-    from loki_py.cli.rules_files import by_place  # noqa: PLC0415
-    from loki_py.client.connection import RequestFailed  # noqa: PLC0415
-    from loki_py.ruler.yaml_reading import read_namespaces  # noqa: PLC0415
-
+def _groups_at(client: Connections) -> Groups:
     try:
-        return by_place(read_namespaces(client.get(PATH).decode()))
+        text = client.get(PATH).decode()
     except RequestFailed as error:
         if error.status == 404:
             return {}
         raise
+    return {each.place: each.group for each in read_namespaces(text)}
 
 
 def _path_of(namespace: str, group: str = "") -> str:
@@ -197,12 +214,12 @@ def _path_of(namespace: str, group: str = "") -> str:
 
 
 def _show(line: str) -> None:
-    from loki_py.cli.inert import shown  # noqa: PLC0415
-
     print(shown(line))
 
 
-app.command("list")(expanded(list_groups))
-app.command("test")(expanded(try_file))
-for _command in (get, load, sync, diff, delete, lint):
-    app.command()(expanded(_command))
+app = group_of(
+    "List, load, compare, check and try rules.",
+    list=list_groups,
+    test=try_file,
+    **{each.__name__: each for each in (get, load, sync, diff, delete, lint)},
+)

@@ -1,14 +1,13 @@
 """Read the configuration: a file, the environment, the command line."""
 
 import os
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-from loki_py.app.components import TARGETS, roles_of
-from loki_py.cli.options import read_text
-from loki_py.config.loader import parse_config, print_config
+from loki_py.app.components import roles_of
+from loki_py.cli.inert import read_text
+from loki_py.config.loader import parse_config
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 from loki_py.runtime.logs import LogLevel, configure_logs, logger_of
@@ -26,34 +25,20 @@ LOKIS_DEFAULTS: Mapping[str, str] = {
 _log = logger_of("settings")
 
 
-def typed(
-    shortcuts: Mapping[str, object], switches: Sequence[str]
-) -> list[tuple[str, str]]:
-    """Return the keys set on the command line, with their values as text.
-
-    Args:
-        shortcuts: values of options that set a key; "" and None if not given.
-        switches: `key=value`.
-    """
-    given = [
-        (key, str(value)) for key, value in shortcuts.items() if value not in {"", None}
-    ]
-    return given + [
-        (key, text) for key, _, text in (s.partition("=") for s in switches)
-    ]
-
-
 def read_config(
     file: Path | None,
-    switches: Sequence[tuple[str, str]],
+    shortcuts: Mapping[str, object],
+    switches: Sequence[str],
     assignments: Sequence[str],
     *,
-    expand_env: bool,
-    like_loki: bool,
+    expand_env: bool = False,
+    like_loki: bool = False,
 ) -> tuple[Config, Notes]:
     """Return the settings of a file and the command line, and notes to log.
 
     Args:
+        shortcuts: values of options that set a key; "" and None if not given.
+        switches: `key=value`, where the value is text; in `assignments` it is YAML.
         like_loki: use `LOKIS_DEFAULTS` for keys that are not set.
 
     Raises: ConfigInvalid.
@@ -62,10 +47,11 @@ def read_config(
         text = "" if file is None else read_text(file)
     except OSError as error:
         raise ConfigInvalid(f"{file}: {error.strerror}") from None
+    given = [(key, str(v)) for key, v in shortcuts.items() if v not in {"", None}]
     notes: list[tuple[str, str]] = []
     config = parse_config(
         text,
-        switches=switches,
+        switches=given + [each.partition("=")[::2] for each in switches],
         assignments=assignments,
         environment=os.environ if expand_env else None,
         defaults=LOKIS_DEFAULTS if like_loki else {},
@@ -88,11 +74,3 @@ def verify(config: Config) -> None:
     roles_of(config)
     check_retention(config.limits)
     _log.info("configuration is valid")
-
-
-def show(config: Config) -> None:
-    print(print_config(config), file=sys.stderr)
-
-
-def list_targets() -> None:
-    print("\n".join(TARGETS))

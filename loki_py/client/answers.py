@@ -1,10 +1,8 @@
-"""Decode the store's answers to queries.
-
-Pure.
-"""
+"""Decode the store's answers to queries. Pure."""
 
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from typing import Any
 
 import msgspec
 
@@ -39,9 +37,11 @@ class _Plain(msgspec.Struct):
     values: list[tuple[str, str]]
 
 
-class _MatrixSeries(msgspec.Struct):
-    metric: dict[str, str]
-    values: list[tuple[float, str]]
+class Series(msgspec.Struct):
+    """The samples of one label set: seconds and values."""
+
+    labels: dict[str, str] = msgspec.field(name="metric")
+    samples: list[tuple[float, str]] = msgspec.field(name="values")
 
 
 class _VectorSeries(msgspec.Struct):
@@ -52,10 +52,11 @@ class _VectorSeries(msgspec.Struct):
 class _Result(msgspec.Struct):
     kind: str = msgspec.field(name="resultType")
     result: msgspec.Raw
+    stats: msgspec.Raw = msgspec.Raw(b"{}")
     flags: list[str] = msgspec.field(name="encodingFlags", default_factory=list)
 
 
-class _Answer(msgspec.Struct):
+class Answer(msgspec.Struct):
     data: _Result
     warnings: list[str] = []
 
@@ -75,12 +76,8 @@ class _TailFrame(msgspec.Struct):
     flags: list[str] = msgspec.field(name="encodingFlags", default_factory=list)
 
 
-class _Names(msgspec.Struct):
-    data: list[str] = []
-
-
-class _Series(msgspec.Struct):
-    data: list[dict[str, str]] = []
+class _List(msgspec.Struct):
+    data: list[Any] = []
 
 
 @dataclass(slots=True)
@@ -136,31 +133,14 @@ class Rows:
         )
 
 
-@dataclass(frozen=True, slots=True)
-class Series:
-    """The samples of one label set: seconds and values."""
-
-    labels: dict[str, str]
-    samples: list[tuple[float, str]]
-
-
-@dataclass(frozen=True, slots=True)
-class SampleAnswer:
-    """The series of an answer to a metric query."""
-
-    series: list[Series]
-    warnings: list[str]
-
-
-# Made here, by one thread: two that make the first one of a type crash the process.
-_ANSWER = msgspec.json.Decoder(_Answer)
+# Made at import: msgspec crashes if two threads make a type's first decoder at once.
+ANSWER = msgspec.json.Decoder(Answer)
 _TAIL_FRAME = msgspec.json.Decoder(_TailFrame)
 _PLAIN = msgspec.json.Decoder(list[_Plain] | None)
 _CATEGORIZED = msgspec.json.Decoder(list[_Categorized])
-_MATRIX = msgspec.json.Decoder(list[_MatrixSeries])
+_MATRIX = msgspec.json.Decoder(list[Series])
 _VECTOR = msgspec.json.Decoder(list[_VectorSeries])
-_NAMES = msgspec.json.Decoder(_Names)
-_SERIES = msgspec.json.Decoder(_Series)
+_LIST = msgspec.json.Decoder(_List)
 
 _NOTHING = Extra()
 
@@ -170,7 +150,7 @@ def decode_rows(body: bytes, *, forward: bool) -> Rows:
 
     Raises: WrongKind.
     """
-    answer = _ANSWER.decode(body)
+    answer = ANSWER.decode(body)
     if answer.data.kind != "streams":
         raise WrongKind(
             f"the answer is a {answer.data.kind}; metric queries are for"
@@ -191,44 +171,30 @@ def decode_tail_frame(frame: str | bytes) -> tuple[Rows, list[DroppedEntry]]:
 
 def _rows_of(streams: msgspec.Raw, flags: list[str]) -> Rows:
     rows = Rows()
-    if CATEGORIZE_LABELS in flags:
-        _add_categorized(rows, streams)
-    else:
-        for plain in _PLAIN.decode(streams) or ():
-            _add(rows, plain.stream, list(zip(*plain.values, strict=True)))
+    decoder = _CATEGORIZED if CATEGORIZE_LABELS in flags else _PLAIN
+    for found in decoder.decode(streams) or ():
+        if found.values:
+            times, lines, *extras = zip(*found.values, strict=True)
+            rows.stream += [len(rows.streams)] * len(lines)
+            rows.streams.append(found.stream)
+            rows.timestamp_ns += map(int, times)
+            rows.lines += lines
+            rows.extras += extras[0] if extras else ()
+    if all(extra == _NOTHING for extra in rows.extras):
+        rows.extras = []
     return rows
 
 
-def _add_categorized(rows: Rows, result: msgspec.Raw) -> None:
-    for found in _CATEGORIZED.decode(result):
-        columns = list(zip(*found.values, strict=True))
-        _add(rows, found.stream, columns[:2])
-        if columns:
-            rows.extras += columns[2]
-    if all(extra == _NOTHING for extra in rows.extras):
-        rows.extras = []
-
-
-def _add(rows: Rows, labels: dict[str, str], columns: list[tuple[str, ...]]) -> None:
-    if not columns:
-        return
-    rows.stream += [len(rows.streams)] * len(columns[0])
-    rows.streams.append(labels)
-    rows.timestamp_ns += map(int, columns[0])
-    rows.lines += columns[1]
-
-
-def decode_samples(body: bytes) -> SampleAnswer:
-    """Return the series of an answer to a metric query.
+def decode_samples(body: bytes) -> tuple[list[Series], list[str]]:
+    """Return series and warnings of an answer to a metric query.
 
     Raises: WrongKind.
     """
-    answer = _ANSWER.decode(body)
+    answer = ANSWER.decode(body)
     result = answer.data.result
     match answer.data.kind:
         case "matrix":
-            matrix = _MATRIX.decode(result)
-            series = [Series(found.metric, found.values) for found in matrix]
+            series = _MATRIX.decode(result)
         case "vector":
             vector = _VECTOR.decode(result)
             series = [Series(found.metric, [found.value]) for found in vector]
@@ -238,12 +204,9 @@ def decode_samples(body: bytes) -> SampleAnswer:
             series = [Series({}, [(at_ms / 1000, value)])]
         case kind:
             raise WrongKind(f"the answer is {kind}; log queries are for query")
-    return SampleAnswer(series, answer.warnings)
+    return series, answer.warnings
 
 
-def decode_names(body: bytes) -> list[str]:
-    return _NAMES.decode(body).data
-
-
-def decode_series(body: bytes) -> list[dict[str, str]]:
-    return _SERIES.decode(body).data
+def decode_list(body: bytes) -> list[Any]:
+    """Return the names, values or label sets of an answer."""
+    return _LIST.decode(body).data

@@ -1,7 +1,4 @@
-"""Make JSON push bodies of limited size from entries.
-
-Pure.
-"""
+"""Make JSON push bodies of limited size from entries. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
@@ -42,7 +39,7 @@ def column_items(
     timestamps_ns: Sequence[int],
     metadata: Mapping[str, Sequence[str | None]],
 ) -> Iterator[Item]:
-    """Yield the rows of columns, which all belong to one stream.
+    """Return the rows of columns, which all belong to one stream.
 
     Raises: ValueError if the columns are not equally long.
     """
@@ -52,15 +49,24 @@ def column_items(
             raise ValueError(f"{name} has {len(column)} rows, lines {len(lines)}")
     if len(timestamps_ns) != len(lines):
         raise ValueError(f"{len(timestamps_ns)} timestamps, {len(lines)} lines")
+    return _items([key] * len(lines), map(str, timestamps_ns), lines, metadata)
+
+
+def _items(
+    keys: Iterable[Key],
+    stamps: Iterable[str],
+    lines: Iterable[str],
+    metadata: Mapping[str, Sequence[str | None]],
+) -> Iterator[Item]:
+    items = zip(keys, zip(stamps, lines, strict=True), strict=True)
     if not metadata:
-        for timestamp_ns, line in zip(timestamps_ns, lines, strict=True):
-            yield key, (str(timestamp_ns), line)
+        yield from items
         return
     rows = zip(*metadata.values(), strict=True)
-    for timestamp_ns, line, row in zip(timestamps_ns, lines, rows, strict=True):
-        found = zip(metadata, row, strict=True)
-        present = {name: value for name, value in found if value is not None}
-        yield key, (str(timestamp_ns), line, present)
+    for (key, (stamp, line)), row in zip(items, rows, strict=True):
+        pairs = zip(metadata, row, strict=True)
+        present = {name: value for name, value in pairs if value is not None}
+        yield key, (stamp, line, present)
 
 
 def bodies(
@@ -75,17 +81,17 @@ def bodies(
     for key, value in items:
         cost = _ENTRY_BYTES + len(value[1])
         if count and size + cost > bytes_max:
-            yield _body(streams), count
+            yield encode_push(streams), count
             streams = {}
             size = count = 0
         streams.setdefault(key, []).append(value)
         size += cost
         count += 1
     if count:
-        yield _body(streams), count
+        yield encode_push(streams), count
 
 
-def _body(streams: Mapping[Key, Sequence[Value]]) -> bytes:
+def encode_push(streams: Mapping[Key, Sequence[Value]]) -> bytes:
     shown = [{"stream": dict(key), "values": values} for key, values in streams.items()]
     return _encoder.encode({"streams": shown})
 
@@ -97,11 +103,11 @@ TIMESTAMP = "timestamp"
 def table_items(
     table: Any, *, labels: Sequence[str], metadata: Sequence[str] | None
 ) -> Iterator[Item]:
-    """Yield the rows of an Arrow table, or a polars or pandas frame.
+    """Return the rows of an Arrow table, or a polars or pandas frame.
 
     Raises: KeyError if a column is missing; ValueError if a line or timestamp is.
     """
-    import pyarrow as pa  # noqa: PLC0415  # only who pushes tables pays
+    import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     found = table if isinstance(table, pa.Table) else pa.table(table)
     special = {LINE, TIMESTAMP, *labels}
@@ -115,19 +121,13 @@ def table_items(
         timestamps = timestamps.cast(pa.timestamp("ns", timestamps.type.tz))
     stamps = timestamps.cast(pa.int64()).cast(pa.string()).to_pylist()
     keys = _keys(len(stamps), {name: _texts(found[name]) for name in labels})
-    rows = zip(keys, stamps, _texts(found[LINE]), strict=True)
-    if not metadata:
-        yield from ((key, (stamp, line)) for key, stamp, line in rows)
-        return
-    columns = zip(*(_texts(found[name]) for name in metadata), strict=True)
-    for (key, stamp, line), row in zip(rows, columns, strict=True):
-        pairs = zip(metadata, row, strict=True)
-        present = {name: value for name, value in pairs if value is not None}
-        yield key, (stamp, line, present) if present else (stamp, line)
+    columns = {name: _texts(found[name]) for name in metadata}
+    items = _items(keys, stamps, _texts(found[LINE]), columns)
+    return ((key, v if v[-1] else v[:2]) for key, v in items) if metadata else items
 
 
 def _texts(column: Any) -> list[Any]:
-    import pyarrow as pa  # noqa: PLC0415  # only who pushes tables pays
+    import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     kind = column.type
     held = kind.value_type if pa.types.is_dictionary(kind) else kind

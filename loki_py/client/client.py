@@ -3,16 +3,14 @@
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, Literal, Self, TypeAlias
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from loki_py.client.answers import (
-    CATEGORIZED,
     Rows,
-    decode_names,
-    decode_rows,
+    decode_list,
     decode_samples,
-    decode_series,
 )
 from loki_py.client.bodies import (
     JSON_HEADERS,
@@ -23,17 +21,22 @@ from loki_py.client.bodies import (
     items_of,
     table_items,
 )
-from loki_py.client.connection import Connections, Server, certificate_of
+from loki_py.client.connection import (
+    API,
+    QUERY,
+    QUERY_RANGE,
+    Connections,
+    Server,
+    certificate_of,
+)
 from loki_py.client.entries import NS_PER_S, Entry, Moment, ns_of, ns_of_span
 from loki_py.client.frames import Entries, Samples
-from loki_py.client.paging import Page, pages
+from loki_py.client.paging import Page, fetch_page, pages
 from loki_py.client.tail import Tail
 
-Params: TypeAlias = list[tuple[str, str]]
 Span: TypeAlias = timedelta | float
 Direction: TypeAlias = Literal["forward", "backward"]
 
-API = "/loki/api/v1"
 PAGE_ENTRIES = 1000
 HOUR = timedelta(hours=1)
 
@@ -87,8 +90,8 @@ class Client:
             timeout_s=timeout_s,
             proxy=proxy,
         )
-        self._connections = Connections(self._server)
-        self._retries_max = retries_max
+        self._connections = Connections(self._server, retries_max)
+        self._get = self._connections.get
 
     def __enter__(self) -> Self:
         return self
@@ -147,13 +150,7 @@ class Client:
     def _push(self, items: Iterable[Item]) -> int:
         pushed = 0
         for body, count in bodies(items):
-            self._connections.request(
-                "POST",
-                PUSH,
-                body=body,
-                headers=JSON_HEADERS,
-                retries_max=self._retries_max,
-            )
+            self._connections.post(PUSH, body, JSON_HEADERS)
             pushed += count
         return pushed
 
@@ -210,14 +207,8 @@ class Client:
             raise ValueError(f"direction is forward or backward, not {direction!r}")
         if page_entries < 1:
             raise ValueError(f"a page has one entry at least, not {page_entries}")
-        start_ns, end_ns = _range_of(start, end)
-        forward = direction == "forward"
-
-        def fetch(page: Page) -> Rows:
-            body = self._get(f"{API}/query_range", page.params(query), CATEGORIZED)
-            return decode_rows(body, forward=forward)
-
-        whole = Page(start_ns, end_ns, page_entries, forward)
+        fetch = partial(fetch_page, self._connections, query)
+        whole = Page(*_range_of(start, end), page_entries, direction == "forward")
         return pages(fetch, whole, entries_max=limit)
 
     def query_samples(
@@ -238,7 +229,7 @@ class Client:
         params = [("query", query), *_range_params(start, end)]
         if step is not None:
             params.append(("step", f"{ns_of_span(step) / NS_PER_S:.9f}"))
-        return Samples(decode_samples(self._get(f"{API}/query_range", params)))
+        return Samples(*decode_samples(self._get(QUERY_RANGE, params)))
 
     def query_instant(self, query: str, *, at: Moment | None = None) -> Samples:
         """Return the value of a metric query at one time; the default is now.
@@ -248,7 +239,7 @@ class Client:
         params = [("query", query)]
         if at is not None:
             params.append(("time", str(ns_of(at))))
-        return Samples(decode_samples(self._get(f"{API}/query", params)))
+        return Samples(*decode_samples(self._get(QUERY, params)))
 
     def labels(
         self,
@@ -259,7 +250,7 @@ class Client:
     ) -> list[str]:
         """Return the label names of the streams that `selector` matches."""
         params = _range_params(start, end, selector=selector)
-        return decode_names(self._get(f"{API}/labels", params))
+        return decode_list(self._get(f"{API}/labels", params))
 
     def label_values(
         self,
@@ -272,18 +263,15 @@ class Client:
         """Return the values of a label in the streams that `selector` matches."""
         params = _range_params(start, end, selector=selector)
         path = f"{API}/label/{quote(name, safe='')}/values"
-        return decode_names(self._get(path, params))
+        return decode_list(self._get(path, params))
 
     def series(
-        self,
-        *selectors: str,
-        start: Moment | None = None,
-        end: Moment | None = None,
+        self, *selectors: str, start: Moment | None = None, end: Moment | None = None
     ) -> list[dict[str, str]]:
         """Return the label sets of the streams that one of `selectors` matches."""
         params = _range_params(start, end)
         params += [("match[]", selector) for selector in selectors]
-        return decode_series(self._get(f"{API}/series", params))
+        return decode_list(self._get(f"{API}/series", params))
 
     def tail(
         self,
@@ -306,16 +294,6 @@ class Client:
             self._server, query, start_ns=start_ns, delay_s=delay_s, limit=limit
         )
 
-    def _get(
-        self, path: str, params: Params, headers: Mapping[str, str] | None = None
-    ) -> bytes:
-        return self._connections.request(
-            "GET",
-            f"{path}?{urlencode(params)}",
-            headers=headers,
-            retries_max=self._retries_max,
-        )
-
 
 def _range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
     """Return start and end in ns; the default end is after entries pushed just now."""
@@ -326,7 +304,7 @@ def _range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
 
 def _range_params(
     start: Moment | None, end: Moment | None, *, selector: str | None = None
-) -> Params:
+) -> list[tuple[str, str]]:
     start_ns, end_ns = _range_of(start, end)
     params = [("start", str(start_ns)), ("end", str(end_ns))]
     if selector is not None:

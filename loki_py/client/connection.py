@@ -11,9 +11,11 @@ import re
 import ssl
 import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from urllib.parse import SplitResult, unquote, urlsplit
+from typing import TypeAlias
+from urllib.parse import SplitResult, unquote, urlencode, urlsplit
 
 from loki_py.errors import LokiError
 
@@ -25,6 +27,11 @@ AUTHORIZATION = "Authorization"
 NO_TLS = "WRONG_VERSION_NUMBER"
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x08\\x0a-\\x1f\\x7f]|[^\\x00-\\xff]")
 RETRIED = frozenset({429, 500, 502, 503, 504})
+
+API = "/loki/api/v1"
+QUERY, QUERY_RANGE = f"{API}/query", f"{API}/query_range"
+
+Params: TypeAlias = Sequence[tuple[str, str]]
 
 
 class RequestFailed(LokiError):
@@ -134,8 +141,7 @@ class Server:
         if self.token is not None:
             headers[self.auth_header] = f"Bearer {self.token}"
         elif self.auth is not None:
-            pair = ":".join(self.auth).encode()
-            headers[self.auth_header] = f"Basic {base64.b64encode(pair).decode()}"
+            headers[self.auth_header] = _basic(*self.auth)
         return {**headers, **self.headers}
 
     def tls(self) -> ssl.SSLContext | None:
@@ -149,6 +155,19 @@ class Server:
         if self.certificate is not None:
             context.load_cert_chain(*self.certificate)
         return context
+
+    def no_answer(self, error: Exception) -> RequestFailed:
+        """Return the error for a failed connection, without error numbers."""
+        reason = getattr(error, "strerror", "") or str(error) or type(error).__name__
+        if isinstance(error, ssl.SSLError) and error.reason == NO_TLS:
+            reason = "it does not speak TLS; try http://"
+        return RequestFailed(f"no answer from {self.url}: {reason}")
+
+    def refusal(self, status: int, body: bytes, retry_after: str = "") -> RequestFailed:
+        """Return the error for an answer; a date in `Retry-After` is ignored."""
+        text = f"{self.url} answered {status}: {body.decode(errors='replace').strip()}"
+        wait_s = float(retry_after) if retry_after.isdecimal() else None
+        return RequestFailed(text, status=status, retry_after_s=wait_s)
 
 
 def certificate_of(
@@ -178,15 +197,6 @@ def _parts_of(address: str) -> SplitResult | None:
     return parts if parts.hostname else None
 
 
-def reason_of(error: Exception) -> str:
-    """Return why there was no answer, without error numbers."""
-    if isinstance(error, ssl.SSLError) and error.reason == NO_TLS:
-        return "it does not speak TLS; try http://"
-    if isinstance(error, OSError) and error.strerror:
-        return error.strerror
-    return str(error) or type(error).__name__
-
-
 def backoff_s(
     attempt: int, *, asked_s: float | None = None, backoff: Backoff = DEFAULT_BACKOFF
 ) -> float:
@@ -202,11 +212,7 @@ def backoff_s(
 
 
 class _TlsConnection(http.client.HTTPSConnection):
-    """A connection to a server whose certificate may have another name.
-
-    Attributes:
-        tls_name: that name; None if it is the host.
-    """
+    """A connection to a server whose certificate may have `tls_name`, not the host."""
 
     tls_name: str | None = None
 
@@ -220,10 +226,15 @@ class _TlsConnection(http.client.HTTPSConnection):
 
 
 class Connections:
-    """Sends requests; may be used from several threads, and after a fork."""
+    """Sends requests; may be used from several threads, and after a fork.
 
-    def __init__(self, server: Server) -> None:
-        self._server = server
+    Args:
+        retries_max: how often `get` and `post` repeat a request that may succeed later.
+    """
+
+    def __init__(self, server: Server, retries_max: int = 0) -> None:
+        self._retries_max = retries_max
+        self.server = server
         self._headers = server.sent_headers()
         self._prefix = server.parts.path.rstrip("/")
         if server.proxy and server.parts.scheme == "http":
@@ -233,9 +244,19 @@ class Connections:
         self._idle: deque[http.client.HTTPConnection] = deque()
         self._pid = os.getpid()
 
-    @property
-    def server(self) -> Server:
-        return self._server
+    def get(
+        self, path: str, params: Params = (), headers: Mapping[str, str] | None = None
+    ) -> bytes:
+        path = path_of(path, params)
+        return self.request("GET", path, headers=headers, retries_max=self._retries_max)
+
+    def post(self, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        return self.request(
+            "POST", path, body=body, headers=headers, retries_max=self._retries_max
+        )
+
+    def url_of(self, path: str, params: Params = ()) -> str:
+        return self.server.url.rstrip("/") + path_of(path, params)
 
     def request(
         self,
@@ -259,7 +280,7 @@ class Connections:
                 if not error.is_worth_repeating or attempt > retries_max:
                     raise
                 wait_s = backoff_s(
-                    attempt, asked_s=error.retry_after_s, backoff=self._server.backoff
+                    attempt, asked_s=error.retry_after_s, backoff=self.server.backoff
                 )
             time.sleep(wait_s)
 
@@ -270,49 +291,32 @@ class Connections:
     def _request_once(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
     ) -> bytes:
-        idle = self._find_idle()
-        try:
+        def exchange(connection: http.client.HTTPConnection) -> bytes:
             try:
-                connection = idle or self._connect()
-                return self._exchange(connection, method, path, body, headers)
-            except (ConnectionError, http.client.BadStatusLine):
-                if idle is None:
-                    raise
-            # The server may have closed it while it was idle; try a new one.
-            return self._exchange(self._connect(), method, path, body, headers)
-        except (OSError, http.client.HTTPException) as error:
-            raise RequestFailed(
-                f"no answer from {self._server.url}: {reason_of(error)}"
-            ) from error
+                sent = {**self._headers, **headers}
+                connection.request(method, self._prefix + path, body, sent)
+                response = connection.getresponse()
+                answer = response.read()
+            except BaseException:
+                connection.close()
+                raise
+            if len(self._idle) < IDLE_CONNECTIONS_MAX:
+                self._idle.append(connection)
+            else:
+                connection.close()
+            if response.status < 300:
+                return answer
+            retry_after = response.headers.get("Retry-After", "")
+            raise self.server.refusal(response.status, answer, retry_after)
 
-    def _exchange(
-        self,
-        connection: http.client.HTTPConnection,
-        method: str,
-        path: str,
-        body: bytes | None,
-        headers: Mapping[str, str],
-    ) -> bytes:
         try:
-            sent = {**self._headers, **headers}
-            connection.request(method, self._prefix + path, body, sent)
-            response = connection.getresponse()
-            answer = response.read()
-        except BaseException:
-            connection.close()
-            raise
-        if len(self._idle) < IDLE_CONNECTIONS_MAX:
-            self._idle.append(connection)
-        else:
-            connection.close()
-        if response.status < 300:
-            return answer
-        text = answer.decode("utf-8", "replace").strip()
-        raise RequestFailed(
-            f"{self._server.url} answered {response.status}: {text}",
-            status=response.status,
-            retry_after_s=_seconds_of(response.headers.get("Retry-After")),
-        )
+            if idle := self._find_idle():
+                # The server may have closed it while it was idle; then try a new one.
+                with suppress(ConnectionError, http.client.BadStatusLine):
+                    return exchange(idle)
+            return exchange(self._connect())
+        except (OSError, http.client.HTTPException) as error:
+            raise self.server.no_answer(error) from error
 
     def _find_idle(self) -> http.client.HTTPConnection | None:
         if os.getpid() != self._pid:
@@ -325,25 +329,20 @@ class Connections:
             return None
 
     def _connect(self) -> http.client.HTTPConnection:
-        parts, context = self._server.parts, self._server.tls()
-        timeout_s = self._server.timeout_s
+        parts, context = self.server.parts, self.server.tls()
+        timeout_s = self.server.timeout_s
         assert parts.hostname is not None
         host, port = parts.hostname, parts.port
-        proxy = urlsplit(self._server.proxy or "")
+        proxy = urlsplit(self.server.proxy or "")
         if proxy.hostname is not None:
-            host, port = proxy.hostname, proxy.port
+            host, port = proxy.hostname, proxy.port or PROXY_PORT
         if context is None:
             return http.client.HTTPConnection(host, port, timeout=timeout_s)
-        connection = _TlsConnection(
-            host,
-            port or (PROXY_PORT if proxy.hostname else None),
-            timeout=timeout_s,
-            context=context,
-        )
-        connection.tls_name = self._server.tls_name
+        connection = _TlsConnection(host, port, timeout=timeout_s, context=context)
+        connection.tls_name = self.server.tls_name
         if proxy.hostname is not None:
             connection.set_tunnel(
-                parts.hostname, parts.port, _proxy_authorization(self._server.proxy)
+                parts.hostname, parts.port, _proxy_authorization(self.server.proxy)
             )
         return connection
 
@@ -352,10 +351,13 @@ def _proxy_authorization(proxy: str | None) -> dict[str, str]:
     parts = urlsplit(proxy or "")
     if parts.username is None:
         return {}
-    pair = f"{unquote(parts.username)}:{unquote(parts.password or '')}".encode()
-    return {"Proxy-Authorization": f"Basic {base64.b64encode(pair).decode()}"}
+    pair = unquote(parts.username), unquote(parts.password or "")
+    return {"Proxy-Authorization": _basic(*pair)}
 
 
-def _seconds_of(header: str | None) -> float | None:
-    """Return the seconds of Retry-After; None if it is missing or a date."""
-    return float(header) if header is not None and header.isdecimal() else None
+def _basic(user: str, password: str) -> str:
+    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
+
+
+def path_of(path: str, params: Params) -> str:
+    return f"{path}?{urlencode(params)}" if params else path

@@ -128,10 +128,7 @@ class Delivery:
         return bool(self._queue or self._in_hand)
 
     def _run(self) -> None:
-        while True:
-            batch = self._next_batch()
-            if not batch:
-                return
+        while batch := self._next_batch():
             for body, count in bodies(batch):
                 self._deliver(body, count)
 
@@ -180,7 +177,7 @@ class Delivery:
 
     def _attempt(self, body: bytes) -> RequestFailed | None:
         try:
-            self._connections.request("POST", PUSH, body=body, headers=JSON_HEADERS)
+            self._connections.post(PUSH, body, JSON_HEADERS)
         except RequestFailed as error:
             return error
         except Exception as error:  # noqa: BLE001  # the thread goes on whatever it is

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-from loki_py.client.answers import Rows, SampleAnswer
+from loki_py.client.answers import Rows, Series
 from loki_py.client.entries import Entry
 
 if TYPE_CHECKING:
@@ -22,13 +22,20 @@ _TAKEN = {"timestamp", "line", "value"}
 class _Frame(ABC):
     """A result that can be converted to a table of several libraries."""
 
+    _warnings: list[str]
+
+    @property
+    def warnings(self) -> list[str]:
+        """The store's warnings about the result."""
+        return list(self._warnings)
+
     @abstractmethod
     def to_arrow(self) -> Any:
         """Return a `pyarrow.Table`; timestamps are nanoseconds in UTC."""
 
     def to_polars(self) -> "pl.DataFrame":
         """Return a polars frame."""
-        import polars as pl  # noqa: PLC0415  # only who asks for it pays
+        import polars as pl  # noqa: PLC0415  # slow to import
 
         frame = pl.from_arrow(self.to_arrow())
         assert isinstance(frame, pl.DataFrame)
@@ -52,12 +59,7 @@ class Entries(_Frame):
     """
 
     def __init__(self, rows: Rows) -> None:
-        self._rows = rows
-
-    @property
-    def warnings(self) -> list[str]:
-        """The store's warnings about the result."""
-        return list(self._rows.warnings)
+        self._rows, self._warnings = rows, rows.warnings
 
     @property
     def lines(self) -> list[str]:
@@ -80,7 +82,7 @@ class Entries(_Frame):
         return f"<{len(self)} entries of {len(self._rows.streams)} streams>"
 
     def to_arrow(self) -> Any:
-        import pyarrow as pa  # noqa: PLC0415  # only who asks for it pays
+        import pyarrow as pa  # noqa: PLC0415  # slow to import
 
         rows = self._rows
         columns = {
@@ -111,35 +113,25 @@ class Entries(_Frame):
 class Samples(_Frame):
     """The samples of a metric query, series by series."""
 
-    def __init__(self, answer: SampleAnswer) -> None:
-        self._answer = answer
-
-    @property
-    def warnings(self) -> list[str]:
-        """The store's warnings about the result."""
-        return list(self._answer.warnings)
+    def __init__(self, series: list[Series], warnings: list[str]) -> None:
+        self._series, self._warnings = series, warnings
 
     def __len__(self) -> int:
-        return sum(len(series.samples) for series in self._answer.series)
+        return sum(len(series.samples) for series in self._series)
 
     def __iter__(self) -> Iterator[tuple[dict[str, str], list[tuple[int, float]]]]:
         """Yield the labels of each series, and its times in ns and values."""
-        for series in self._answer.series:
-            yield (
-                series.labels,
-                [
-                    (_ns_of_seconds(seconds), float(value))
-                    for seconds, value in series.samples
-                ],
-            )
+        for series in self._series:
+            samples = [(_ns_of_seconds(at), float(text)) for at, text in series.samples]
+            yield series.labels, samples
 
     def __repr__(self) -> str:
-        return f"<{len(self)} samples of {len(self._answer.series)} series>"
+        return f"<{len(self)} samples of {len(self._series)} series>"
 
     def to_arrow(self) -> Any:
-        import pyarrow as pa  # noqa: PLC0415  # only who asks for it pays
+        import pyarrow as pa  # noqa: PLC0415  # slow to import
 
-        series = self._answer.series
+        series = self._series
         samples = [sample for found in series for sample in found.samples]
         owner = [at for at, found in enumerate(series) for _ in found.samples]
         columns = {
@@ -163,14 +155,14 @@ def _ns_of_seconds(seconds: float) -> int:
 
 
 def _timestamps(timestamps_ns: Sequence[int]) -> Any:
-    import pyarrow as pa  # noqa: PLC0415  # only who asks for it pays
+    import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     return pa.array(timestamps_ns, pa.int64()).cast(pa.timestamp("ns", "UTC"))
 
 
 def _dictionary(values: Sequence[str | None], index: Any) -> Any:
     """Return `values[i] for i in index` as a dictionary column."""
-    import pyarrow as pa  # noqa: PLC0415  # only who asks for it pays
+    import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     encoded = pa.array(values, pa.string()).dictionary_encode()
     codes = encoded.indices.take(index)

@@ -2,15 +2,14 @@
 
 A page begins at the last time of the page before, because more entries may have this
 time; duplicates are dropped.
-
-Pure: the caller sends the queries.
 """
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, replace
 
-from loki_py.client.answers import Rows
+from loki_py.client.answers import CATEGORIZED, Rows, decode_rows
+from loki_py.client.connection import QUERY_RANGE, Connections
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,11 +31,13 @@ class Page:
         ]
 
 
+def fetch_page(connections: Connections, query: str, page: Page) -> Rows:
+    body = connections.get(QUERY_RANGE, page.params(query), CATEGORIZED)
+    return decode_rows(body, forward=page.forward)
+
+
 def pages(
-    fetch: Callable[[Page], Rows],
-    page: Page,
-    *,
-    entries_max: int | None,
+    fetch: Callable[[Page], Rows], page: Page, *, entries_max: int | None
 ) -> Iterator[Rows]:
     """Yield rows in order, up to `entries_max`.
 

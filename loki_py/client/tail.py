@@ -9,16 +9,16 @@ import asyncio
 import contextlib
 import time
 from collections import Counter, deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Hashable
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Self
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple, Self
 from urllib.parse import urlencode
 
 from loki_py.client.answers import (
     CATEGORIZED,
     DroppedEntry,
     Rows,
-    decode_rows,
     decode_tail_frame,
 )
 from loki_py.client.connection import (
@@ -27,11 +27,14 @@ from loki_py.client.connection import (
     RequestFailed,
     Server,
     backoff_s,
-    reason_of,
 )
 from loki_py.client.entries import NS_PER_S, Entry
 from loki_py.client.frames import Entries
-from loki_py.client.paging import Page, pages
+from loki_py.client.paging import Page, fetch_page, pages
+
+if TYPE_CHECKING:
+    from websockets.asyncio.client import ClientConnection
+    from websockets.exceptions import ConnectionClosed
 
 OVERLAP_NS = 30 * NS_PER_S
 """How far back entries are fetched again, because entries may arrive late."""
@@ -54,7 +57,7 @@ class Overlap:
         """
         new = []
         for at, identity in enumerate(rows.identities(range(len(rows.lines)))):
-            mark = _mark_of(identity)
+            mark = hash(identity)  # 64 bits are kept, because lines may be long
             if self._repeats[mark] > 0:
                 self._repeats[mark] -= 1
                 continue
@@ -79,17 +82,7 @@ class Overlap:
             held.popleft()
 
 
-def _mark_of(identity: Hashable) -> int:
-    """Return 64 bits that identify an entry, because lines may be long."""
-    return hash(identity)
-
-
-if TYPE_CHECKING:
-    from websockets.asyncio.client import ClientConnection
-    from websockets.exceptions import ConnectionClosed
-
 TAIL = "/loki/api/v1/tail"
-QUERY_RANGE = "/loki/api/v1/query_range"
 MISSED_PAGE_ENTRIES = 1000
 AHEAD_NS = 600 * NS_PER_S
 """How far in the future missed entries may be, because stores accept that."""
@@ -104,8 +97,7 @@ _REFUSING_CODES = {1002, 1003, 1007, 1008, 1009, 1010}
 _TRY_AGAIN = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Frame:
+class Frame(NamedTuple):
     """Some entries of a tail, and those that the store dropped before them."""
 
     rows: Rows
@@ -247,11 +239,7 @@ class Tail:
         """
         connections = Connections(self._server)
 
-        def fetch(page: Page) -> Rows:
-            path = f"{QUERY_RANGE}?{urlencode(page.params(self._query))}"
-            body = connections.request("GET", path, headers=CATEGORIZED)
-            return decode_rows(body, forward=True)
-
+        fetch = partial(fetch_page, connections, self._query)
         end_ns = time.time_ns() + AHEAD_NS
         whole = Page(start_ns, end_ns, MISSED_PAGE_ENTRIES, forward=True)
         found = pages(fetch, whole, entries_max=None)
@@ -270,11 +258,8 @@ class Tail:
                 rows = await asyncio.to_thread(next, found, None)
 
     async def _connect(self) -> "ClientConnection":
+        from websockets import exceptions  # noqa: PLC0415
         from websockets.asyncio.client import connect  # noqa: PLC0415
-        from websockets.exceptions import (  # noqa: PLC0415
-            InvalidHandshake,
-            InvalidStatus,
-        )
 
         try:
             return await connect(
@@ -286,16 +271,11 @@ class Tail:
                 max_size=FRAME_BYTES_MAX,
                 open_timeout=self._server.timeout_s,
             )
-        except InvalidStatus as refused:
-            text = (refused.response.body or b"").decode("utf-8", "replace").strip()
-            status = refused.response.status_code
-            raise RequestFailed(
-                f"{self._server.url} answered {status}: {text}", status=status
-            ) from refused
-        except (OSError, InvalidHandshake) as error:
-            raise RequestFailed(
-                f"no answer from {self._server.url}: {reason_of(error)}"
-            ) from error
+        except exceptions.InvalidStatus as error:
+            status, body = error.response.status_code, error.response.body
+            raise self._server.refusal(status, bytes(body or b"")) from error
+        except (OSError, exceptions.InvalidHandshake) as error:
+            raise self._server.no_answer(error) from error
 
     def params(self) -> list[tuple[str, str]]:
         return [

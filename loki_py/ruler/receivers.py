@@ -53,7 +53,7 @@ class Receiver:
         def send() -> None:
             connections = self._connected()
             try:
-                connections.request("POST", path, body=body, headers=headers)
+                connections.post(path, body, headers)
             finally:
                 if self._is_closed:  # nobody waited for this answer
                     connections.close()

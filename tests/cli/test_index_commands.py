@@ -5,7 +5,7 @@ import io
 import pytest
 from test_client_commands import data
 
-from loki_py.cli.ask import print_size
+from loki_py.cli.client_commands import print_size
 
 INDEX = "/loki/api/v1/index"
 FIELDS = "/loki/api/v1/detected_fields"

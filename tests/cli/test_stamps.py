@@ -72,3 +72,14 @@ def test_unreadable_time_is_named():
 )
 def test_pushes_keep_their_bounds(size, expected):
     assert list(cut([b"aa", b"bb", b"cc"], size)) == expected
+
+
+def test_format_without_a_year_reads_february_29_in_a_leap_year():
+    leap_day_ns = 1_835_395_200 * 10**9
+    clock = LineClock(re.compile(r"^\w+ \d+"), "%b %d")
+
+    assert clock.stamp(["Feb 29 x"], now_ns=leap_day_ns + 5) == [leap_day_ns]
+
+
+def test_line_whose_optional_group_is_missing_has_no_time():
+    assert LineClock(re.compile(r"^(\d+)?")).stamp(["x"], now_ns=NOW_NS) == [NOW_NS]
