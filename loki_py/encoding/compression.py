@@ -6,6 +6,9 @@ costs at most the cap, whatever its headers claim.
 
 import zlib
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
 import cramjam
 import pyarrow as pa
@@ -15,6 +18,13 @@ from loki_py.errors import BodyTooLarge, ValidationFailed
 CHUNK_BYTES = 1 << 20
 SNAPPY_RATIO_MAX = 32
 """No snappy element makes more than 64 bytes from 3; beyond this, headers lie."""
+
+ZSTD_WINDOW_BYTES_MAX = 128 << 20
+"""The largest window that a zstd frame may ask for: that of compression level 22."""
+
+_ZSTD_END = b"\xff" * 64
+_ZSTD_END_FRAME = bytes.fromhex("28b52ffd 2040 030200 ff")
+"""`_ZSTD_END`, compressed: magic, frame header, and one block that repeats a byte."""
 
 
 def decompress(body: bytes, *, encoding: str, decoded_bytes_max: int) -> bytes:
@@ -43,34 +53,54 @@ def _identity(body: bytes, decoded_bytes_max: int) -> bytes:
 
 
 def _snappy(body: bytes, decoded_bytes_max: int) -> bytes:
-    try:
+    with suppress(cramjam.DecompressionError):
         claimed = cramjam.snappy.decompress_raw_len(body)
-    except cramjam.DecompressionError:
-        raise ValidationFailed("snappy: corrupt input") from None
-    check_body_bytes(claimed, bytes_max=decoded_bytes_max)
-    if claimed > len(body) * SNAPPY_RATIO_MAX:
-        raise ValidationFailed("snappy: corrupt input")
+        check_body_bytes(claimed, bytes_max=decoded_bytes_max)
+        if claimed <= len(body) * SNAPPY_RATIO_MAX:
+            return bytes(cramjam.snappy.decompress_raw(body))
+    raise ValidationFailed("snappy: corrupt input")
+
+
+def _chunks_of(stream: Any, bytes_max: int, *, uncounted: int = 0) -> list[bytes]:
+    chunks, size = [], -uncounted
+    with stream:
+        while chunk := stream.read(CHUNK_BYTES):
+            size += len(chunk)
+            check_body_bytes(size, bytes_max=bytes_max)
+            chunks.append(chunk)
+    return chunks
+
+
+def _streamed(codec: str, body: bytes, decoded_bytes_max: int) -> bytes:
     try:
-        return bytes(cramjam.snappy.decompress_raw(body))
-    except cramjam.DecompressionError:
-        raise ValidationFailed("snappy: corrupt input") from None
+        stream = pa.CompressedInputStream(pa.BufferReader(body), codec)
+        return b"".join(_chunks_of(stream, decoded_bytes_max))
+    except OSError as error:
+        reason = "unexpected EOF" if "Truncated" in str(error) else "corrupt input"
+        raise ValidationFailed(f"{codec}: {reason}") from None
 
 
-def _streamed(codec: str, name: str) -> Callable[[bytes, int], bytes]:
-    def decode(body: bytes, decoded_bytes_max: int) -> bytes:
-        chunks, size = [], 0
-        try:
-            with pa.CompressedInputStream(pa.BufferReader(body), codec) as stream:
-                while chunk := stream.read(CHUNK_BYTES):
-                    size += len(chunk)
-                    check_body_bytes(size, bytes_max=decoded_bytes_max)
-                    chunks.append(chunk)
-        except OSError as error:
-            reason = "unexpected EOF" if "Truncated" in str(error) else "corrupt input"
-            raise ValidationFailed(f"{name}: {reason}") from None
-        return b"".join(chunks)
+def _zstd(body: bytes, decoded_bytes_max: int) -> bytes:
+    import zstandard  # noqa: PLC0415  # few clients send zstd; a start does not pay
 
-    return decode
+    decoder = zstandard.ZstdDecompressor(max_window_size=ZSTD_WINDOW_BYTES_MAX)
+    reader_of = partial(decoder.stream_reader, read_across_frames=True)
+    # The reader does not report a truncated frame. So we append a frame of our own,
+    # which comes out only if the body ends at the end of a frame.
+    with suppress(zstandard.ZstdError):
+        reader = reader_of(body + _ZSTD_END_FRAME)
+        chunks = _chunks_of(reader, decoded_bytes_max, uncounted=len(_ZSTD_END))
+        last = b""
+        while chunks and len(last) < len(_ZSTD_END):
+            last = chunks.pop() + last
+        if last.endswith(_ZSTD_END):
+            return b"".join([*chunks, memoryview(last)[: -len(_ZSTD_END)]])
+        chunks.clear()
+    try:
+        _chunks_of(reader_of(body), decoded_bytes_max)
+    except zstandard.ZstdError:
+        raise ValidationFailed("zstd: corrupt input") from None
+    raise ValidationFailed("zstd: unexpected EOF")
 
 
 def _deflate(body: bytes, decoded_bytes_max: int) -> bytes:
@@ -96,8 +126,8 @@ def _inflate(body: bytes, decoded_bytes_max: int, *, window_bits: int) -> bytes:
 ENCODINGS: Mapping[str, Callable[[bytes, int], bytes]] = {
     "": _identity,
     "snappy": _snappy,
-    "gzip": _streamed("gzip", "gzip"),
+    "gzip": partial(_streamed, "gzip"),
     "deflate": _deflate,
-    "zstd": _streamed("zstd", "zstd"),
-    "lz4": _streamed("lz4", "lz4"),
+    "zstd": _zstd,
+    "lz4": partial(_streamed, "lz4"),
 }

@@ -48,6 +48,34 @@ def test_joined_gzip_members_are_one_body():
     assert decompress(body, encoding="gzip", decoded_bytes_max=CAP) == TEXT * 2
 
 
+@pytest.mark.parametrize("size", [0, 1, CAP - 64, CAP - 10, CAP, 2 * CAP - 1])
+def test_joined_zstd_frames_are_one_body(size):
+    data = b"\xff" * size
+    body = zstandard.compress(data[:7]) + zstandard.compress(data[7:])
+
+    assert decompress(body, encoding="zstd", decoded_bytes_max=size) == data
+
+
+@pytest.mark.parametrize("data", [TEXT, bytes(range(200))], ids=["packed", "raw"])
+@pytest.mark.parametrize("checksum", [False, True])
+def test_a_cut_second_zstd_frame_is_an_unexpected_end(data, checksum):
+    frame = zstandard.ZstdCompressor(write_checksum=checksum).compress(data)
+
+    for cut in range(1, len(frame)):
+        with pytest.raises(ValidationFailed, match="zstd: unexpected EOF"):
+            decompress(frame + frame[:cut], encoding="zstd", decoded_bytes_max=CAP)
+
+
+def test_a_zstd_frame_may_ask_for_a_window_of_128_mib_and_no_more():
+    def frame(window_log):
+        header = zstandard.FRAME_HEADER + bytes([0, window_log - 10 << 3])
+        return header + b"\x09\0\0x"  # the last block: one raw byte
+
+    assert decompress(frame(27), encoding="zstd", decoded_bytes_max=CAP) == b"x"
+    with pytest.raises(ValidationFailed, match="zstd: corrupt input"):
+        decompress(frame(28), encoding="zstd", decoded_bytes_max=CAP)
+
+
 @pytest.mark.parametrize("encoding", ENCODERS)
 def test_a_body_of_exactly_the_cap_passes_and_one_byte_more_does_not(encoding):
     body = ENCODERS[encoding](TEXT)
