@@ -8,7 +8,9 @@ Blocking; called on threads.
 """
 
 import hashlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+
+import pyarrow as pa
 
 from loki_py.chunks.pack_reader import Pack
 from loki_py.errors import CorruptData, ObjectNotFound
@@ -52,27 +54,18 @@ def rebuild_index(
 
     Raises: Unavailable.
     """
-    entries: list[PackEntry] = []
-    problems: list[str] = []
-    for key in store.list(prefix_of(tenant, "packs")):
-        if key in known:
-            continue
-        try:
-            entries.append(_entry_of(store, key))
-        except CorruptData as error:
-            problems.append(f"pack {key} is damaged: {error}")
-        except ObjectNotFound:
-            continue
+    keys = (key for key in store.list(prefix_of(tenant, "packs")) if key not in known)
+    entries, problems = _entries_of(store, keys, ObjectNotFound)
     if not entries:
-        return RebuiltIndex(None, 0, tuple(problems))
+        return RebuiltIndex(None, 0, problems)
     data = encode_index_file(entries, tenant=tenant, writer=_WRITER)
-    return RebuiltIndex(decode_index_file(data), len(entries), tuple(problems))
+    return RebuiltIndex(decode_index_file(data), len(entries), problems)
 
 
 def replace_index(
     store: ObjectStore, tenant: str, day: str, *, ulid: str
 ) -> tuple[int, tuple[str, ...]]:
-    """Write one index file of all packs in the folder of a day, for those there are.
+    """Replace the index files of a day by one that lists all packs in its folder.
 
     Packs that were merged and not deleted yet are among them; reading drops the
     duplicates. Nothing is written if a pack can not be read, because the old index
@@ -83,28 +76,34 @@ def replace_index(
     Raises: Unavailable.
     """
     old = list(store.list(f"{prefix_of(tenant, 'index')}{day}/"))
-    entries: list[PackEntry] = []
-    problems: list[str] = []
-    for key in store.list(f"{prefix_of(tenant, 'packs')}{day}/"):
+    keys = store.list(f"{prefix_of(tenant, 'packs')}{day}/")
+    entries, problems = _entries_of(store, keys)
+    if not problems:
+        data = encode_index_file(entries, tenant=tenant, writer=_WRITER, replaces=old)
+        store.put(ObjectKey(tenant, "index", day, ulid, _WRITER).text, data)
+    return len(entries), problems
+
+
+def _entries_of(
+    store: ObjectStore, keys: Iterable[str], *ignored: type[Exception]
+) -> tuple[list[PackEntry], tuple[str, ...]]:
+    """Return the entries of the readable packs, and what is wrong with the others."""
+    entries, problems = [], []
+    for key in keys:
         try:
             entries.append(_entry_of(store, key))
         except CorruptData as error:
             problems.append(f"pack {key} is damaged: {error}")
-    if not problems:
-        data = encode_index_file(entries, tenant=tenant, writer=_WRITER, replaces=old)
-        store.put(ObjectKey(tenant, "index", day, ulid, _WRITER).text, data)
-    return len(entries), tuple(problems)
+        except ignored:
+            continue
+    return entries, tuple(problems)
 
 
 def _entry_of(store: ObjectStore, key: str) -> PackEntry:
-    with store.open_input(key) as file:
-        buffer = file.read_buffer()
-    pack = Pack.open(buffer)
+    file = store.open_input(key)
+    data = file.read_at(file.size(), 0)
+    chunks = Pack.open(pa.py_buffer(data)).footer.chunks
     # The size of the footer is not known, but the whole object contains it.
     return PackEntry(
-        key,
-        buffer.size,
-        buffer.size,
-        hashlib.sha256(buffer).hexdigest(),
-        pack.footer.chunks,
+        key, len(data), len(data), hashlib.sha256(data).hexdigest(), chunks
     )

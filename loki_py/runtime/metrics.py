@@ -16,24 +16,24 @@ from prometheus_client import (
     ProcessCollector,
 )
 
+from loki_py.model.values import dataclass
 from loki_py.runtime.logs import LEVELS
 
-_DURATION_BUCKETS_S = (
-    0.005,
-    0.01,
-    0.025,
-    0.05,
-    0.1,
-    0.25,
-    0.5,
-    1,
-    2.5,
-    5,
-    10,
-    25,
-    50,
-    100,
-)
+_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)
+
+
+@dataclass(frozen=True, slots=True)
+class Metrics:
+    """Registers metrics whose names begin with `prefix`."""
+
+    registry: CollectorRegistry
+    prefix: str
+
+    def counter(self, name: str, text: str, *labels: str) -> Counter:
+        return Counter(self.prefix + name, text, labels, registry=self.registry)
+
+    def gauge(self, name: str, text: str, *labels: str) -> Gauge:
+        return Gauge(self.prefix + name, text, labels, registry=self.registry)
 
 
 def new_registry(version: str) -> CollectorRegistry:
@@ -48,12 +48,9 @@ def new_registry(version: str) -> CollectorRegistry:
 
 
 def log_events_counter(registry: CollectorRegistry) -> Callable[[str], None]:
-    """Return what counts an event of our own log, by its level."""
-    events = Counter(
-        "loki_internal_log_messages",
-        "Lines of this process's own log.",
-        ("level",),
-        registry=registry,
+    """Return a function that counts an event of our own log, by its level."""
+    events = Metrics(registry, "loki_").counter(
+        "internal_log_messages", "Lines of this process's own log.", "level"
     )
     children = {level: events.labels(level) for level in LEVELS}
     return lambda level: children[level].inc()
@@ -70,25 +67,24 @@ class RequestMetrics:
             "loki_request_duration_seconds",
             "Time (in seconds) spent serving HTTP requests.",
             ("method", "route", "status_code", "ws"),
-            buckets=_DURATION_BUCKETS_S,
+            buckets=_SECONDS,
             registry=registry,
         )
-        waiting = Gauge(
-            "loki_inflight_requests",
+        new = Metrics(registry, "loki_")
+        waiting = new.gauge(
+            "inflight_requests",
             "Requests that wait for their answer.",
-            ("method", "route"),
-            registry=registry,
+            "method",
+            "route",
         )
-        self.panics = Counter(
-            "loki_panic_total",
-            "Requests that failed for a reason that nobody foresaw.",
-            registry=registry,
+        self.panics = new.counter(
+            "panic_total", "Requests that failed with an unexpected error."
         )
         self._durations_of = cache(durations.labels)
         self._waiting_of = cache(waiting.labels)
 
     def in_flight(self, method: str, route: str) -> AbstractContextManager[object]:
-        """Return what counts a request while it waits; `route` as in `observe`."""
+        """Count a request for as long as the context lasts; `route` as in `observe`."""
         return self._waiting_of(method, route).track_inprogress()
 
     def observe(

@@ -4,8 +4,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
 
-import pyarrow as pa
-
 KEY_BYTES_MAX = 1024
 """Longer keys are refused; S3 has the same limit."""
 
@@ -13,43 +11,41 @@ KEY_PART_BYTES_MAX = 255
 """No part between slashes is longer; file systems have the same limit."""
 
 
+class ObjectInput(Protocol):
+    """An open object, for several threads at once. It holds nothing to close."""
+
+    def size(self) -> int: ...
+
+    def read_at(self, nbytes: int, offset: int) -> bytes:
+        """Return these bytes, fewer at the end of the object.
+
+        Raises: ObjectNotFound, TruncatedData, Unavailable.
+        """
+        ...
+
+
 class ObjectStore(Protocol):
     """A flat namespace of immutable objects.
 
-    Keys are parts joined by `/`; `check_key` says which are keys, and no key is
-    a folder of another. Objects are written whole and never changed: a key is
-    put once, and putting the same bytes again is harmless. An object that was
-    put is durable, and visible to all other verbs at once and from every
-    process; one that was not put whole is not visible at all.
+    Keys are parts joined by `/` (see `check_key`), and no key is a folder of another.
+    Objects are written whole and never changed; putting the same bytes again is
+    harmless. Once `put` returns, the object is durable and visible to every process.
+    An interrupted `put` leaves nothing visible.
 
-    The verbs block: pyarrow reads Parquet with blocking calls, and the clients
-    of S3 block too. They are called on worker threads, several at once; the
-    event loop never calls them.
-
-    Every verb raises Unavailable where the store cannot answer now.
+    All methods block, so call them on worker threads; several may run at once. They
+    raise Unavailable if the store cannot answer now. `get`, `open_input` and `size`
+    raise ObjectNotFound.
     """
 
     def put(self, key: str, source: bytes | Path) -> None:
         """Store the bytes, or a copy of the file, under `key`."""
         ...
 
-    def get(self, key: str) -> bytes:
-        """Return the whole object.
+    def get(self, key: str) -> bytes: ...
 
-        Raises: ObjectNotFound.
-        """
-        ...
+    def open_input(self, key: str) -> ObjectInput: ...
 
-    def open_input(self, key: str) -> "pa.NativeFile":
-        """Return the object for random access; the caller closes it.
-
-        It is a pyarrow file, or a Python file that also has pyarrow's `size`,
-        `read_at` and `read_buffer`. `read_at` is for several threads at once.
-        What was read stays valid after the close and after a `delete`.
-
-        Raises: ObjectNotFound.
-        """
-        ...
+    def size(self, key: str) -> int: ...
 
     def list(self, prefix: str) -> Iterator[str]:
         """Yield the keys that start with `prefix`, in ascending order.
@@ -70,16 +66,9 @@ class ObjectStore(Protocol):
         """Remove the object; a key that is not there is no error."""
         ...
 
-    def size(self, key: str) -> int:
-        """Return the length of the object in bytes.
-
-        Raises: ObjectNotFound.
-        """
-        ...
-
 
 def check_key(key: str) -> None:
-    """Refuse what is no key: parts that are empty or begin with a dot, length.
+    """Refuse a key that is too long, or has a part that is empty or starts with `.`.
 
     Raises: ValueError. Tenant names are percent-encoded before they get into a
     key, so only a mistake of ours gets here.
@@ -99,9 +88,6 @@ def check_key(key: str) -> None:
 
 
 def check_prefix(prefix: str) -> None:
-    """Refuse what no key starts with.
-
-    Raises: ValueError.
-    """
+    """Raise ValueError if no valid key starts with the prefix."""
     if prefix:
         check_key(prefix.removesuffix("/"))

@@ -1,22 +1,22 @@
-"""What keeps copies of bytes that object storage has, and may be wrong.
+"""Caches for bytes of the object store, and the checked frame around their values.
 
     value := "LKC" version:u8  key:u8[16]  length:u32le  crc:u32le  payload
 
-`crc` is CRC-32C of the key, the length and the payload, so that a value that
-was cut, changed or stored under another key is told from a good one. A cache
-is never believed beyond that, and never makes an answer fail.
+`crc` is CRC-32C of the key, the length and the payload, so a reader notices a value
+that was truncated, changed or stored under another key. Such a value is a miss: a cache
+never makes a query fail.
 """
 
 import hashlib
 import struct
-import threading
-from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
-from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
+from prometheus_client import CollectorRegistry, Histogram
 
 from loki_py.encoding.checksum import crc32c, crc32c_of_all
+from loki_py.runtime.lru import Lru
+from loki_py.runtime.metrics import Metrics
 
 FORMAT_VERSION = 1
 """Of frames and keys; a new one leaves what older processes stored unread."""
@@ -31,9 +31,9 @@ FRAME_BYTES = _HEAD.size
 
 
 class Cache(Protocol):
-    """Bytes by keys, kept as long as there is room. For any thread; no verb raises.
+    """Bytes by key, kept as long as there is room. Thread-safe; no method raises.
 
-    Objects are immutable, so nothing that was stored is ever wrong by age.
+    Objects are immutable, so values never become stale.
     """
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
@@ -81,54 +81,19 @@ def decode_value(key: bytes, value: bytes) -> bytes | None:
     return payload
 
 
-class EmbeddedCache:
-    """Values in memory; those used longest ago go first.
-
-    Args:
-        bytes_max: bytes of values and keys that are kept.
-    """
-
-    def __init__(self, bytes_max: int) -> None:
-        self._bytes_max = bytes_max
-        self._bytes = 0
-        self._values: OrderedDict[bytes, bytes] = OrderedDict()
-        self._lock = threading.Lock()
-
-    @property
-    def bytes_kept(self) -> int:
-        return self._bytes
+class EmbeddedCache(Lru[bytes]):
+    """A `Cache` in memory; its size is the bytes of keys and values."""
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
-        found = {}
-        with self._lock:
-            for key in keys:
-                value = self._values.get(key)
-                if value is not None:
-                    self._values.move_to_end(key)
-                    found[key] = value
-        return found
+        return {key: value for key in keys if (value := self.get(key)) is not None}
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
-        """Keep the values but those that are larger than all the room."""
-        with self._lock:
-            for key, value in values.items():
-                if len(value) + len(key) > self._bytes_max:
-                    continue
-                self._drop(key)
-                self._values[key] = value
-                self._bytes += len(value) + len(key)
-            while self._bytes > self._bytes_max:
-                self._drop(next(iter(self._values)))
+        for key, value in values.items():
+            self.put(key, value, len(key) + len(value))
 
     def forget(self, keys: Sequence[bytes]) -> None:
-        with self._lock:
-            for key in keys:
-                self._drop(key)
-
-    def _drop(self, key: bytes) -> None:
-        value = self._values.pop(key, None)
-        if value is not None:
-            self._bytes -= len(value) + len(key)
+        for key in keys:
+            self.drop(key)
 
 
 class TieredCache:
@@ -167,22 +132,14 @@ class CacheMetrics:
     """
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self.fetched_keys = Gauge(
-            "loki_cache_fetched_keys",
-            "Parts of objects asked of the cache.",
-            ("name",),
-            registry=registry,
-        ).labels("chunks")
-        self.hits = Gauge(
-            "loki_cache_hits",
-            "Parts of objects that the cache had.",
-            ("name",),
-            registry=registry,
-        ).labels("chunks")
-        self.corrupt = Counter(
-            "loki_cache_corrupt_chunks_total",
-            "Values refused because they are not what was stored.",
-            registry=registry,
+        new = Metrics(registry, "loki_cache_")
+        asked = new.gauge(
+            "fetched_keys", "Parts of objects asked of the cache.", "name"
+        )
+        hits = new.gauge("hits", "Parts of objects that the cache had.", "name")
+        self.fetched_keys, self.hits = asked.labels("chunks"), hits.labels("chunks")
+        self.corrupt = new.counter(
+            "corrupt_chunks_total", "Values refused because they are damaged."
         )
         self.memcached_seconds = Histogram(
             "loki_memcache_request_duration_seconds",
@@ -191,14 +148,12 @@ class CacheMetrics:
             buckets=_SECONDS,
             registry=registry,
         )
-        self.dropped_writes = Counter(
-            "loki_cache_dropped_background_writes_total",
+        self.dropped_writes = new.counter(
+            "dropped_background_writes_total",
             "Values not stored: the queue was full, memcached did not answer, "
             "or they are larger than it takes.",
-            registry=registry,
         )
-        self.breaker_open = Gauge(
-            "loki_cache_breaker_open",
+        self.breaker_open = new.gauge(
+            "breaker_open",
             "1 while memcached is not asked because it failed repeatedly.",
-            registry=registry,
         )

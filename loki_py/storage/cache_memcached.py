@@ -1,9 +1,9 @@
 """A cache in memcached servers, each of which may be slow, dead or gone.
 
-Owns threads that talk to the servers: a caller waits `call_ns_max` for 16 values at
-most, whatever a server does, and not at all for what it stores. A server that fails
-costs the values that it would have, and after repeated failures it is asked for
-nothing but a probe now and then. Importing this module imports pymemcache. Does I/O.
+Owns threads that talk to the servers. Whatever a server does, a caller waits at most
+`call_ns_max` per 16 values that it reads, and never for a write. The values of a failed
+server are misses; after repeated failures it only gets a probe now and then. Importing
+this module imports pymemcache. Does I/O.
 """
 
 import contextlib
@@ -11,10 +11,11 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
-from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import field
+from operator import methodcaller
+from typing import Any, TypeAlias
 
 from pymemcache import Client
 from pymemcache.client.rendezvous import RendezvousHash
@@ -22,43 +23,51 @@ from pymemcache.exceptions import MemcacheServerError
 
 from loki_py.config.storage_schema import MemcachedConfig
 from loki_py.config.units import NS_PER_S
+from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.storage.cache import CacheMetrics
 
-FAILURES_MAX = 5
-"""Failures in a row after which nothing is asked any more."""
+Address: TypeAlias = tuple[str, int]
+Request: TypeAlias = Callable[[Client], Any]
+
+DEFAULT_PORT = 11_211
+
+KEYS_MAX = 16
+"""Values in one request: as many as arrive within 100 ms."""
+
+PENDING_MAX = 64
+"""Requests that wait for a thread or are at work; beyond it they are dropped."""
+
+WRITTEN_BYTES_PER_S_MIN = 4 << 20
+"""A write times out if the server takes its bytes more slowly than this."""
 
 PROBE_NS = 5 * NS_PER_S
-"""How long nothing is asked; then one request finds out."""
+"""How long to wait before trying a failed server, or a failed look-up, again."""
+
+log = logger_of("memcached")
 
 
+@dataclass(slots=True)
 class Breaker:
-    """Closed: everything passes. Open: one probe passes every `probe_ns`.
+    """Opens after failures in a row; then one probe passes every `probe_ns`.
 
-    A success closes it, from any state. For any thread.
+    A success closes it. Thread-safe.
     """
 
-    def __init__(
-        self, *, failures_max: int = FAILURES_MAX, probe_ns: int = PROBE_NS
-    ) -> None:
-        self._failures_max = failures_max
-        self._probe_ns = probe_ns
-        self._failures = 0
-        self._probed_ns = 0
-        self._lock = threading.Lock()
+    failures_max: int = 5
+    probe_ns: int = PROBE_NS
+    _failures: int = 0
+    _probed_ns: int = 0
+    _lock: threading.Lock = field(default_factory=threading.Lock)
 
     @property
     def is_open(self) -> bool:
-        """Whether all but probes is refused."""
-        return self._failures >= self._failures_max
+        return self._failures >= self.failures_max
 
     def may_pass(self, *, now_ns: int) -> bool:
-        """Return whether to ask now; a probe that passes is the only one."""
         with self._lock:
-            if not self.is_open:
-                return True
-            if now_ns - self._probed_ns < self._probe_ns:
+            if self.is_open and now_ns - self._probed_ns < self.probe_ns:
                 return False
             self._probed_ns = now_ns
             return True
@@ -73,32 +82,51 @@ class Breaker:
             self._probed_ns = now_ns
 
 
-T = TypeVar("T")
-Address: TypeAlias = tuple[str, int]
+@dataclass(slots=True, eq=False)
+class _Server:
+    """One server and its idle connections, at most one per thread. Thread-safe."""
 
-DEFAULT_PORT = 11_211
+    address: Address
+    timeout_s: float
+    breaker: Breaker
+    _idle: deque[Client] = field(default_factory=deque)
 
-KEYS_MAX = 16
-"""Values asked of memcached at once: what 100 ms are enough for."""
+    @property
+    def name(self) -> str:
+        return "{}:{}".format(*self.address)
 
-PENDING_MAX = 64
-"""Requests that wait for a thread or are at work; beyond it they are dropped."""
+    def ask(self, request: Request, sent_bytes: int) -> Any:
+        """Return the answer. Raises whatever the client raises."""
+        timeout_s = self.timeout_s + sent_bytes / WRITTEN_BYTES_PER_S_MIN
+        try:
+            return self._ask(self._idle.pop(), request, timeout_s)
+        except TimeoutError:
+            raise
+        except Exception:  # noqa: BLE001
+            # No connection was idle, or it was stale because the server restarted.
+            new = Client(self.address, connect_timeout=self.timeout_s, no_delay=True)
+            return self._ask(new, request, timeout_s)
 
-WRITTEN_BYTES_PER_S_MIN = 4 << 20
-"""A server that takes values no faster has failed; nobody waits for it."""
+    def _ask(self, client: Client, request: Request, timeout_s: float) -> Any:
+        client.timeout = timeout_s
+        if client.sock is not None:
+            client.sock.settimeout(timeout_s)
+        try:
+            answer = request(client)
+        except BaseException:
+            client.close()
+            raise
+        self._idle.append(client)
+        return answer
 
-log = logger_of("memcached")
+    def close(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                self._idle.pop().close()
 
 
 class MemcachedCache:
-    """A `Cache` in memcached; keys are spread over the servers by hash.
-
-    Args:
-        config: the servers, and bounds.
-        clock: times the breakers and the look-ups of addresses.
-        metrics: what counts requests.
-        new_breaker: makes what decides whether one server is asked.
-    """
+    """A `Cache` in memcached; keys are spread over the servers by hash."""
 
     def __init__(
         self,
@@ -111,296 +139,159 @@ class MemcachedCache:
         self._config = config
         self._clock = clock
         self._metrics = metrics
-        self._pool = ThreadPoolExecutor(
-            config.connections_max, thread_name_prefix="memcached"
-        )
+        self._new_breaker = new_breaker
+        self._timeout_s = config.call_ns_max / NS_PER_S
+        self._pool = ThreadPoolExecutor(config.connections_max, "memcached")
         self._pending = threading.BoundedSemaphore(PENDING_MAX)
-        self._servers = _Servers(config, clock, new_breaker)
         self._complaints = Throttle(60 * NS_PER_S)
+        self._lock = threading.Lock()
+        self._servers: Mapping[str, _Server] = {}
+        self._look_up_ns = 0
 
     @property
     def is_open(self) -> bool:
-        """Whether no server answers, so that nothing but probes is asked."""
-        return all(server.breaker.is_open for server in self._servers.known)
+        """Whether the breakers of all servers are open."""
+        return all(server.breaker.is_open for server in self._servers.values())
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
-        found: dict[bytes, bytes] = {}
+        looking_up = self._is_look_up_due() and self._submit(self._look_up)
+        if looking_up and not self._servers:
+            wait([looking_up], self._timeout_s)
+        names = [key.hex() for key in keys]
+        found: dict[str, bytes] = {}
         silent: set[_Server] = set()
-        if self._servers.is_due():
-            self._wait_for_names()
-        for start in range(0, len(keys), KEYS_MAX):
-            names = {key.hex(): key for key in keys[start : start + KEYS_MAX]}
-            for name, value in self._values_of(list(names), silent):
-                if name in names and isinstance(value, bytes):
-                    found[names[name]] = value
-        return found
-
-    def _wait_for_names(self) -> None:
-        looked_up = self._submit(self._servers.look_up)
-        if looked_up is not None and not self._servers.known:
-            with contextlib.suppress(TimeoutError, OSError):
-                looked_up.result(self._config.call_ns_max / NS_PER_S)
-
-    def _values_of(
-        self, names: Sequence[str], silent: "set[_Server]"
-    ) -> Iterator[tuple[str, Any]]:
-        """Yield what servers send within one timeout; note those that do not answer."""
-        deadline_ns = time.monotonic_ns() + self._config.call_ns_max
-        calls = {}
-        for server, wanted in self._servers.spread(names):
-            now_ns = self._clock.monotonic_ns()
-            if server not in silent and server.breaker.may_pass(now_ns=now_ns):
-                ask = partial(_get, wanted)
-                calls[server] = self._submit(
-                    partial(self._ask, "Memcache.GetMulti", server, ask)
-                )
-        for server, call in calls.items():
-            if call is None:
-                continue
-            left_ns = max(deadline_ns - time.monotonic_ns(), 0)
-            try:
-                values = call.result(left_ns / NS_PER_S)
-            except TimeoutError:
-                silent.add(server)
-                # One that no thread has taken up says nothing of its server.
-                if not call.cancel():
-                    self._failed(server, "no answer in time")
-                continue
-            if values is None:
-                silent.add(server)
-                continue
-            server.breaker.succeeded()
-            self._metrics.breaker_open.set(0)
-            yield from values.items()
+        for start in range(0, len(names), KEYS_MAX):
+            found |= self._get(names[start : start + KEYS_MAX], silent)
+        return {key: found[key.hex()] for key in keys if key.hex() in found}
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
-        """Hand the values to a thread; where none is free soon they are dropped."""
-        small = {
-            key.hex(): value
-            for key, value in values.items()
-            if len(value) <= self._config.value_bytes_max
-        }
-        self._drop(len(values) - len(small))
-        if small and not self._submit(partial(self._put, small)):
-            self._drop(len(small))
-
-    def _put(self, values: Mapping[str, bytes]) -> None:
-        for server, names in self._all_servers_of(list(values)):
-            # Only what is asked for is a probe.
-            if server.breaker.is_open:
-                self._drop(len(names))
-                continue
-            own = {name: values[name] for name in names}
-            size_bytes = sum(map(len, own.values()))
-            store = partial(_put, own)
-            self._ask("Memcache.PutMulti", server, store, size_bytes=size_bytes)
+        """Hand the values to a thread; they are dropped if too many requests wait."""
+        bytes_max = self._config.value_bytes_max
+        small = {key.hex(): v for key, v in values.items() if len(v) <= bytes_max}
+        queued = len(small) if small and self._submit(self._put, small) else 0
+        self._metrics.dropped_writes.inc(len(values) - queued)
 
     def forget(self, keys: Sequence[bytes]) -> None:
-        """Ask the servers to drop the values, soon."""
-        self._submit(partial(self._forget, [key.hex() for key in keys]))
-
-    def _forget(self, names: Sequence[str]) -> None:
-        for server, own in self._all_servers_of(names):
-            if not server.breaker.is_open:
-                self._ask("Memcache.Delete", server, partial(_delete, own))
-
-    def _all_servers_of(
-        self, names: Sequence[str]
-    ) -> "Sequence[tuple[_Server, Sequence[str]]]":
-        """Return each server's names, for threads that may wait for addresses."""
-        if self._servers.is_due():
-            with contextlib.suppress(OSError):
-                self._servers.look_up()
-        return self._servers.spread(names)
+        self._submit(self._delete, [key.hex() for key in keys])
 
     def close(self) -> None:
-        """End the threads; what waits to be stored is dropped."""
+        """End the threads; queued writes are dropped."""
         self._pool.shutdown(wait=True, cancel_futures=True)
-        self._servers.close()
+        for server in self._servers.values():
+            server.close()
 
-    def _submit(self, call: Callable[[], T]) -> "Future[T] | None":
+    def _get(self, names: Sequence[str], silent: set[_Server]) -> dict[str, bytes]:
+        """Return what arrives within one timeout; adds failed servers to `silent`."""
+        now_ns = self._clock.monotonic_ns()
+        calls = {}
+        for server, own in self._spread(names):
+            if server not in silent and server.breaker.may_pass(now_ns=now_ns):
+                request = methodcaller("get_many", own)
+                if call := self._submit(self._ask, "GetMulti", server, request):
+                    calls[server] = call
+        done, _ = wait(calls.values(), self._timeout_s)
+        found: dict[str, bytes] = {}
+        for server, call in calls.items():
+            if call in done and (values := call.result()) is not None:
+                found |= values
+                server.breaker.succeeded()
+                self._metrics.breaker_open.set(0)
+                continue
+            silent.add(server)
+            # It is not the server's fault if the call still waits for a thread.
+            if call not in done and not call.cancel():
+                self._failed(server, "no answer in time")
+        return found
+
+    def _put(self, values: Mapping[str, bytes]) -> None:
+        for server, names in self._spread(values, may_block=True):
+            if server.breaker.is_open:  # only reads are used as probes
+                self._metrics.dropped_writes.inc(len(names))
+                continue
+            own = {name: values[name] for name in names}
+            # Without a reply we would not notice that the connection is stale.
+            request = methodcaller("set_many", own, noreply=False)
+            self._ask("PutMulti", server, request, sum(map(len, own.values())))
+
+    def _delete(self, names: Sequence[str]) -> None:
+        for server, own in self._spread(names, may_block=True):
+            if not server.breaker.is_open:
+                request = methodcaller("delete_many", own, noreply=False)
+                self._ask("Delete", server, request)
+
+    def _submit(self, call: Callable[..., Any], *args: Any) -> Future[Any] | None:
         if not self._pending.acquire(blocking=False):
             return None
         try:
-            future = self._pool.submit(call)
-        except RuntimeError:
-            # Closed meanwhile.
+            future = self._pool.submit(call, *args)
+        except RuntimeError:  # the cache was closed
             self._pending.release()
             return None
         future.add_done_callback(lambda _: self._pending.release())
         return future
 
     def _ask(
-        self,
-        method: str,
-        server: "_Server",
-        ask: Callable[[Client], T],
-        *,
-        size_bytes: int = 0,
-    ) -> T | None:
-        """Talk to a server; None where it does not talk back."""
-        start_ns = time.monotonic_ns()
-        status = "500"
+        self, method: str, server: _Server, request: Request, sent_bytes: int = 0
+    ) -> Any:
+        """Return a server's answer, None if the request failed."""
+        start_s = time.monotonic()
+        answer, status = None, "500"
         try:
-            answer = server.ask(ask, size_bytes=size_bytes)
+            answer, status = server.ask(request, sent_bytes), "200"
         except MemcacheServerError as error:
-            # Such as a value larger than it takes; it does answer.
+            # The server is alive, but a value is too large for it, for example.
             self._complain(server, str(error))
-            return None
-        except Exception as error:  # noqa: BLE001
-            # Whatever a cache does, and whatever its client makes of that, is no
-            # reason for a query to fail.
+        except Exception as error:  # noqa: BLE001  # a cache must never fail a query
             self._failed(server, f"{type(error).__name__}: {error}")
-            return None
-        else:
-            status = "200"
-            return answer
-        finally:
-            passed_s = (time.monotonic_ns() - start_ns) / NS_PER_S
-            self._metrics.memcached_seconds.labels(method, status).observe(passed_s)
+        seconds = self._metrics.memcached_seconds.labels(f"Memcache.{method}", status)
+        seconds.observe(time.monotonic() - start_s)
+        return answer
 
-    def _drop(self, count: int) -> None:
-        if count:
-            self._metrics.dropped_writes.inc(count)
-
-    def _failed(self, server: "_Server", reason: str) -> None:
-        now_ns = self._clock.monotonic_ns()
-        server.breaker.failed(now_ns=now_ns)
+    def _failed(self, server: _Server, reason: str) -> None:
+        server.breaker.failed(now_ns=self._clock.monotonic_ns())
         self._metrics.breaker_open.set(int(self.is_open))
         self._complain(server, reason)
 
-    def _complain(self, server: "_Server", reason: str) -> None:
+    def _complain(self, server: _Server, reason: str) -> None:
         if self._complaints.take(self._clock.monotonic_ns()) is not None:
             log.warning("memcached does not answer", server=server.name, reason=reason)
 
+    def _spread(
+        self, names: Iterable[str], *, may_block: bool = False
+    ) -> Iterable[tuple[_Server, list[str]]]:
+        """Return each server with the names that it owns."""
+        if may_block and self._is_look_up_due():
+            self._look_up()
+        servers = self._servers
+        owner_of = RendezvousHash(sorted(servers)).get_node
+        own: dict[_Server, list[str]] = {}
+        for name in names if servers else ():
+            own.setdefault(servers[owner_of(name)], []).append(name)
+        return own.items()
 
-def _get(names: Sequence[str], client: Client) -> Mapping[str, Any]:
-    found: Mapping[str, Any] = client.get_many(names)
-    return found
-
-
-def _put(values: Mapping[str, bytes], client: Client) -> bool:
-    # An answer tells a connection that its server left from one that works.
-    client.set_many(dict(values), noreply=False)
-    return True
-
-
-def _delete(names: Sequence[str], client: Client) -> bool:
-    client.delete_many(list(names), noreply=False)
-    return True
-
-
-class _Server:
-    """One server: its connections, and whether it is asked. For any thread."""
-
-    def __init__(self, address: Address, silence_s: float, breaker: Breaker) -> None:
-        self.name = "{}:{}".format(*address)
-        self.breaker = breaker
-        self._address = address
-        self._silence_s = silence_s
-        # As many as there are threads.
-        self._idle: deque[Client] = deque()
-
-    def ask(self, ask: Callable[[Client], T], *, size_bytes: int) -> T:
-        """Return what `ask` returns, once a connection works.
-
-        Args:
-            ask: talks through a connection.
-            size_bytes: of what is sent, which takes its time.
-
-        Raises: whatever the client does.
-        """
-        timeout_s = self._silence_s + size_bytes / WRITTEN_BYTES_PER_S_MIN
-        try:
-            kept = self._idle.pop()
-        except IndexError:
-            return self._ask(self._new_client(), ask, timeout_s)
-        try:
-            return self._ask(kept, ask, timeout_s)
-        except TimeoutError:
-            raise
-        except Exception:  # noqa: BLE001
-            # Its server may be another one by now, or have complained of a value.
-            return self._ask(self._new_client(), ask, timeout_s)
-
-    def _ask(self, client: Client, ask: Callable[[Client], T], timeout_s: float) -> T:
-        client.timeout = timeout_s
-        if client.sock is not None:
-            client.sock.settimeout(timeout_s)
-        try:
-            answer = ask(client)
-        except BaseException:
-            client.close()
-            raise
-        self._idle.append(client)
-        return answer
-
-    def _new_client(self) -> Client:
-        return Client(self._address, connect_timeout=self._silence_s, no_delay=True)
-
-    def close(self) -> None:
-        with contextlib.suppress(IndexError):
-            while True:
-                self._idle.pop().close()
-
-
-class _Servers:
-    """The servers that names resolve to now. For any thread."""
-
-    def __init__(
-        self, config: MemcachedConfig, clock: Clock, new_breaker: Callable[[], Breaker]
-    ) -> None:
-        self._config = config
-        self._clock = clock
-        self._new_breaker = new_breaker
-        self._lock = threading.Lock()
-        self._by_name: dict[str, _Server] = {}
-        self._hash = RendezvousHash()
-        self._due_ns = 0
-
-    @property
-    def known(self) -> Sequence[_Server]:
-        return tuple(self._by_name.values())
-
-    def is_due(self) -> bool:
-        """Return whether to look names up; only the first who asks is told so."""
+    def _is_look_up_due(self) -> bool:
+        """Return True to the first caller after each period."""
         now_ns = self._clock.monotonic_ns()
         with self._lock:
-            if self._due_ns and now_ns < self._due_ns:
+            if now_ns < self._look_up_ns:
                 return False
-            self._due_ns = now_ns + (
-                self._config.resolve_ns if self._by_name else PROBE_NS
-            )
+            period_ns = self._config.resolve_ns if self._servers else PROBE_NS
+            self._look_up_ns = now_ns + period_ns
             return True
 
-    def look_up(self) -> None:
-        """Find the servers; may block.
-
-        Raises: OSError where a name does not resolve; those found before stay.
-        """
-        addresses = _resolved(self._config)
-        silence_s = self._config.call_ns_max / NS_PER_S
+    def _look_up(self) -> None:
+        """Resolve the servers' names; if that fails, the known servers stay. Blocks."""
+        try:
+            addresses = _resolved(self._config)
+        except OSError:
+            return
+        found = [_Server(a, self._timeout_s, self._new_breaker()) for a in addresses]
         with self._lock:
-            before = self._by_name
-            found = [_Server(a, silence_s, self._new_breaker()) for a in addresses]
-            self._by_name = {new.name: before.get(new.name, new) for new in found}
-            self._hash = RendezvousHash(sorted(self._by_name))
-            self._due_ns = self._clock.monotonic_ns() + self._config.resolve_ns
-        for name in before.keys() - self._by_name.keys():
+            before = self._servers
+            self._servers = {new.name: before.get(new.name, new) for new in found}
+            self._look_up_ns = self._clock.monotonic_ns() + self._config.resolve_ns
+        for name in before.keys() - self._servers.keys():
             before[name].close()
-
-    def spread(self, names: Sequence[str]) -> Sequence[tuple[_Server, Sequence[str]]]:
-        """Return each server with those of the names that are its own."""
-        with self._lock:
-            servers, owner_of = self._by_name, self._hash.get_node
-        own: dict[str, list[str]] = {}
-        for name in names if servers else ():
-            own.setdefault(owner_of(name), []).append(name)
-        return [(servers[server], wanted) for server, wanted in own.items()]
-
-    def close(self) -> None:
-        for server in self.known:
-            server.close()
 
 
 def _resolved(config: MemcachedConfig) -> list[Address]:

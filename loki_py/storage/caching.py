@@ -7,13 +7,13 @@ A value that does not verify is a miss. Does I/O.
 
 import struct
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
-from typing import Protocol
 
 from loki_py.errors import TruncatedData
-from loki_py.storage.abc import ObjectStore, check_key
+from loki_py.storage.abc import ObjectInput, ObjectStore, check_key
 from loki_py.storage.cache import (
     Cache,
     CacheMetrics,
@@ -24,21 +24,11 @@ from loki_py.storage.cache import (
 from loki_py.storage.ranges import READ_BYTES_MIN, RangeInput
 
 PAGE_BYTES = READ_BYTES_MIN
-"""One value of the cache; the end of an object that comes with its opening is
-as long, so that it holds the last page."""
+"""Bytes in one value of the cache. Opening an object fetches as much of its end, so
+the last page needs no further request."""
 
 _SIZE = struct.Struct("<Q")
 _SIZE_NAME = "size"
-
-
-class Input(Protocol):
-    """An open object, as far as it is needed here."""
-
-    def read_at(self, nbytes: int, offset: int) -> bytes: ...
-
-    def size(self) -> int: ...
-
-    def close(self) -> None: ...
 
 
 class CachingStore:
@@ -54,11 +44,11 @@ class CachingStore:
         self._metrics = metrics
 
     def put(self, key: str, source: bytes | Path) -> None:
-        """Put; what nobody read is not cached."""
+        """Store the object; it is cached only when it is read."""
         self._store.put(key, source)
 
     def get(self, key: str) -> bytes:
-        """Return the object, from the cache where all of it is there."""
+        """Return the object, from the cache if all of it is there."""
         check_key(key)
         size = self._cached_size(key)
         if size is not None:
@@ -72,20 +62,27 @@ class CachingStore:
         return data
 
     def open_input(self, key: str) -> RangeInput:
-        """Return the object; the store is asked for what the cache lacks."""
+        """Return the object; it is opened in the store at the first miss."""
         check_key(key)
+        lock, opened_once = threading.Lock(), cache(self._store.open_input)
+
+        def opened() -> ObjectInput:
+            with lock:
+                return opened_once(key)
+
         size = self._cached_size(key)
-        opened = _Opened(self._store, key)
         if size is None:
-            size = opened.input().size()
+            size = opened().size()
             self._keep_size(key, size)
-        return _CachedInput(self, opened, key, size)
+        # No reading ahead: pages are read whole anyway.
+        fetch = partial(self._fetch, key, opened, size)
+        return RangeInput(fetch, size=size, read_bytes_min=0)
 
     def list(self, prefix: str) -> Iterator[str]:
-        yield from self._store.list(prefix)
+        return self._store.list(prefix)
 
     def folders(self, prefix: str) -> Iterator[str]:
-        yield from self._store.folders(prefix)
+        return self._store.folders(prefix)
 
     def delete(self, key: str) -> None:
         """Remove the object, and its size from the cache, so that it is gone."""
@@ -95,18 +92,25 @@ class CachingStore:
     def size(self, key: str) -> int:
         return self._store.size(key)
 
-    def fetch(self, opened: "_Opened", offset: int, length: int, size: int) -> bytes:
+    def _fetch(
+        self,
+        key: str,
+        opened: Callable[[], ObjectInput],
+        size: int,
+        offset: int,
+        length: int,
+    ) -> bytes:
         """Return bytes of an open object, through the cache; never beyond its end."""
         first, last = offset // PAGE_BYTES, (offset + length - 1) // PAGE_BYTES
         pages = range(first, last + 1)
-        found = dict(self._cached_pages(opened.key, pages, size))
+        found = dict(self._cached_pages(key, pages, size))
         for run in _runs([page for page in pages if page not in found]):
             start = run[0] * PAGE_BYTES
             end = min((run[-1] + 1) * PAGE_BYTES, size)
-            data = bytes(opened.input().read_at(end - start, start))
+            data = opened().read_at(end - start, start)
             if len(data) != end - start:
                 raise TruncatedData(f"{len(data)} bytes of {end - start} came")
-            found.update(self._keep_pages(opened.key, run[0], data))
+            found.update(self._keep_pages(key, run[0], data))
         joined = b"".join(found[page] for page in pages)
         start = offset - first * PAGE_BYTES
         return joined[start : start + length]
@@ -158,47 +162,6 @@ class CachingStore:
                 good[key] = payload
         self._metrics.hits.inc(len(good))
         return good
-
-
-class _Opened:
-    """An object of the store behind that is opened when first needed."""
-
-    def __init__(self, store: ObjectStore, key: str) -> None:
-        self.key = key
-        self._store = store
-        self._input: Input | None = None
-        self._lock = threading.Lock()
-
-    def input(self) -> Input:
-        with self._lock:
-            if self._input is None:
-                self._input = self._store.open_input(self.key)
-            return self._input
-
-    def close(self) -> None:
-        with self._lock:
-            if self._input is not None:
-                self._input.close()
-
-
-class _CachedInput(RangeInput):
-    """A `RangeInput` over the cache; closes what it opened."""
-
-    def __init__(
-        self, store: CachingStore, opened: _Opened, key: str, size: int
-    ) -> None:
-        super().__init__(
-            lambda offset, length: store.fetch(opened, offset, length, size),
-            size=size,
-            read_bytes_min=0,  # pages are read whole anyway
-        )
-        self.name = key
-        self._opened = opened
-
-    def close(self) -> None:
-        if not self.closed:
-            self._opened.close()
-        super().close()
 
 
 def _pages_count(size: int) -> int:

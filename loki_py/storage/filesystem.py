@@ -12,6 +12,7 @@ import secrets
 import shutil
 import stat
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from loki_py.errors import ObjectNotFound, Unavailable
@@ -19,10 +20,10 @@ from loki_py.storage.abc import check_key, check_prefix
 from loki_py.storage.ranges import RangeInput
 
 UNFINISHED_FOLDER = ".unfinished"
-"""Objects are written here before they get their names; no key begins so."""
+"""Objects are written here before they are renamed; no key starts with a dot."""
 
 TAIL_BYTES = 32 << 10
-"""The end of an object that is read with its opening: the footer of most packs."""
+"""Opening an object reads this much of its end: the footer of most packs."""
 
 
 class FilesystemStore:
@@ -33,9 +34,9 @@ class FilesystemStore:
         self._unfinished = root / UNFINISHED_FOLDER
 
     def start(self) -> None:
-        """Make the directory; remove what puts left that were cut off.
+        """Make the directory; remove the temporary files of interrupted puts.
 
-        Raises: Unavailable where the directory cannot be written.
+        Raises: Unavailable if the directory cannot be written.
         """
         with _answering(self._root):
             self._unfinished.mkdir(parents=True, exist_ok=True)
@@ -43,7 +44,7 @@ class FilesystemStore:
                 _remove_unless_in_use(leftover)
 
     def put(self, key: str, source: bytes | Path) -> None:
-        """Write beside, sync, rename, sync the folders."""
+        """Write a temporary file, sync it, rename it, and sync the folders."""
         target = self._path_of(key)
         with _answering(key):
             unfinished = self._unfinished / secrets.token_hex(8)
@@ -51,7 +52,12 @@ class FilesystemStore:
                 with unfinished.open("xb") as file:
                     # Tells `start` of another process that this is in use.
                     fcntl.flock(file, fcntl.LOCK_EX)
-                    _fill(file.fileno(), source)
+                    if isinstance(source, Path):
+                        with source.open("rb") as data:
+                            shutil.copyfileobj(data, file, length=1 << 20)
+                    else:
+                        file.write(source)
+                    file.flush()
                     os.fsync(file.fileno())
                     target.parent.mkdir(parents=True, exist_ok=True)
                     unfinished.rename(target)
@@ -68,26 +74,21 @@ class FilesystemStore:
     def open_input(self, key: str) -> RangeInput:
         """Return the file for reading by ranges; no descriptor stays open.
 
-        Nothing is mapped: others may write to the directory, and touching what a
-        mapped file has lost would end the process.
+        Nothing is mapped: others may write to the directory, and reading a mapped
+        file that was truncated would end the process.
         """
-        path = self._path_of(key)
-        with _finding(key):
-            size = _length_of(path)
+        size = self.size(key)
+        fetch = partial(_read_range, self._root / key, key)
         start = max(size - TAIL_BYTES, 0)
-        return RangeInput(
-            lambda offset, length: _read_range(path, key, offset, length),
-            size=size,
-            held=(start, _read_range(path, key, start, size - start)),
-            read_bytes_min=0,
-        )
+        tail = start, fetch(start, size - start)
+        return RangeInput(fetch, size=size, held=tail, read_bytes_min=0)
 
     def list(self, prefix: str) -> Iterator[str]:
         """Yield keys folder by folder; memory is that of the largest folder."""
         check_prefix(prefix)
-        above = prefix.rpartition("/")[0]
+        above = prefix[: prefix.rfind("/") + 1]
         with _answering(f"{prefix}*"):
-            yield from _keys_below(self._root / above, above, prefix)
+            yield from _keys_below(self._root, above, prefix)
 
     def folders(self, prefix: str) -> Iterator[str]:
         """Yield the names of folders; of empty ones too."""
@@ -108,9 +109,11 @@ class FilesystemStore:
             _sync_folder(path.parent)
 
     def size(self, key: str) -> int:
-        path = self._path_of(key)
         with _finding(key):
-            return _length_of(path)
+            found = self._path_of(key).stat()
+        if not stat.S_ISREG(found.st_mode):
+            raise ObjectNotFound(f"no object {key}")
+        return found.st_size
 
     def _path_of(self, key: str) -> Path:
         check_key(key)
@@ -160,45 +163,18 @@ def _read_range(path: Path, key: str, offset: int, length: int) -> bytes:
             os.close(descriptor)
 
 
-def _length_of(path: Path) -> int:
-    found = path.stat()
-    if not stat.S_ISREG(found.st_mode):
-        raise IsADirectoryError(f"{path} is a folder")
-    return found.st_size
-
-
-def _fill(descriptor: int, source: bytes | Path) -> None:
-    with os.fdopen(descriptor, "wb", closefd=False) as file:
-        if isinstance(source, Path):
-            with source.open("rb") as data:
-                shutil.copyfileobj(data, file, length=1 << 20)
-        else:
-            file.write(source)
-
-
-def _keys_below(folder: Path, key: str, prefix: str) -> Iterator[str]:
-    """Yield the keys in a folder whose own key is `key`, ascending as texts."""
+def _keys_below(root: Path, folder: str, prefix: str) -> Iterator[str]:
+    """Yield the keys below a folder ("" or ending in a slash), ascending as texts."""
     try:
-        entries = list(os.scandir(folder))
+        entries = [e for e in os.scandir(root / folder) if not e.name.startswith(".")]
     except (FileNotFoundError, NotADirectoryError):
         return
-    found = {}
-    for entry in entries:
-        if entry.name.startswith("."):
-            continue
-        entry_key = f"{key}/{entry.name}" if key else entry.name
-        if entry.is_dir():
-            entry_key += "/"
-        shared = min(len(entry_key), len(prefix))
-        if entry_key[:shared] == prefix[:shared]:
-            found[entry_key] = entry
-    for entry_key in sorted(found):
-        if entry_key.endswith("/"):
-            yield from _keys_below(
-                Path(found[entry_key].path), entry_key.removesuffix("/"), prefix
-            )
-        elif entry_key.startswith(prefix):
-            yield entry_key
+    keys = (folder + entry.name + ("/" if entry.is_dir() else "") for entry in entries)
+    for key in sorted(key for key in keys if key.startswith(prefix)):
+        if key.endswith("/"):
+            yield from _keys_below(root, key, prefix)
+        else:
+            yield key
 
 
 def _remove_unless_in_use(leftover: Path) -> None:

@@ -19,8 +19,6 @@ def open_pack(store: ObjectStore, ref: PackRef) -> Pack:
         raise TruncatedData(
             f"object has {object_bytes} bytes; the index says {ref.object_bytes}"
         )
-    if isinstance(file, pa.BufferReader):
-        return Pack.open(file.read_buffer())
 
     def read(offset: int, length: int) -> pa.Buffer:
         return pa.py_buffer(file.read_at(length, offset))

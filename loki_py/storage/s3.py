@@ -15,7 +15,8 @@ import itertools
 import threading
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -23,14 +24,15 @@ import boto3
 from boto3.s3.transfer import TransferConfig
 from botocore.config import Config as BotoConfig
 from botocore.exceptions import BotoCoreError, ClientError
-from prometheus_client import CollectorRegistry, Counter, Histogram
+from prometheus_client import CollectorRegistry, Histogram
 from urllib3.exceptions import HTTPError
 
 from loki_py.config.storage_schema import S3BackoffConfig, S3Config, S3SseConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.encoding.checksum import crc32c
+from loki_py.encoding.checksum import crc32c, crc32c_of_all
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import backoff_s
 from loki_py.storage.abc import check_key, check_prefix
 from loki_py.storage.ranges import READ_BYTES_MIN, RangeInput
@@ -61,7 +63,7 @@ CHECKSUM_NAME = "crc32c"
 """The object's own header that holds the CRC-32C of all of it, in hex."""
 
 REGION_OF_LOOKALIKES = "us-east-1"
-"""What signatures name if an endpoint is configured and no region."""
+"""The region in signatures if an endpoint is configured without a region."""
 
 _NOT_FOUND = frozenset({"NoSuchKey", "404", "NotFound"})
 _REFUSED = frozenset(
@@ -85,7 +87,7 @@ log = logger_of("s3")
 
 
 class S3Metrics:
-    """What is counted about requests, under Loki's names where they are equal."""
+    """Metrics of requests, under Loki's names where Loki has them."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self.request_seconds = Histogram(
@@ -95,33 +97,20 @@ class S3Metrics:
             buckets=_SECONDS,
             registry=registry,
         )
-        self.retries = Counter(
-            "loki_s3_retries_total",
-            "Requests that were tried again.",
-            ("operation",),
-            registry=registry,
+        counter = Metrics(registry, "loki_s3_").counter
+        self.retries = counter(
+            "retries_total", "Requests that were tried again.", "operation"
         )
-        self.retries_refused = Counter(
-            "loki_s3_retries_refused_total",
-            "Requests not tried again because too many others were.",
-            registry=registry,
+        self.retries_refused = counter(
+            "retries_refused_total", "Retries left out because there were too many."
         )
-        self.bytes = Counter(
-            "loki_s3_bytes_total",
-            "Bytes of objects sent and received.",
-            ("operation",),
-            registry=registry,
+        self.bytes = counter(
+            "bytes_total", "Bytes of objects sent and received.", "operation"
         )
 
 
 class S3Store:
-    """An `ObjectStore` in one bucket.
-
-    Args:
-        config: where and how.
-        metrics: what counts its requests.
-        part_bytes: see PART_BYTES; tests set it lower.
-    """
+    """An `ObjectStore` in one bucket."""
 
     def __init__(
         self, config: S3Config, metrics: S3Metrics, *, part_bytes: int = PART_BYTES
@@ -142,8 +131,8 @@ class S3Store:
     def start(self) -> None:
         """Make the client; ask once whether the bucket is there.
 
-        No answer, or one that may be better later, is logged and no error: what
-        is on local disk can be written and read without the bucket.
+        If the bucket is only unreachable or busy, we log that and go on, because the
+        local disk can be written and read without the bucket.
 
         Raises: Unavailable if there is no such bucket, or no right to use it.
         """
@@ -187,32 +176,21 @@ class S3Store:
             self._put(key, source, "md5")
 
     def _put(self, key: str, source: bytes | Path, checksum: str) -> None:
-        algorithm = {"ChecksumAlgorithm": "CRC32C"} if checksum == "crc32c" else {}
-        with (
-            _errors_of("S3.PutObject", key),
-            io.BytesIO(source)
-            if isinstance(source, bytes)
-            else source.open("rb") as file,
-        ):
-            crc = _crc32c_of(file)
+        extra: dict[str, Any] = dict(encryption_of(self._config.sse))
+        if checksum == "crc32c":
+            extra["ChecksumAlgorithm"] = "CRC32C"
+        with _errors_of("S3.PutObject", key), _opened(source) as file:
+            crc = crc32c_of_all(iter(lambda: file.read(PART_BYTES), b""))
+            extra["Metadata"] = {CHECKSUM_NAME: f"{crc:08x}"}
             size = file.tell()
             file.seek(0)
             try:
                 self._client.upload_fileobj(
-                    file,
-                    self._config.bucket,
-                    key,
-                    ExtraArgs={
-                        **encryption_of(self._config.sse),
-                        **algorithm,
-                        "Metadata": {CHECKSUM_NAME: f"{crc:08x}"},
-                    },
-                    Config=self._transfer,
+                    file, self._config.bucket, key, extra, Config=self._transfer
                 )
             except ClientError as error:
                 # The parts may be an object already, and only the answer was lost.
-                is_done = _code_of(error) == "NoSuchUpload" and self._has(key, size)
-                if not is_done:
+                if _code_of(error) != "NoSuchUpload" or not self._has(key, size):
                     raise
 
     def _has(self, key: str, size: int) -> bool:
@@ -242,50 +220,33 @@ class S3Store:
         check_key(key)
         with _errors_of("S3.GetObject", key):
             size, tail = self._tail(key)
-        return RangeInput(
-            lambda offset, length: self._range(key, offset, length),
-            size=size,
-            held=(size - len(tail), tail),
-        )
+        held = size - len(tail), tail
+        return RangeInput(partial(self._range, key), size=size, held=held)
 
     def list(self, prefix: str) -> Iterator[str]:
-        """Yield keys page by page, a request each."""
-        check_prefix(prefix)
-        pages = self._client.get_paginator("list_objects_v2").paginate(
-            Bucket=self._config.bucket,
-            Prefix=prefix,
-            PaginationConfig={"PageSize": LIST_KEYS_MAX},
-        )
-        with _errors_of("S3.List", f"{prefix}*"):
-            for page in pages:
-                for item in page.get("Contents", ()):
-                    if item["Key"].startswith(prefix) and not item["Key"].endswith("/"):
-                        yield item["Key"]
+        keys = self._listed(prefix, PaginationConfig={"PageSize": LIST_KEYS_MAX})
+        return (key for key in keys if key.startswith(prefix) and not key.endswith("/"))
 
     def folders(self, prefix: str) -> Iterator[str]:
-        """Yield what is below, also of servers that do not sum keys up."""
+        """Yield the folders, also if the server ignores the delimiter."""
+        keys = self._listed(prefix, Delimiter="/")
+        below = (key.removeprefix(prefix).partition("/") for key in keys)
+        yield from sorted({name for name, slash, _ in below if slash})
+
+    def _listed(self, prefix: str, **options: Any) -> Iterator[str]:
+        """Yield the common prefixes and the keys of a listing, a request per page."""
         check_prefix(prefix)
-        pages = self._client.get_paginator("list_objects_v2").paginate(
-            Bucket=self._config.bucket, Prefix=prefix, Delimiter="/"
-        )
-        last = None
+        pages = self._client.get_paginator("list_objects_v2").paginate
         with _errors_of("S3.List", f"{prefix}*"):
-            for page in pages:
-                found = [each["Prefix"] for each in page.get("CommonPrefixes", ())]
-                found += [item["Key"] for item in page.get("Contents", ())]
-                below = (key.removeprefix(prefix).partition("/") for key in found)
-                for name in sorted({name for name, slash, _ in below if slash}):
-                    if name != last:
-                        yield name
-                    last = name
+            for page in pages(Bucket=self._config.bucket, Prefix=prefix, **options):
+                yield from (each["Prefix"] for each in page.get("CommonPrefixes", ()))
+                yield from (each["Key"] for each in page.get("Contents", ()))
 
     def delete(self, key: str) -> None:
         check_key(key)
-        try:
-            with _errors_of("S3.DeleteObject", key):
-                self._client.delete_object(**self._place(key))
-        except ObjectNotFound:
-            return  # S3 itself does not say so; look-alikes do
+        # S3 itself does not report a missing key, but some compatible servers do.
+        with suppress(ObjectNotFound), _errors_of("S3.DeleteObject", key):
+            self._client.delete_object(**self._place(key))
 
     def size(self, key: str) -> int:
         check_key(key)
@@ -409,7 +370,7 @@ class _Retries:
 def new_client(config: S3Config) -> Any:
     """Return a client of the bucket's service; nothing is asked of it yet.
 
-    By itself it tries nothing again.
+    Its own retries are turned off.
 
     Raises: Unavailable if the settings do not make a client.
     """
@@ -457,7 +418,7 @@ def endpoint_of(config: S3Config) -> str | None:
 
 
 def encryption_of(sse: S3SseConfig) -> Mapping[str, str]:
-    """Return what an upload says about encryption."""
+    """Return the parameters of an upload for server-side encryption."""
     if not sse.type:
         return {}
     if sse.type == "SSE-S3":
@@ -466,8 +427,9 @@ def encryption_of(sse: S3SseConfig) -> Mapping[str, str]:
     if sse.kms_key_id:
         wanted["SSEKMSKeyId"] = sse.kms_key_id
     if sse.kms_encryption_context:
-        context = base64.b64encode(sse.kms_encryption_context.encode())
-        wanted["SSEKMSEncryptionContext"] = context.decode()
+        wanted["SSEKMSEncryptionContext"] = _base64_of(
+            sse.kms_encryption_context.encode()
+        )
     return wanted
 
 
@@ -519,15 +481,12 @@ def _size_of(answer: Mapping[str, Any]) -> int:
 
 def _check(data: bytes, checksum: str | None) -> None:
     if checksum is not None and checksum != f"{crc32c(data):08x}":
-        # As if it had been cut: the next answer may be whole.
+        # Retried like a truncated answer, because the next one may be right.
         raise TruncatedData(f"object has CRC-32C {crc32c(data):08x}, not {checksum}")
 
 
-def _crc32c_of(file: BinaryIO) -> int:
-    crc = 0
-    while data := file.read(PART_BYTES):
-        crc = crc32c(data, seed=crc)
-    return crc
+def _opened(source: bytes | Path) -> BinaryIO:
+    return io.BytesIO(source) if isinstance(source, bytes) else source.open("rb")
 
 
 def _base64_of(data: bytes) -> str:

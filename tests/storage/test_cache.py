@@ -1,9 +1,7 @@
 """Caches: what is kept, what is believed, and when nothing is asked."""
 
-import io
 import threading
 
-import pyarrow as pa
 import pytest
 from fakes.memory_store import MemoryStore
 from hypothesis import given
@@ -90,18 +88,18 @@ def test_embedded_cache_forgets_what_was_used_longest_ago():
     cache.put_many({keys[3]: bytes(100)})
 
     assert set(cache.get_many(keys)) == {keys[0], keys[2], keys[3]}
-    assert cache.bytes_kept == 3 * 116
+    assert cache.size == 3 * 116
 
 
 def test_embedded_cache_never_exceeds_its_bound():
     cache = EmbeddedCache(1000)
     cache.put_many({b"k" * 16: bytes(985)})
-    assert cache.bytes_kept == 0
+    assert cache.size == 0
     for number in range(100):
         cache.put_many({str(number).encode(): bytes(7 * number)})
-        assert cache.bytes_kept <= 1000
+        assert cache.size <= 1000
     cache.forget([str(number).encode() for number in range(100)])
-    assert cache.bytes_kept == 0
+    assert cache.size == 0
 
 
 def test_near_cache_keeps_what_the_far_one_had():
@@ -181,10 +179,10 @@ def test_lying_cache_changes_no_answer(lie):
 
     for _ in range(2):
         assert cached.get("t/packs/1") == DATA
-        with cached.open_input("t/packs/1") as file:
-            assert file.size() == len(DATA)
-            assert file.read_at(333, 150) == DATA[150:483]
-            assert file.read() == DATA
+        file = cached.open_input("t/packs/1")
+        assert file.size() == len(DATA)
+        assert file.read_at(333, 150) == DATA[150:483]
+        assert file.read_at(file.size(), 0) == DATA
     with pytest.raises(ObjectNotFound):
         cached.get("u/packs/1")
     if lie != "short":
@@ -197,11 +195,11 @@ def test_what_was_read_is_not_asked_of_the_store_again():
     cached, store, registry = caching_store(EmbeddedCache(1 << 20))
     cached.put("t/packs/1", DATA)
     for _ in range(2):
-        with cached.open_input("t/packs/1") as file:
-            assert file.read_at(150, 120) == DATA[120:270]
+        file = cached.open_input("t/packs/1")
+        assert file.read_at(150, 120) == DATA[120:270]
     assert store.reads == [(100, 200)]
-    with cached.open_input("t/packs/1") as file:
-        assert file.read_at(400, 50) == DATA[50:450]
+    file = cached.open_input("t/packs/1")
+    assert file.read_at(400, 50) == DATA[50:450]
 
     assert store.reads == [(100, 200), (0, 100), (300, 200)]
     hits = registry.get_sample_value("loki_cache_hits", {"name": "chunks"})
@@ -231,9 +229,9 @@ def test_any_reads_are_those_of_the_store(reads, room):
     cached.put("t/packs/1", DATA)
     before, caching.PAGE_BYTES = caching.PAGE_BYTES, 100
     try:
-        with cached.open_input("t/packs/1") as file:
-            for offset, length in reads:
-                assert file.read_at(length, offset) == DATA[offset : offset + length]
+        file = cached.open_input("t/packs/1")
+        for offset, length in reads:
+            assert file.read_at(length, offset) == DATA[offset : offset + length]
     finally:
         caching.PAGE_BYTES = before
 
@@ -289,30 +287,15 @@ def test_short_reads_of_neighbours_are_one_fetch():
     assert fetched == [(0, 50)]
     assert file.read_at(100, 0) == DATA[:100]
     assert fetched == [(0, 50), (0, 100)]
-    assert file.seek(-5, io.SEEK_END) == 2505
-    assert file.read(100) == DATA[-5:]
-    assert file.read(1) == b""
-    with pytest.raises(ValueError, match="before the object"):
-        file.seek(-1)
+    assert file.read_at(100, 2505) == DATA[-5:]
+    assert file.read_at(1, 2510) == b""
 
 
 def test_short_answer_is_an_error_not_data():
     file = RangeInput(lambda _offset, _length: b"x", size=10)
 
     with pytest.raises(TruncatedData, match="1 bytes of 10"):
-        file.read()
-
-
-def test_pyarrow_reads_it_as_a_file():
-    file = RangeInput(lambda offset, length: DATA[offset : offset + length], size=2510)
-    source = pa.PythonFile(file, mode="r")
-
-    assert source.size() == 2510
-    assert source.read_at(20, 100) == DATA[100:120]
-    source.seek(2500)
-    assert source.read_buffer().to_pybytes() == DATA[2500:]
-    file.seek(2505)
-    assert file.read_buffer(2).to_pybytes() == DATA[2505:2507]
+        file.read_at(file.size(), 0)
 
 
 def test_ranges_are_read_by_several_threads_at_once():

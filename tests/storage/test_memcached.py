@@ -75,10 +75,10 @@ def reads_are_right(cache, *, rounds=3):
     cached = CachingStore(store, cache, cache.test_metrics)
     for _ in range(rounds):
         assert cached.get("t/packs/1") == DATA
-        with cached.open_input("t/packs/1") as file:
-            assert file.size() == len(DATA)
-            assert file.read_at(300_000, 100_000) == DATA[100_000:400_000]
-            assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
+        file = cached.open_input("t/packs/1")
+        assert file.size() == len(DATA)
+        assert file.read_at(300_000, 100_000) == DATA[100_000:400_000]
+        assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
 
 
 def test_values_come_back_from_several_servers(server):

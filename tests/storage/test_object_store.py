@@ -32,8 +32,8 @@ def test_object_comes_back_as_it_was_put(store, data):
 
     assert store.get("a/packs/1.parquet") == data
     assert store.size("a/packs/1.parquet") == len(data)
-    with store.open_input("a/packs/1.parquet") as source:
-        assert source.read() == data
+    source = store.open_input("a/packs/1.parquet")
+    assert source.read_at(source.size(), 0) == data
 
 
 def test_file_is_copied_not_shared(store, tmp_path):
@@ -65,11 +65,9 @@ def test_missing_object_is_not_found(store, verb, key):
 
 def test_random_access_reads_ranges(store):
     store.put("key", b"0123456789")
-    with store.open_input("key") as source:
-        source.seek(3)
-
-        assert source.read(4) == b"3456"
-        assert source.size() == 10
+    source = store.open_input("key")
+    assert source.read_at(4, 3) == b"3456"
+    assert source.size() == 10
 
 
 def test_open_object_outlives_its_deletion(store):
@@ -77,7 +75,7 @@ def test_open_object_outlives_its_deletion(store):
     source = store.open_input("key")
     store.delete("key")
 
-    assert source.read() == b"0123456789"
+    assert source.read_at(source.size(), 0) == b"0123456789"
 
 
 def test_deleted_object_is_gone_and_may_be_deleted_again(store):

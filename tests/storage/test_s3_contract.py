@@ -82,12 +82,12 @@ def test_large_file_travels_in_parts(servers, tmp_path, name, put_checksum):
 
         assert store.get("tenant/packs/1") == data
         assert store.size("tenant/packs/1") == len(data)
-        with store.open_input("tenant/packs/1") as file:
-            assert file.size() == len(data)
-            border = 5 << 20
-            assert file.read_at(1000, border - 500) == data[border - 500 : border + 500]
-            assert file.read_at(100, len(data) - 100) == data[-100:]
-            assert file.read_at(100, len(data) - 10) == data[-10:]
+        file = store.open_input("tenant/packs/1")
+        assert file.size() == len(data)
+        border = 5 << 20
+        assert file.read_at(1000, border - 500) == data[border - 500 : border + 500]
+        assert file.read_at(100, len(data) - 100) == data[-100:]
+        assert file.read_at(100, len(data) - 10) == data[-10:]
 
 
 @pytest.mark.parametrize("bytes_count", [10, 11_000_000])

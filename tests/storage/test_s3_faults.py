@@ -73,8 +73,8 @@ def test_third_of_requests_failing_loses_nothing(request, server_name):
             store.put(key, key.encode() + DATA)
         for key in keys:
             assert store.get(key) == key.encode() + DATA
-            with store.open_input(key) as file:
-                assert file.read_at(100_000, 5) == (key.encode() + DATA)[5:100_005]
+            file = store.open_input(key)
+            assert file.read_at(100_000, 5) == (key.encode() + DATA)[5:100_005]
         assert sorted(store.list("t/packs/")) == sorted(keys)
         for key in keys[:4]:
             store.delete(key)
@@ -230,12 +230,12 @@ def test_encryption_is_asked_for_with_every_upload(moto, tmp_path):
 def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
     with through_proxy(rclone) as (store, _, _):
         store.put("t/1", DATA)
-        with store.open_input("t/1") as file:
-            store.delete("t/1")
+        file = store.open_input("t/1")
+        store.delete("t/1")
 
-            assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
-            with pytest.raises(ObjectNotFound):
-                file.read_at(10, 0)
+        assert file.read_at(10, len(DATA) - 10) == DATA[-10:]
+        with pytest.raises(ObjectNotFound):
+            file.read_at(10, 0)
 
 
 def test_certificates_are_checked_unless_told_otherwise(request, tmp_path):

@@ -1,0 +1,22 @@
+"""The cache stays within its size and drops the least recently used first."""
+
+from loki_py.runtime.lru import Lru
+
+
+def test_least_recently_used_value_goes_first():
+    cache = Lru(2)
+    cache.put("a", 1)
+    cache.put("b", 2)
+    cache.get("a")
+    cache.put("c", 3)
+
+    assert [cache.get(key) for key in "abc"] == [1, None, 3]
+
+
+def test_value_that_is_too_large_drops_only_the_one_it_replaces():
+    cache = Lru(10)
+    cache.put("a", 1, 4)
+    cache.put("b", 2, 4)
+    cache.put("b", 3, 11)
+
+    assert (cache.get("a"), cache.get("b"), cache.size) == (1, None, 4)
