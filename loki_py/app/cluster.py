@@ -30,9 +30,10 @@ from loki_py.kv.abc import KvStore
 from loki_py.model.components import EntrySink, ServedIngester
 from loki_py.model.values import dataclass
 from loki_py.querier.merge import distinct_units
-from loki_py.querier.query_shards import QuerierPeer, QueryShards, ShardCalls
+from loki_py.querier.query_shards import QueryShards, ShardCalls
 from loki_py.querier.replicated_feed import ReplicatedFeed
 from loki_py.querier.served_leaves import ServedLeaves
+from loki_py.replicas.remote_units import Peer
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.holders import DataRing
@@ -201,7 +202,7 @@ class Cluster:
         """Return what divides large queries among all queriers."""
         own_id = self._queriers.own_id
 
-        def peers() -> Sequence[QuerierPeer]:
+        def peers() -> Sequence[Peer]:
             return [
                 self._queriers_pool.peer_of(instance)
                 for instance in self._queriers.watcher.writable()

@@ -17,7 +17,7 @@ _U64 = struct.Struct("<Q")
 class Decbuf:
     """A position in a buffer that only moves forward and never past the end.
 
-    Each method raises TruncatedData where fewer bytes remain than it wants.
+    Each method raises TruncatedData if fewer bytes remain than it wants.
 
     Attributes:
         offset: bytes read so far.
@@ -34,9 +34,6 @@ class Decbuf:
     def remaining(self) -> int:
         return self._end - self.offset
 
-    def u8(self) -> int:
-        return int(self._buffer[self._advance(1)])
-
     def u16le(self) -> int:
         return int(_U16.unpack_from(self._buffer, self._advance(2))[0])
 
@@ -47,18 +44,19 @@ class Decbuf:
         return int(_U64.unpack_from(self._buffer, self._advance(8))[0])
 
     def u32le_array(self, count: int) -> tuple[int, ...]:
-        start = self._advance(4 * count)
-        return struct.unpack_from(f"<{count}I", self._buffer, start)
+        return struct.unpack_from(f"<{count}I", self._buffer, self._advance(4 * count))
+
+    def view(self, length: int) -> memoryview:
+        """Return the next `length` bytes without copying them."""
+        return self._buffer[self._advance(length) : self.offset]
 
     def take(self, length: int) -> bytes:
-        """Return a copy of the next `length` bytes."""
-        start = self._advance(length)
-        return bytes(self._buffer[start : start + length])
+        return bytes(self.view(length))
 
     def text(self, length: int) -> str:
         """Return the next `length` bytes as UTF-8.
 
-        Raises: CorruptData where they are not UTF-8.
+        Raises: CorruptData if they are not UTF-8.
         """
         raw = self.take(length)
         try:

@@ -1,14 +1,14 @@
 """Share a large metric query among the queriers of a cluster, by packs.
 
-Which querier evaluates a pack follows from the pack's name, so it has kept the results
-when the query comes again. Only whole packs are given away: what is deleted in part,
-repeats other entries or was counted by tallies is read where the query is asked.
+A hash of its name assigns a pack to a querier, so a repeated query finds the results in
+that querier's cache. Only whole packs are given away. The querier that got the query
+reads those that are partly deleted, overlap others or were partly counted by tallies.
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeAlias
+from typing import Any
 
 import mmh3
 
@@ -19,7 +19,6 @@ from loki_py.model.components import InstanceLost
 from loki_py.model.pieces import next_piece
 from loki_py.model.scan import ReadStats
 from loki_py.model.tenant_shares import Shares
-from loki_py.model.tenants import check_tenant
 from loki_py.model.units import ScanUnit
 from loki_py.querier.executor import LeafOutcome
 from loki_py.querier.leaf_run import Evaluator, ReadWatch
@@ -27,32 +26,19 @@ from loki_py.querier.pack_units import PackUnit
 from loki_py.querier.result_cache import LeafResults
 from loki_py.querier.served_leaves import ServedLeaves
 from loki_py.querier.sources import Sources
-from loki_py.replicas.outbox import Outbox, answers
-from loki_py.replicas.partials import question_asked, question_of
-from loki_py.replicas.remote_units import decoded_partials
+from loki_py.replicas.outbox import Take, answers
+from loki_py.replicas.partials import decoded_partials, question_asked, question_of
+from loki_py.replicas.remote_units import Peer
 from loki_py.replicas.source import Suspects
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.tenant_turns import TenantTurns
-from loki_py.runtime.turns import Asker
-from loki_py.transport.grpc_names import MAP_PACKS
-from loki_py.wire.messages import PacksAsked, decode_message
+from loki_py.wire.messages import PacksAsked
 
 PACKS_LOOKED_UP_MAX = 512
-"""Up to this many units it is asked whether their results are kept here."""
+"""With up to this many units, packs whose results are cached here are not shared."""
 
 SERVED_MAX = 8
 """Shards of other queriers' queries that are evaluated at once."""
-
-Call: TypeAlias = Any
-
-
-class QuerierPeer(Protocol):
-    """Another querier."""
-
-    @property
-    def instance_id(self) -> str: ...
-
-    async def fetch_partials_of_packs(self, asked: PacksAsked) -> list[bytes]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +46,7 @@ class Shard:
     """Packs of a query that another querier evaluates."""
 
     tenant: str
-    peer: QuerierPeer
+    peer: Peer
     units: Sequence[PackUnit]
     failed: Callable[[str], None]
 
@@ -74,7 +60,7 @@ class Shard:
         packs = sorted({unit.origin for unit in self.units})
         asked = PacksAsked(self.tenant, packs, question_asked(question))
         try:
-            fetched = await self.peer.fetch_partials_of_packs(asked)
+            fetched = await self.peer.fetch("MapPacks", asked)
             return await asyncio.to_thread(decoded_partials, fetched, (), stats)
         except (InstanceLost, CorruptData):
             self.failed(self.peer.instance_id)
@@ -91,7 +77,7 @@ class QueryShards:
     """
 
     own_id: str
-    peers: Callable[[], Sequence[QuerierPeer]]
+    peers: Callable[[], Sequence[Peer]]
     clock: Clock
     _suspects: Suspects = field(default_factory=Suspects)
 
@@ -108,7 +94,7 @@ class QueryShards:
         Args:
             units: what is to be read.
             stored: what was selected of packs, before anything was left out.
-            results: tells what need not be read.
+            results: cached results; their units need not be read.
         """
         each_max = limits.shard_bytes_max
         if not each_max:
@@ -229,36 +215,19 @@ class ShardCalls:
         self._leaves = leaves
         self._turns = TenantTurns(Shares(SERVED_MAX))
 
-    @property
-    def unary(self) -> Mapping[str, Any]:
-        """No calls with one answer."""
-        return {}
+    def methods(self) -> Mapping[str, Any]:
+        return {"MapPacks": self.map_packs}
 
-    @property
-    def streams(self) -> Mapping[str, Callable[[bytes, Call], AsyncIterator[bytes]]]:
-        """Calls with several answers, by name."""
-        return {MAP_PACKS: self.map_packs}
+    def close(self) -> None:
+        self._leaves.close()
 
-    async def start(self) -> None:
-        """Do nothing: threads start when they are needed."""
-
-    async def stop(self) -> None:
-        """Wait for the units at work."""
-        await asyncio.to_thread(self._leaves.close)
-
-    async def map_packs(self, data: bytes, _call: Call) -> AsyncIterator[bytes]:
+    def map_packs(self, asked: PacksAsked, _: memoryview) -> AsyncIterator[bytes]:
         """Send the partial results of some packs."""
-        asked, _ = decode_message(data, PacksAsked)
-        check_tenant(asked.tenant)
         question = question_of(asked.question)
 
-        async def evaluated(outbox: Outbox) -> ReadStats:
-            with Asker(asked.tenant):
-                scan = question.planned().scan
-                packs = frozenset(asked.packs)
-                units = await self._sources.of_packs(asked.tenant, scan, packs)
-                return await self._leaves.run(units, question, outbox.take)
+        async def evaluate(take: Take) -> ReadStats:
+            scan, packs = question.planned().scan, frozenset(asked.packs)
+            units = await self._sources.of_packs(asked.tenant, scan, packs)
+            return await self._leaves.run(units, question, take)
 
-        async with self._turns.turn(asked.tenant):
-            async for message in answers(evaluated):
-                yield message
+        return answers(asked.tenant, self._turns, evaluate)

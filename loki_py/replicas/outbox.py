@@ -2,12 +2,16 @@
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import field
+from typing import Any, TypeAlias
 
 from loki_py.errors import Unavailable
-from loki_py.model.scan import ReadStats, Skipped
-from loki_py.replicas.partials import Partial, Told, encode_partial
+from loki_py.model.scan import ReadStats
+from loki_py.model.values import dataclass
+from loki_py.replicas.partials import Partial, Told, counts_told, encode_partial
+from loki_py.runtime.tenant_turns import TenantTurns
+from loki_py.runtime.turns import Asker
 from loki_py.wire.messages import MapAnswered, encode_message
 
 ANSWER_BYTES = 1 << 20
@@ -22,36 +26,14 @@ STALLED_S = 5.0
 SIGN_S = 0.5
 """After this long without a message, an empty one shows that work goes on."""
 
+Take: TypeAlias = Callable[[Partial], None]
+
 
 class ReaderStalled(Unavailable):
     """The caller does not read the messages."""
 
 
-class Collected:
-    """Partial results that are not in a message yet.
-
-    Attributes:
-        size_bytes: size of their payload.
-    """
-
-    def __init__(self) -> None:
-        self.size_bytes = 0
-        self._partials: list[Told] = []
-        self._payload: list[Any] = []
-
-    def add(self, header: Told, pieces: Sequence[Any]) -> None:
-        """Add one encoded piece of a partial result."""
-        self._partials.append(header)
-        self._payload += pieces
-        self.size_bytes += sum(map(len, pieces))
-
-    def message(self, stats: dict[str, int]) -> bytes:
-        """Return a message with everything added since the last one."""
-        message = encode_message(MapAnswered(self._partials, stats), self._payload)
-        self._partials, self._payload, self.size_bytes = [], [], 0
-        return message
-
-
+@dataclass(slots=True)
 class Outbox:
     """The messages that answer one call. Made on the loop that sends them.
 
@@ -59,27 +41,19 @@ class Outbox:
     thread never waits, so results added there must be small.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        *,
-        sign_s: float = SIGN_S,
-        answer_bytes: int = ANSWER_BYTES,
-        waiting_bytes_max: int = WAITING_BYTES_MAX,
-        stalled_s: float = STALLED_S,
-    ) -> None:
-        self._loop = loop
-        self._loop_thread = threading.get_ident()
-        self._sign_s = sign_s
-        self._answer_bytes = answer_bytes
-        self._waiting_bytes_max = waiting_bytes_max
-        self._stalled_s = stalled_s
-        self._messages: asyncio.Queue[bytes | None] = asyncio.Queue()
-        self._held = Collected()
-        self._changed = threading.Condition()
-        self._waiting_bytes = 0
-        self._sent_count = 0
-        self._closed = False
+    loop: asyncio.AbstractEventLoop
+    sign_s: float = SIGN_S
+    answer_bytes: int = ANSWER_BYTES
+    waiting_bytes_max: int = WAITING_BYTES_MAX
+    stalled_s: float = STALLED_S
+    _loop_thread: int = field(default_factory=threading.get_ident)
+    _partials: list[Told] = field(default_factory=list)
+    _payload: list[Any] = field(default_factory=list)
+    _payload_bytes: int = 0
+    _messages: asyncio.Queue[bytes | None] = field(default_factory=asyncio.Queue)
+    _changed: threading.Condition = field(default_factory=threading.Condition)
+    _waiting_bytes: int = 0
+    _closed: bool = False
 
     def take(self, partial: Partial) -> None:
         """Add a partial result, from any thread, one call at a time. May block.
@@ -87,11 +61,19 @@ class Outbox:
         Raises: ReaderStalled.
         """
         for header, pieces in encode_partial(partial):
-            self._held.add(header, pieces)
-            if self._held.size_bytes > self._answer_bytes:
-                self._put(self._held.message({}))
+            self._partials.append(header)
+            self._payload += pieces
+            self._payload_bytes += sum(map(len, pieces))
+            if self._payload_bytes > self.answer_bytes:
+                self._put(self.cut({}))
 
-    def end(self, _work: "asyncio.Future[Any]") -> None:
+    def cut(self, stats: dict[str, int]) -> bytes:
+        """Return a message with everything added since the last one."""
+        message = encode_message(MapAnswered(self._partials, stats), self._payload)
+        self._partials, self._payload, self._payload_bytes = [], [], 0
+        return message
+
+    def end(self, _work: asyncio.Future[Any]) -> None:
         """Make `next` return None after the remaining messages."""
         self._messages.put_nowait(None)
 
@@ -104,66 +86,48 @@ class Outbox:
     async def next(self) -> bytes | None:
         """Return the next message, None at the end; an empty one if work takes long."""
         try:
-            message = await asyncio.wait_for(self._messages.get(), self._sign_s)
+            message = await asyncio.wait_for(self._messages.get(), self.sign_s)
         except TimeoutError:
             return encode_message(MapAnswered([]))
-        if message is not None:
-            with self._changed:
-                self._waiting_bytes -= len(message)
-                self._sent_count += 1
-                self._changed.notify_all()
+        with self._changed:
+            self._waiting_bytes -= len(message or b"")
+            self._changed.notify_all()
         return message
 
-    def last(self, stats: dict[str, int]) -> bytes:
-        """Return a message with everything added since the last one."""
-        return self._held.message(stats)
-
     def _put(self, message: bytes) -> None:
+        """Queue a message once there is room; an empty queue has room for any."""
+        may_wait = threading.get_ident() != self._loop_thread
+        others_max = max(self.waiting_bytes_max - len(message), 0)
         with self._changed:
-            if threading.get_ident() != self._loop_thread:
-                self._wait_for_room(len(message))
+            while may_wait and not self._closed and self._waiting_bytes > others_max:
+                if not self._changed.wait(self.stalled_s):
+                    raise ReaderStalled(
+                        f"{self._waiting_bytes} bytes of an answer wait, and the caller"
+                        f" read none for {self.stalled_s} s"
+                    )
             if self._closed:
                 return
             self._waiting_bytes += len(message)
-        self._loop.call_soon_threadsafe(self._messages.put_nowait, message)
-
-    def _wait_for_room(self, size_bytes: int) -> None:
-        """Block until the message may be queued; a single message always may.
-
-        Raises: ReaderStalled.
-        """
-        while not self._closed and self._waiting_bytes:
-            if self._waiting_bytes + size_bytes <= self._waiting_bytes_max:
-                return
-            sent_count = self._sent_count
-            self._changed.wait(self._stalled_s)
-            if sent_count == self._sent_count and not self._closed:
-                raise ReaderStalled(
-                    f"{self._waiting_bytes} bytes of an answer wait, and the caller"
-                    f" read none for {self._stalled_s} s"
-                )
+        self.loop.call_soon_threadsafe(self._messages.put_nowait, message)
 
 
 async def answers(
-    work: Callable[[Outbox], Awaitable[ReadStats]],
+    tenant: str, turns: TenantTurns, work: Callable[[Take], Awaitable[ReadStats]]
 ) -> AsyncIterator[bytes]:
-    """Do some work; yield the messages with the partial results that it takes out.
-
-    The last one has what reading cost.
-    """
+    """Run `work` in the tenant's turn, and yield its partial results as messages."""
     outbox = Outbox(asyncio.get_running_loop())
-    task = asyncio.ensure_future(work(outbox))
-    task.add_done_callback(outbox.end)
-    try:
-        while (message := await outbox.next()) is not None:
-            yield message
-        yield outbox.last(counts_told(await task))
-    finally:
-        outbox.close()
-        task.cancel()
 
+    async def run() -> ReadStats:
+        with Asker(tenant):  # so that it runs on the tenant's threads
+            return await work(outbox.take)
 
-def counts_told(counts: ReadStats | Skipped) -> dict[str, int]:
-    """Return the counts as a message has them."""
-    values = {name: getattr(counts, name) for name in counts.__slots__}
-    return {name: value for name, value in values.items() if value}
+    async with turns.turn(tenant):
+        task = asyncio.create_task(run())
+        task.add_done_callback(outbox.end)
+        try:
+            while (message := await outbox.next()) is not None:
+                yield message
+            yield outbox.cut(counts_told(await task))
+        finally:
+            outbox.close()
+            task.cancel()

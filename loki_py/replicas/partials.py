@@ -7,39 +7,41 @@ Pure.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.errors import CorruptData, QueryInvalid
+from loki_py.encoding.decbuf import Decbuf
+from loki_py.errors import (
+    CorruptData,
+    QueryInvalid,
+)
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import Block
 from loki_py.logql.question import LeafQuestion, Question
 from loki_py.model.json_types import converted
 from loki_py.model.labels import LabelSet
+from loki_py.model.scan import ReadStats, Skipped
 from loki_py.wire.messages import (
     ColumnTold,
     MapAnswered,
     QuestionAsked,
     RowsTold,
     SamplesTold,
+    decode_message,
 )
-from loki_py.wire.messages_batch import decode_batch, encode_batch, pieces_of, shape_of
+from loki_py.wire.payloads import decode_batch, encode_batch, pieces_of
 
 Partial: TypeAlias = LogPartial | tuple[RangePartial, ...]
 Told: TypeAlias = RowsTold | SamplesTold
 _Column = npt.NDArray[Any]
 
-_TYPES: dict[str, type[np.generic]] = {
-    "u1": np.uint8,
-    "u2": np.uint16,
-    "u4": np.uint32,
-    "i8": np.int64,
-    "f8": np.float64,
-}
+Counts = TypeVar("Counts", ReadStats, Skipped)
+
+_TYPES = ("u1", "u2", "u4", "i8", "f8")
 _NARROW = (("u1", 1 << 8), ("u2", 1 << 16), ("u4", 1 << 32))
 _COLUMNS_MAX = 8
 
@@ -49,8 +51,8 @@ def encode_partial(partial: Partial) -> Iterator[tuple[Told, Sequence[Any]]]:
     if isinstance(partial, LogPartial):
         kept = partial.kept
         for rows in pieces_of(partial.rows):
-            batch = encode_batch(rows, rows.stream)
-            yield RowsTold(shape_of(rows), len(batch), kept), batch.pieces
+            shape, batch = encode_batch(rows, rows.stream)
+            yield RowsTold(shape, len(batch), kept), [batch]
             kept = 0
         return
     for each in partial:
@@ -70,17 +72,39 @@ def decode_partials(
 
     Raises: CorruptData.
     """
-    found: list[Partial] = []
-    for told in answer.partials:
-        if isinstance(told, RowsTold):
-            if len(payload) < told.batch_bytes:
-                raise CorruptData(f"rows of {told.batch_bytes} bytes are truncated")
-            own, payload = payload[: told.batch_bytes], payload[told.batch_bytes :]
-            found.append(LogPartial(decode_batch(own, told.batch, streams), told.kept))
-            continue
-        samples, payload = _samples(told, payload)
-        found.append((samples,))
-    return found
+    source = Decbuf(payload)
+    return [
+        LogPartial(
+            decode_batch(source.view(told.batch_bytes), told.batch, streams), told.kept
+        )
+        if isinstance(told, RowsTold)
+        else (_samples(told, source),)
+        for told in answer.partials
+    ]
+
+
+def decoded_partials(
+    fetched: Sequence[bytes], streams: Sequence[LabelSet], stats: ReadStats
+) -> list[Any]:
+    """Return the partial results of an answer; adds what reading them cost."""
+    partials: list[Any] = []
+    for data in fetched:
+        answer, payload = decode_message(data, MapAnswered)
+        partials += decode_partials(answer, payload, streams)
+        stats.add(counts_of(ReadStats, answer.stats))
+    return partials
+
+
+def counts_of(kind: type[Counts], told: dict[str, int]) -> Counts:
+    """Return the counts of a message, ignoring names not known here."""
+    known = {n: v for n, v in told.items() if n in kind.__slots__}
+    return kind(**known)
+
+
+def counts_told(counts: ReadStats | Skipped) -> dict[str, int]:
+    """Return the counts as a message has them."""
+    values = {name: getattr(counts, name) for name in counts.__slots__}
+    return {name: value for name, value in values.items() if value}
 
 
 def question_asked(question: LeafQuestion) -> QuestionAsked:
@@ -88,18 +112,13 @@ def question_asked(question: LeafQuestion) -> QuestionAsked:
 
 
 def question_of(asked: QuestionAsked) -> LeafQuestion:
-    question = converted(asked, Question)
-    return LeafQuestion(question, asked.leaf)
+    return LeafQuestion(converted(asked, Question), asked.leaf)
 
 
-def _samples(told: SamplesTold, payload: memoryview) -> tuple[RangePartial, memoryview]:
+def _samples(told: SamplesTold, source: Decbuf) -> RangePartial:
     if not 2 <= len(told.columns) <= _COLUMNS_MAX:
         raise CorruptData(f"samples have {len(told.columns)} columns")
-    columns = []
-    for column in told.columns:
-        values = _decoded(column, payload[: column.bytes], told.rows)
-        payload = payload[column.bytes :]
-        columns.append(values)
+    columns = [_decoded(c, source.view(c.bytes), told.rows) for c in told.columns]
     series, when = (column.astype(np.int64) for column in columns[:2])
     if len(series) and int(series.max()) >= len(told.labels):
         raise CorruptData(f"sample refers to series {series.max()}")
@@ -107,7 +126,7 @@ def _samples(told: SamplesTold, payload: memoryview) -> tuple[RangePartial, memo
     block = Block(series, when, fields)
     labels = [tuple(pairs) for pairs in told.labels]
     failure = QueryInvalid(told.failure) if told.failure else None
-    return RangePartial(labels, block, told.kept, failure), payload
+    return RangePartial(labels, block, told.kept, failure)
 
 
 def _encoded(column: _Column) -> tuple[ColumnTold, bytes]:
@@ -117,7 +136,7 @@ def _encoded(column: _Column) -> tuple[ColumnTold, bytes]:
         if is_constant:
             column = column[:1]
         kind = _narrowest(column, kind)
-    data = np.ascontiguousarray(column, _TYPES[kind]).tobytes()
+    data = np.ascontiguousarray(column, kind).tobytes()
     return ColumnTold(kind, len(data), is_constant), data
 
 
@@ -132,8 +151,7 @@ def _narrowest(column: _Column, kind: str) -> str:
 
 
 def _decoded(told: ColumnTold, data: memoryview, rows: int) -> _Column:
-    kind = _TYPES.get(told.type)
-    if kind is None:
+    if (kind := told.type) not in _TYPES:
         raise CorruptData(f"column of numbers has type {told.type!r}")
     count = min(rows, 1) if told.is_constant else rows
     if len(data) != count * np.dtype(kind).itemsize:

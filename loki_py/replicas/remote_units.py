@@ -9,20 +9,17 @@ the same entries, so the query can be repeated without this one.
 """
 
 import asyncio
-import threading
-import weakref
-from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
-from dataclasses import field
-from typing import Any, Protocol, TypeAlias, TypeVar
+from contextlib import contextmanager
+from dataclasses import field, replace
+from typing import Any, Protocol
 
 import numpy as np
 
 from loki_py.errors import CorruptData, LokiError, RequestRejected
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.cells import Cells
 from loki_py.model.components import InstanceLost, Selection
 from loki_py.model.digests import KIND, Digests
 from loki_py.model.labels import LabelSet
@@ -31,17 +28,18 @@ from loki_py.model.scan import ALL_METADATA, Columns, ReadStats, Skipped
 from loki_py.model.shares import Share
 from loki_py.model.units import ScanUnit, UnitGroup, projected
 from loki_py.model.values import dataclass
-from loki_py.replicas.partials import decode_partials, question_asked
+from loki_py.replicas.partials import (
+    counts_of,
+    decoded_partials,
+    question_asked,
+)
+from loki_py.runtime.lru import Lru
 from loki_py.wire import messages as wire
+from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import (
-    PLANS,
-    DigestsAnswered,
-    MapAnswered,
-    ReadAnswered,
     decode_message,
 )
-from loki_py.wire.messages_batch import decode_batch
-from loki_py.wire.messages_select import UnitDesc, cells_told, columns_asked
+from loki_py.wire.payloads import decode_batch, decode_selection
 
 KEPT_BYTES_MAX = 32 << 20
 """Fetched bytes that are kept for the units of one selection."""
@@ -49,166 +47,95 @@ KEPT_BYTES_MAX = 32 << 20
 MAP_S_MAX = 600.0
 """The longest evaluation in another process, even if it keeps sending signs of life."""
 
-EVERYTHING = Columns()
 
-T = TypeVar("T")
-Answer = TypeVar("Answer")
-Counts = TypeVar("Counts", ReadStats, Skipped)
-_Key: TypeAlias = tuple[int, Share | None]
+GROUP_ROWS_MAX = 1_500_000
+"""Rows that one call evaluates, so that a cancelled query does not go on for long."""
 
 
 class Peer(Protocol):
-    """An ingester in another process; its calls run on the loop, with deadlines."""
+    """Another process; its calls run on the loop, with deadlines."""
 
-    @property
-    def instance_id(self) -> str: ...
+    instance_id: str
 
-    async def fetch_rows(self, asked: wire.ReadAsked, bits: bytes) -> list[bytes]: ...
-
-    async def fetch_digests(self, asked: wire.DigestsAsked, bits: bytes) -> bytes: ...
-
-    async def fetch_partials(
-        self, asked: wire.MapAsked, bits: bytes
-    ) -> list[bytes]: ...
-
-
-@dataclass(frozen=True, slots=True)
-class _Kept:
-    columns: Columns
-    batch: EntryBatch
-    stats: ReadStats
-    bytes: int
+    async def fetch(self, method: str, asked: Any, payload: bytes = b"") -> list[bytes]:
+        """Make a call; return all messages of its answer."""
+        ...
 
 
 @dataclass(slots=True, eq=False, weakref_slot=True)
 class RemoteSelection:
-    """The units of one selection of one instance.
+    """A session in another process.
 
     Attributes:
-        session: its name there.
-        digest_kind: how the instance computes digests.
-        plans: the plans that the instance can evaluate.
+        told: the peer's answer to the scan.
         wait_s_max: longest wait of a worker thread; longer than the deadline of calls.
+        kept: fetched rows by unit and share, with their columns and cost.
     """
 
     peer: Peer
     tenant: str
-    session: str
-    digest_kind: str
-    plans: str
-    loop: asyncio.AbstractEventLoop
+    told: wire.SelectAnswered
     wait_s_max: float
-    _kept: OrderedDict[_Key, _Kept] = field(default_factory=OrderedDict)
-    _kept_bytes: int = 0
-    _lock: threading.Lock = field(default_factory=threading.Lock)
+    loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.get_running_loop)
+    kept: Lru[tuple[Columns, EntryBatch, ReadStats]] = field(
+        default_factory=lambda: Lru(KEPT_BYTES_MAX)
+    )
 
-    def units_of(self, descs: Sequence[UnitDesc]) -> list[ScanUnit]:
-        return [RemoteUnit(self, n, desc, desc.runs) for n, desc in enumerate(descs)]
+    def decode(self, payload: memoryview, labels: LabelCache) -> Selection:
+        """Return the selection, whose units refer to this session.
 
-    def read(self, unit: "RemoteUnit", columns: Columns) -> _Kept:
-        """Return the fetched rows of a unit, with at least these columns."""
-        key = (unit.number, unit.share)
-        with self._lock:
-            kept = self._kept.get(key)
-        if kept is not None and _covers(kept.columns, columns):
-            return kept
-        # If lines are read, comparing replicas will need the other columns too.
-        wanted = EVERYTHING if columns.line else columns
-        asked = wire.ReadAsked(
-            self.tenant,
-            self.session,
-            unit.number,
-            columns_asked(wanted),
-            _share_asked(unit.share),
-        )
-        kept = self._fetched(
-            lambda: self.peer.fetch_rows(asked, _bits_of(unit.share)),
-            lambda fetched: _decoded(fetched, unit.streams, wanted),
-        )
-        self._keep(key, kept)
-        return kept
-
-    def digests(self, unit: "RemoteUnit") -> Digests:
-        """Return the digests of a unit's entries, in the order of its rows."""
-        share = _share_asked(unit.share)
-        asked = wire.DigestsAsked(self.tenant, self.session, unit.number, share)
-        return self._fetched(
-            lambda: self.peer.fetch_digests(asked, _bits_of(unit.share)),
-            _decoded_digests,
-        )
-
-    def mapped(
-        self, units: "Sequence[RemoteUnit]", question: LeafQuestion, stats: ReadStats
-    ) -> list[Any]:
-        """Return the partial results for units of one share, in order."""
-        first = units[0]
-        share = _share_asked(first.share)
-        assert share is not None
-        numbers = [unit.number for unit in units]
-        told = question_asked(question)
-        asked = wire.MapAsked(self.tenant, self.session, numbers, share, told)
-        return self._fetched(
-            lambda: self.peer.fetch_partials(asked, _bits_of(first.share)),
-            lambda fetched: decoded_partials(fetched, first.streams, stats),
-            wait_s=MAP_S_MAX + self.wait_s_max,
-        )
-
-    def _fetched(
-        self,
-        fetch: Callable[[], Awaitable[Answer]],
-        decode: Callable[[Answer], T],
-        *,
-        wait_s: float | None = None,
-    ) -> T:
-        """Fetch on the loop, decode on this thread, and return the result.
-
-        Raises: InstanceLost.
+        Raises: CorruptData.
         """
+        told = self.told
+        tables, runs, cells = decode_selection(told, payload, labels)
+        units = [
+            RemoteUnit(self, number, desc, tables[desc.table], runs[number])
+            for number, desc in enumerate(told.units)
+        ]
+        return Selection(
+            units,
+            frozenset(told.packs_covered),
+            told.chunks_matched,
+            tuple(told.missing),
+            streams=tables[0] if tables else (),
+            cells=(lambda _: cells) if told.digests == KIND else None,
+            skipped=counts_of(Skipped, told.skipped),
+        )
+
+    @contextmanager
+    def fetched(
+        self, method: str, share: Share | None, **fields: Any
+    ) -> Iterator[list[bytes]]:
+        """Call the peer on the loop, and give its answer to this thread to decode.
+
+        Raises: InstanceLost, also if decoding fails; RequestRejected.
+        """
+        bits = b""
+        if share is not None:
+            fields["share"] = wire.ShareAsked(share.spans)
+            bits = np.packbits(share.streams).tobytes()
+        asked = wire.REQUESTS[method](self.tenant, self.told.session, **fields)
+        wait_s = self.wait_s_max + (MAP_S_MAX if method == "Map" else 0)
         try:
-            fetched = asyncio.run_coroutine_threadsafe(
-                _awaited(fetch), self.loop
-            ).result(wait_s or self.wait_s_max)
+            call = self.peer.fetch(method, asked, bits)
+            yield asyncio.run_coroutine_threadsafe(call, self.loop).result(wait_s)
         except (InstanceLost, RequestRejected):
             raise
         except (LokiError, TimeoutError, CancelledError, RuntimeError) as error:
             why = str(error) or type(error).__name__
             raise InstanceLost(self.peer.instance_id, why) from error
-        try:
-            return decode(fetched)
-        except LokiError as error:
-            raise InstanceLost(self.peer.instance_id, str(error)) from error
-
-    def _keep(self, key: _Key, kept: _Kept) -> None:
-        with self._lock:
-            former = self._kept.pop(key, None)
-            self._kept_bytes += kept.bytes - (former.bytes if former else 0)
-            self._kept[key] = kept
-            while self._kept_bytes > KEPT_BYTES_MAX:
-                self._kept_bytes -= self._kept.popitem(last=False)[1].bytes
-
-    def on_forgotten(self, release: Callable[[], None]) -> None:
-        """Call `release` on the loop once no unit is referenced any more."""
-        weakref.finalize(self, _call_on, self.loop, release).atexit = False
 
 
 @dataclass(frozen=True, slots=True)
 class RemoteUnit(ScanUnit):
-    """One unit of a selection, or a share of it.
-
-    Attributes:
-        runs: the runs of its rows.
-        share: selects rows of the remote unit; None for all.
-    """
+    """One unit of a selection, or only its rows in `share`."""
 
     selection: RemoteSelection
     number: int
-    desc: UnitDesc
+    desc: wire.UnitTold
+    streams: Sequence[LabelSet] = field()
     runs: StreamRuns = field()
     share: Share | None = None
-
-    @property
-    def streams(self) -> Sequence[LabelSet]:
-        return self.desc.streams
 
     @property
     def min_ns(self) -> int:
@@ -230,62 +157,51 @@ class RemoteUnit(ScanUnit):
 
     @property
     def digest_kind(self) -> str:
-        return self.selection.digest_kind
+        return self.selection.told.digests
 
     @property
     def maps(self) -> bool:
         """Whether the other process can evaluate the unit."""
-        return self.share is not None and self.selection.plans == PLANS
+        return self.share is not None and self.selection.told.evaluates == wire.PLANS
 
     def shared(self, share: Share) -> "RemoteUnit | None":
         """Return a share of the unit; units of one share contain no entry twice."""
         runs = share.runs_of(self.runs)
-        if not len(runs.stream):
-            return None
-        return RemoteUnit(self.selection, self.number, self.desc, runs, share)
+        return replace(self, runs=runs, share=share) if len(runs.stream) else None
 
     def digests(self, stats: ReadStats) -> Digests:  # noqa: ARG002
-        return self.selection.digests(self)
+        with self.selection.fetched("Digests", self.share, unit=self.number) as (data,):
+            answer, payload = decode_message(data, wire.DigestsAnswered)
+            if len(payload) != 16 * answer.rows:
+                raise CorruptData(f"{answer.rows} digests have {len(payload)} bytes")
+        keys, times = np.frombuffer(payload, np.uint64).reshape(2, answer.rows)
+        return Digests(keys, times.view(np.int64))
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        kept = self.selection.read(self, columns)
-        stats.add(kept.stats)
-        return projected(kept.batch, columns)
+        kept = self.selection.kept.get((self.number, self.share))
+        if kept is None or not _covers(kept[0], columns):
+            # If lines are read, comparing replicas will need the other columns too.
+            kept = self._fetch(Columns() if columns.line else columns)
+        _, batch, cost = kept
+        stats.add(cost)
+        return projected(batch, columns)
+
+    def _fetch(self, columns: Columns) -> tuple[Columns, EntryBatch, ReadStats]:
+        asked = {"unit": self.number, "columns": wire.ColumnsAsked.of(columns)}
+        batches, cost = [], ReadStats()
+        with self.selection.fetched("Read", self.share, **asked) as fetched:
+            if not fetched:
+                raise CorruptData("the answer for a unit has no message")
+            for data in fetched:
+                answer, payload = decode_message(data, wire.ReadAnswered)
+                batches.append(decode_batch(payload, answer.batch, self.streams))
+                cost.add(counts_of(ReadStats, answer.stats))
+        kept = columns, concat(batches), cost
+        self.selection.kept.put((self.number, self.share), kept, sum(map(len, fetched)))
+        return kept
 
     def mapped(self, question: LeafQuestion, stats: ReadStats) -> Sequence[Any]:
-        return self.selection.mapped([self], question, stats)
-
-
-def _decoded(
-    fetched: Sequence[bytes], streams: Sequence[LabelSet], columns: Columns
-) -> _Kept:
-    batches = []
-    stats = ReadStats()
-    for data in fetched:
-        answer, payload = decode_message(data, ReadAnswered)
-        batches.append(decode_batch(payload, answer.batch, streams))
-        stats.add(counts_of(ReadStats, answer.stats))
-    if not batches:
-        raise CorruptData("the answer for a unit has no message")
-    return _Kept(columns, concat(batches), stats, sum(map(len, fetched)))
-
-
-def decoded_partials(
-    fetched: Sequence[bytes], streams: Sequence[LabelSet], stats: ReadStats
-) -> list[Any]:
-    """Return the partial results of an answer; adds what reading them cost."""
-    partials: list[Any] = []
-    for data in fetched:
-        answer, payload = decode_message(data, MapAnswered)
-        partials += decode_partials(answer, payload, streams)
-        stats.add(counts_of(ReadStats, answer.stats))
-    return partials
-
-
-def counts_of(kind: type[Counts], told: dict[str, int]) -> Counts:
-    """Return the counts of a message, ignoring names not known here."""
-    known = {n: v for n, v in told.items() if n in kind.__slots__}
-    return kind(**known)
+        return RemoteGroup([self]).mapped(question, stats)
 
 
 def _covers(held: Columns, wanted: Columns) -> bool:
@@ -294,61 +210,6 @@ def _covers(held: Columns, wanted: Columns) -> bool:
     if held.metadata is ALL_METADATA:
         return True
     return wanted.metadata is not ALL_METADATA and wanted.metadata <= held.metadata
-
-
-def _decoded_digests(data: bytes) -> Digests:
-    answer, payload = decode_message(data, DigestsAnswered)
-    if len(payload) != 16 * answer.rows:
-        raise CorruptData(f"{answer.rows} digests have {len(payload)} bytes")
-    return Digests(
-        np.frombuffer(payload, np.uint64, answer.rows),
-        np.frombuffer(payload, np.int64, answer.rows, 8 * answer.rows),
-    )
-
-
-async def _awaited(fetch: Callable[[], Awaitable[Answer]]) -> Answer:
-    return await fetch()
-
-
-def _call_on(loop: asyncio.AbstractEventLoop, release: Callable[[], None]) -> None:
-    if not loop.is_closed():
-        loop.call_soon_threadsafe(release)
-
-
-def _share_asked(share: Share | None) -> wire.ShareAsked | None:
-    return None if share is None else wire.ShareAsked(list(share.spans))
-
-
-def _bits_of(share: Share | None) -> bytes:
-    return b"" if share is None else np.packbits(share.streams).tobytes()
-
-
-def without_units(answer: wire.SelectAnswered) -> Selection:
-    """Return the rest of the answer to a selection, without its units."""
-    return Selection(
-        (),
-        frozenset(answer.packs_covered),
-        answer.chunks_matched,
-        tuple(answer.missing),
-        skipped=counts_of(Skipped, answer.skipped),
-    )
-
-
-def cells_in(
-    answer: wire.SelectAnswered, payload: memoryview, streams: Sequence[LabelSet]
-) -> Cells | None:
-    """Return the cells of a selection, None if they cannot be compared here.
-
-    Raises: CorruptData.
-    """
-    cells = cells_told(answer, payload) if answer.digests == KIND else None
-    if cells is not None and len(cells) and int(cells.stream.max()) >= len(streams):
-        raise CorruptData(f"cell refers to stream {cells.stream.max()}")
-    return cells
-
-
-GROUP_ROWS_MAX = 1_500_000
-"""Rows that one call evaluates, so that a cancelled query does not go on for long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -364,7 +225,10 @@ class RemoteGroup(UnitGroup[RemoteUnit]):
 
     def mapped(self, question: LeafQuestion, stats: ReadStats) -> Sequence[Any]:
         """Return the partial results of the rows, in the order of the units."""
-        return self.units[0].selection.mapped(self.units, question, stats)
+        first, numbers = self.units[0], [unit.number for unit in self.units]
+        asked = {"units": numbers, "question": question_asked(question)}
+        with first.selection.fetched("Map", first.share, **asked) as fetched:
+            return decoded_partials(fetched, first.streams, stats)
 
 
 def grouped(units: Sequence[ScanUnit]) -> list[ScanUnit]:

@@ -9,10 +9,17 @@ import asyncio
 import secrets
 import threading
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from concurrent.futures import Executor
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from dataclasses import field
-from typing import Any, Protocol, TypeAlias
+from functools import partial
+from typing import Protocol, TypeVar
 
 import numpy as np
 import polars as pl
@@ -21,152 +28,95 @@ from loki_py.errors import CorruptData, TenantInvalid, Unavailable
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.batch import EntryBatch
 from loki_py.model.cells import CELLS_MAX, Cells
-from loki_py.model.components import EntrySource, Selection
-from loki_py.model.digests import KIND, Digests, digests_of
+from loki_py.model.components import Selection, ServedIngester
+from loki_py.model.digests import KIND, digests_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.shares import Share, Spans
+from loki_py.model.shares import Share
 from loki_py.model.tenant_shares import Shares
-from loki_py.model.tenants import check_tenant
 from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
-from loki_py.replicas.outbox import Outbox, answers, counts_told
-from loki_py.replicas.partials import question_of
+from loki_py.replicas.outbox import Take, answers
+from loki_py.replicas.partials import counts_told, question_of
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.lru import Lru
 from loki_py.runtime.tenant_threads import TENANTS_AT_ONCE, TenantThreads
 from loki_py.runtime.tenant_turns import TenantTurns
-from loki_py.runtime.turns import Asker
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import BatchShape, ShareAsked, decode_message, encode_message
-from loki_py.wire.messages_batch import (
-    EncodedBatch,
+from loki_py.wire.messages import ShareAsked, encode_message
+from loki_py.wire.payloads import (
     encode_batch,
+    encode_selection,
     pieces_of,
-    shape_of,
-)
-from loki_py.wire.messages_select import (
-    cells_behind,
-    columns_of,
-    describe_units,
-    scan_of,
 )
 
 SESSIONS_MAX = 4_096
 IDLE_NS_MAX = 120_000_000_000
 
-
-class SessionGone(Unavailable):
-    """The session has ended, or the process has restarted."""
-
-
 SHARES_MAX = 4
 """Shares that a session keeps; a reader needs two."""
 
-ShareKey = tuple[Spans, bytes]
+READ_THREADS = 2
+"""Threads that read for one tenant."""
+
+READS_MAX = 8
+"""Units that may be in memory at once while they are sent; no tenant gets them all."""
+
+T = TypeVar("T")
 
 Distinct = Callable[[Sequence[ScanUnit]], Sequence[ScanUnit]]
-"""Turns units into as many that contain no entry twice; blocking."""
+"""Returns one unit for each, with duplicates among them removed; blocking."""
 
 
 @dataclass(slots=True)
 class Session:
-    """What one reader may read.
-
-    Attributes:
-        streams: the label sets that its units refer to.
-    """
+    """The units that one reader may read, and the label sets that they refer to."""
 
     tenant: str
     scan: Scan
     units: Sequence[ScanUnit]
     streams: Sequence[LabelSet]
-    used_ns: int
-    _shares: dict[ShareKey, Mapping[int, ScanUnit]] = field(default_factory=dict)
+    used_ns: int = 0
+    _shares: Lru[Mapping[int, ScanUnit]] = field(
+        default_factory=lambda: Lru(SHARES_MAX)
+    )
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def shared(
-        self, share: Share, key: ShareKey, make: Distinct
+        self, asked: ShareAsked, bits: memoryview, distinct: Distinct
     ) -> Mapping[int, ScanUnit]:
         """Return the units reduced to a share, without duplicates, by number.
 
         Blocking; computed once. Units without a row in the share are left out.
         """
+        share = share_of(asked, bits, self.streams)
+        key = share.spans, bytes(bits)
         with self._lock:
             found = self._shares.get(key)
             if found is None:
-                cut = (
-                    self.units
-                    if share.is_whole
-                    else [unit.shared(share) for unit in self.units]
-                )
-                numbers = [n for n, unit in enumerate(cut) if unit is not None]
-                units = make([unit for unit in cut if unit is not None])
-                found = dict(zip(numbers, units, strict=True))
-                if len(self._shares) >= SHARES_MAX:
-                    self._shares.clear()
-                self._shares[key] = found
+                cut = (u if share.is_whole else u.shared(share) for u in self.units)
+                left = {n: unit for n, unit in enumerate(cut) if unit is not None}
+                found = dict(zip(left, distinct([*left.values()]), strict=True))
+                self._shares.put(key, found)
             return found
 
-
-class Sessions:
-    """All sessions of this process, longest unused first."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._sessions: OrderedDict[str, Session] = OrderedDict()
-
-    def __len__(self) -> int:
-        return len(self._sessions)
-
-    def open(
-        self,
-        tenant: str,
-        scan: Scan,
-        units: Sequence[ScanUnit],
-        streams: Sequence[LabelSet],
-    ) -> str:
-        """Keep the units; return the name of their session."""
-        now_ns = self._clock.monotonic_ns()
-        self._drop_idle(now_ns)
-        name = secrets.token_hex(8)
-        self._sessions[name] = Session(tenant, scan, units, streams, now_ns)
-        return name
-
-    def find(self, tenant: str, name: str) -> Session:
-        """Return the session.
-
-        Raises: SessionGone; TenantInvalid if it belongs to another tenant.
-        """
-        session = self._sessions.get(name)
-        if session is None:
-            raise SessionGone(f"no session {name}; select again")
-        if session.tenant != tenant:
-            raise TenantInvalid(f"session {name} does not belong to tenant {tenant}")
-        session.used_ns = self._clock.monotonic_ns()
-        self._sessions.move_to_end(name)
-        return session
-
-    def release(self, name: str) -> None:
-        """End the session, if it exists."""
-        self._sessions.pop(name, None)
-
-    def _drop_idle(self, now_ns: int) -> None:
-        while self._sessions:
-            name, oldest = next(iter(self._sessions.items()))
-            is_idle = now_ns - oldest.used_ns > IDLE_NS_MAX
-            if not is_idle and len(self._sessions) < SESSIONS_MAX:
-                return
-            del self._sessions[name]
+    def read(self, unit: ScanUnit, columns: Columns, stats: ReadStats) -> EntryBatch:
+        """Return a unit's rows; of lines only those with all of the scan's literals."""
+        batch, literals = unit.read(columns, stats), self.scan.literals
+        if not (len(batch) and literals and columns.line and self.scan.columns.line):
+            return batch
+        lines = pl.Series(pl.from_arrow(batch.line))
+        mask = np.ones(len(batch), np.bool_)
+        for literal in literals:
+            mask &= lines.str.contains(literal, literal=True).to_numpy()
+        return batch.filter(mask)
 
 
 class LeafRunner(Protocol):
     """Evaluates leaves of plans for queriers in other processes."""
 
     async def run(
-        self,
-        units: Sequence[ScanUnit],
-        question: LeafQuestion,
-        take: Callable[[Any], None],
+        self, units: Sequence[ScanUnit], question: LeafQuestion, take: Take
     ) -> ReadStats:
         """Evaluate units without duplicates; return what reading cost.
 
@@ -184,30 +134,6 @@ class LeafRunner(Protocol):
         ...
 
 
-def read_pieces(
-    unit: ScanUnit, columns: Columns, literals: Sequence[str], stats: ReadStats
-) -> Iterator[tuple[BatchShape, EncodedBatch]]:
-    """Yield the unit's rows in pieces, at least one, each with its shape.
-
-    If lines are read, those without one of the literals are left out. Each step blocks.
-    `stats` is complete when the first piece is there.
-    """
-    batch = unit.read(columns, stats)
-    if columns.line and literals:
-        batch = with_literals(batch, literals)
-    for piece in pieces_of(batch):
-        yield shape_of(piece), encode_batch(piece, piece.stream)
-
-
-def read_digests(unit: ScanUnit, literals: Sequence[str]) -> Digests:
-    """Return the digests of the rows that `read_pieces` yields if it reads lines.
-
-    Blocks. The cost is not counted, because the entries are only compared.
-    """
-    batch = unit.read(Columns(), ReadStats())
-    return digests_of(with_literals(batch, literals) if literals else batch)
-
-
 def share_of(asked: ShareAsked, bits: memoryview, streams: Sequence[LabelSet]) -> Share:
     """Return the share in a header.
 
@@ -221,204 +147,141 @@ def share_of(asked: ShareAsked, bits: memoryview, streams: Sequence[LabelSet]) -
     return Share(flags.astype(np.bool_), tuple(asked.spans))
 
 
-def with_literals(batch: EntryBatch, literals: Sequence[str]) -> EntryBatch:
-    """Return the rows whose line contains every literal."""
-    if not len(batch):
-        return batch
-    lines = pl.Series(pl.from_arrow(batch.line))
-    mask = np.ones(len(batch), np.bool_)
-    for literal in literals:
-        mask &= lines.str.contains(literal, literal=True).to_numpy()
-    return batch.filter(mask)
-
-
-READ_THREADS = 2
-"""Threads that read for one tenant."""
-
-READS_MAX = 8
-"""Units that may be in memory at once while they are sent; some are left to tenants who
-have none."""
-
-Call: TypeAlias = Any
-
-
 class ReadCalls:
-    """The calls that read. Use it on one event loop, between `start` and `stop`.
+    """The calls that read; each takes header and payload. Used on one event loop.
 
-    Args:
-        distinct: turns units into as many that contain no entry twice.
-        leaves: evaluates them; `stop` closes it.
+    Attributes:
+        sessions: by name, the least recently used first.
     """
 
     def __init__(
         self,
-        ingester: EntrySource,
+        ingester: ServedIngester,
         *,
         clock: Clock,
         distinct: Distinct,
         leaves: LeafRunner,
     ) -> None:
+        self.sessions: OrderedDict[str, Session] = OrderedDict()
         self._ingester = ingester
+        self._clock = clock
         self._distinct = distinct
         self._leaves = leaves
-        self.sessions = Sessions(clock)
         self._reads = TenantTurns(Shares(READS_MAX))
-        self._threads: TenantThreads | None = None
-
-    def start(self) -> None:
         self._threads = TenantThreads(
             READ_THREADS * TENANTS_AT_ONCE, each_max=READ_THREADS, name="grpc-read"
         )
 
-    async def stop(self) -> None:
-        assert self._threads is not None
-        await asyncio.to_thread(self._threads.close)
-        await asyncio.to_thread(self._leaves.close)
+    def close(self) -> None:
+        self._threads.close()
+        self._leaves.close()
 
-    def _threads_of(self, tenant: str) -> Executor:
-        assert self._threads is not None
-        return self._threads.of(tenant)
-
-    async def select(self, data: bytes, _call: Call) -> bytes:
+    async def select(self, asked: wire.SelectAsked, _: memoryview) -> bytes:
         """Open a session with the units that match a scan, and describe them."""
-        asked, _ = decode_message(data, wire.SelectAsked)
-        check_tenant(asked.tenant)
-        scan = scan_of(asked)
+        scan = asked.scan()
         found = await self._ingester.select(asked.tenant, scan)
         told = wire.SelectAnswered(
-            "",
-            found.chunks_matched,
-            sorted(found.packs_covered),
-            missing=list(found.missing),
-            skipped=counts_told(found.skipped),
+            "", found.chunks_matched, sorted(found.packs_covered)
         )
-        if not found.units:
+        told.missing, told.skipped = list(found.missing), counts_told(found.skipped)
+        if not (units := found.units):
             return encode_message(told)
-        described = await self._described(asked, found, told)
-        told.evaluates = wire.PLANS
-        streams = found.units[0].streams
-        told.session = self.sessions.open(asked.tenant, scan, found.units, streams)
-        return encode_message(told, described)
+        cells = await self._cells_of(asked.tenant, found) if asked.cells else None
+        told.digests, told.evaluates = KIND, wire.PLANS
+        told.session = self.open(Session(asked.tenant, scan, units, units[0].streams))
+        return encode_selection(told, units, cells)
 
-    async def _described(
-        self, asked: wire.SelectAsked, found: Selection, told: wire.SelectAnswered
-    ) -> Sequence[bytes]:
-        """Return the payload with units and cells; adds their sizes to the header."""
-        told.tables, told.units, payload = describe_units(found.units)
-        cells = await self._cells_of(asked, found)
-        _tell_cells(told, cells)
-        return [*payload, *cells_behind(cells)]
+    async def read(
+        self, asked: wire.ReadAsked, bits: memoryview
+    ) -> AsyncIterator[bytes]:
+        session = self._session_of(asked.tenant, asked.session)
+        unit = await self._unit_of(session, asked, bits)
 
-    async def _cells_of(
-        self, asked: wire.SelectAsked, found: Selection
-    ) -> Cells | None:
-        """Return the cells, if the caller asked for them."""
-        if not asked.cells:
-            return None
-        if found.cells_counted:
-            return _cells_of(found)
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(
-            self._threads_of(asked.tenant), _cells_of, found
-        )
-
-    async def read(self, data: bytes, _call: Call) -> AsyncIterator[bytes]:
-        asked, behind = decode_message(data, wire.ReadAsked)
-        unit, literals = await self._unit_of(asked, behind)
-        columns = columns_of(asked.columns)
-        loop = asyncio.get_running_loop()
-        async with self._reads.turn(asked.tenant):
+        def encoded() -> Iterator[bytes]:
             stats = ReadStats()
-            pieces = read_pieces(unit, columns, literals, stats)
-            first = True
-            while (
-                piece := await loop.run_in_executor(
-                    self._threads_of(asked.tenant), next, pieces, None
+            for piece in pieces_of(session.read(unit, asked.columns.columns(), stats)):
+                shape, rows = encode_batch(piece, piece.stream)
+                yield encode_message(
+                    wire.ReadAnswered(shape, counts_told(stats)), [rows]
                 )
-            ) is not None:
-                shape, payload = piece
-                told = counts_told(stats) if first else {}
-                first = False
-                yield encode_message(wire.ReadAnswered(shape, told), payload.pieces)
+                stats = ReadStats()
 
-    async def digests(self, data: bytes, _call: Call) -> bytes:
-        """Return digests of the rows that `read` sends if it reads lines."""
-        asked, behind = decode_message(data, wire.DigestsAsked)
-        unit, literals = await self._unit_of(asked, behind)
-        loop = asyncio.get_running_loop()
+        messages = encoded()
         async with self._reads.turn(asked.tenant):
-            found = await loop.run_in_executor(
-                self._threads_of(asked.tenant), read_digests, unit, literals
-            )
+            while message := await self._run(asked.tenant, lambda: next(messages, b"")):
+                yield message
+
+    async def digests(self, asked: wire.DigestsAsked, bits: memoryview) -> bytes:
+        """Return digests of the rows that `read` sends if it reads lines."""
+        session = self._session_of(asked.tenant, asked.session)
+        unit = await self._unit_of(session, asked, bits)
+        # The cost is not counted, because the entries are only compared.
+        read = partial(session.read, unit, Columns(), ReadStats())
+        async with self._reads.turn(asked.tenant):
+            found = await self._run(asked.tenant, lambda: digests_of(read()))
         columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
         return encode_message(wire.DigestsAnswered(len(found)), columns)
 
-    async def map(self, data: bytes, _call: Call) -> AsyncIterator[bytes]:
+    async def map(self, asked: wire.MapAsked, bits: memoryview) -> AsyncIterator[bytes]:
         """Send the partial results of some units, in order."""
-        asked, behind = decode_message(data, wire.MapAsked)
-        session = self.sessions.find(asked.tenant, asked.session)
-        shares = await self._shares_of(session, asked.share, behind)
-        units = [shares[number] for number in asked.units if number in shares]
+        session = self._session_of(asked.tenant, asked.session)
+        share = partial(session.shared, asked.share, bits, self._distinct)
+        shared = await self._run(asked.tenant, share)
+        units = [shared[number] for number in asked.units if number in shared]
+        work = partial(self._leaves.run, units, question_of(asked.question))
+        async for message in answers(asked.tenant, self._reads, work):
+            yield message
 
-        async def evaluated(outbox: Outbox) -> ReadStats:
-            with Asker(asked.tenant):  # on the threads of their tenant
-                question = question_of(asked.question)
-                return await self._leaves.run(units, question, outbox.take)
-
-        async with self._reads.turn(asked.tenant):
-            async for message in answers(evaluated):
-                yield message
-
-    async def release(self, data: bytes, _call: Call) -> bytes:
-        asked, _ = decode_message(data, wire.ReleaseAsked)
-        for session in (asked.session, *asked.more):
-            self.sessions.release(session)
+    async def release(self, asked: wire.ReleaseAsked, _: memoryview) -> bytes:
+        for name in (asked.session, *asked.more):
+            self.sessions.pop(name, None)
         return encode_message(wire.Done())
 
-    async def _unit_of(
-        self, asked: wire.ReadAsked | wire.DigestsAsked, behind: memoryview
-    ) -> tuple[ScanUnit, Sequence[str]]:
-        """Return a unit of a session, and the literals its lines must contain.
+    def open(self, session: Session) -> str:
+        """Keep a session and return its name; ends idle and surplus sessions."""
+        session.used_ns = self._clock.monotonic_ns()
+        name = secrets.token_hex(8)
+        self.sessions[name] = session
+        while (
+            len(self.sessions) > SESSIONS_MAX
+            or next(iter(self.sessions.values())).used_ns
+            < session.used_ns - IDLE_NS_MAX
+        ):
+            self.sessions.popitem(last=False)
+        return name
 
-        Raises: SessionGone, TenantInvalid, CorruptData.
-        """
-        session = self.sessions.find(asked.tenant, asked.session)
-        literals = session.scan.literals if session.scan.columns.line else ()
+    def _session_of(self, tenant: str, name: str) -> Session:
+        session = self.sessions.get(name)
+        if session is None:
+            raise Unavailable(f"no session {name}; select again")
+        if session.tenant != tenant:
+            raise TenantInvalid(f"session {name} does not belong to tenant {tenant}")
+        session.used_ns = self._clock.monotonic_ns()
+        self.sessions.move_to_end(name)
+        return session
+
+    async def _unit_of(
+        self,
+        session: Session,
+        asked: wire.ReadAsked | wire.DigestsAsked,
+        bits: memoryview,
+    ) -> ScanUnit:
         if asked.share is None:
             if not 0 <= asked.unit < len(session.units):
                 raise CorruptData(f"session has no unit {asked.unit}")
-            return session.units[asked.unit], literals
-        shares = await self._shares_of(session, asked.share, behind)
-        mine = shares.get(asked.unit)
-        if mine is None:
+            return session.units[asked.unit]
+        share = partial(session.shared, asked.share, bits, self._distinct)
+        shared = await self._run(asked.tenant, share)
+        if asked.unit not in shared:
             raise CorruptData(f"unit {asked.unit} has no row in the share")
-        return mine, literals
+        return shared[asked.unit]
 
-    async def _shares_of(
-        self, session: Session, asked: wire.ShareAsked, bits: memoryview
-    ) -> Mapping[int, ScanUnit]:
-        """Return the session's units reduced to a share, without duplicates, by number.
+    async def _cells_of(self, tenant: str, found: Selection) -> Cells | None:
+        """Return the cells of a selection, if all its units use one table."""
+        if not found.cells or any(u.streams is not found.streams for u in found.units):
+            return None
+        count = partial(found.cells, CELLS_MAX)
+        return count() if found.cells_counted else await self._run(tenant, count)
 
-        Raises: CorruptData.
-        """
-        share = share_of(asked, bits, session.streams)
-        key = share.spans, bytes(bits)
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(
-            self._threads_of(session.tenant), session.shared, share, key, self._distinct
-        )
-
-
-def _tell_cells(told: wire.SelectAnswered, cells: Cells | None) -> None:
-    told.digests = KIND
-    told.cells = -1 if cells is None else len(cells)
-    told.shift = 0 if cells is None else cells.shift
-
-
-def _cells_of(found: Selection) -> Cells | None:
-    """Return the cells of a selection whose units all use one table. Blocks."""
-    if found.cells is None:
-        return None
-    if any(unit.streams is not found.streams for unit in found.units):
-        return None
-    return found.cells(CELLS_MAX)
+    def _run(self, tenant: str, work: Callable[[], T]) -> Awaitable[T]:
+        return asyncio.wrap_future(self._threads.of(tenant).submit(work))

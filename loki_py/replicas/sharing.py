@@ -15,7 +15,7 @@ import numpy.typing as npt
 from loki_py.model.cells import CELLS_MAX, Cells
 from loki_py.model.components import Selection
 from loki_py.model.labels import LabelSet
-from loki_py.model.shares import ALWAYS, END_NS, FIRST_NS, Flags, Share, Spans
+from loki_py.model.shares import ALWAYS, END_NS, FIRST_NS, Share, Spans
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import ScanUnit, chunks_of
 from loki_py.model.values import dataclass
@@ -33,11 +33,7 @@ _Ints = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """What one instance holds for a scan.
-
-    Attributes:
-        cells: the cells of `units`; their streams are positions in `streams`.
-    """
+    """What one instance holds for a scan; its cells refer to `streams`."""
 
     units: Sequence[ScanUnit]
     streams: Sequence[LabelSet]
@@ -73,9 +69,7 @@ def shared_out(replicas: Sequence[Replica]) -> list[ScanUnit]:
         owners = (fraction * len(replicas)).astype(np.int64)
         doubtful = np.zeros(0, np.int64)
     else:
-        table = _Table.of(cells, numbers, fraction)
-        owners = table.owners()
-        doubtful = table.doubtful(owners)
+        owners, doubtful = _compared(cells, numbers, fraction)
     equal, unequal = _spans_of(doubtful, shift)
     found: list[ScanUnit] = []
     for position, (replica, own) in enumerate(zip(replicas, numbers, strict=True)):
@@ -87,75 +81,41 @@ def shared_out(replicas: Sequence[Replica]) -> list[ScanUnit]:
     return found
 
 
-@dataclass(frozen=True, slots=True)
-class _Table:
-    """The cells of all replicas, grouped by stream and time slice.
+def _compared(
+    cells: Sequence[Cells], numbers: Sequence[_Ints], fraction: npt.NDArray[np.float64]
+) -> tuple[_Ints, _Ints]:
+    """Return the replica that answers for each stream, and the slices that differ.
 
-    Attributes:
-        stream, slice, replica: of each cell.
-        starts: position of the first cell of each group.
-        agrees: for each group, whether its cells are equal.
-        fraction: for each stream, its position among all streams, in [0, 1).
-        replicas_count: number of replicas.
+    It is one of the replicas that hold the stream in most slices. Streams with similar
+    fingerprints are stored side by side and go to the same replica.
     """
+    stream = np.concatenate([n[c.stream] for n, c in zip(numbers, cells, strict=True)])
+    slices = np.concatenate([each.slice for each in cells])
+    replica = np.repeat(np.arange(len(cells)), [len(each) for each in cells])
+    held = np.zeros((len(fraction), len(cells)), np.int64)
+    np.add.at(held, (stream, replica), 1)
+    best = held == held.max(axis=1, keepdims=True)
+    wanted = (fraction * best.sum(axis=1)).astype(np.int64)
+    owners = (np.cumsum(best, axis=1) > wanted[:, None]).argmax(axis=1)
 
-    stream: _Ints
-    slice: _Ints
-    replica: _Ints
-    starts: _Ints
-    agrees: Flags
-    fraction: npt.NDArray[np.float64]
-    replicas_count: int
-
-    @classmethod
-    def of(
-        cls,
-        cells: Sequence[Cells],
-        numbers: Sequence[_Ints],
-        fraction: npt.NDArray[np.float64],
-    ) -> "_Table":
-        stream = np.concatenate(
-            [own[each.stream] for own, each in zip(numbers, cells, strict=True)]
-        )
-        slices = np.concatenate([each.slice for each in cells])
-        count = np.concatenate([each.count for each in cells])
-        total = np.concatenate([each.total for each in cells])
-        sizes = [len(each) for each in cells]
-        replica = np.repeat(np.arange(len(cells)), sizes)
-        order = np.lexsort((replica, slices, stream))
-        stream, slices, replica = stream[order], slices[order], replica[order]
-        count, total = count[order], total[order]
-        changes = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
-        starts = np.flatnonzero(np.concatenate(([True], changes)))
-        equal = np.ones(len(stream), np.bool_)
-        equal[1:] = changes | ((count[1:] == count[:-1]) & (total[1:] == total[:-1]))
-        agrees = np.logical_and.reduceat(equal, starts)
-        return cls(stream, slices, replica, starts, agrees, fraction, len(cells))
-
-    def owners(self) -> _Ints:
-        """Return, for each stream, the replica that answers for it.
-
-        It is one of those that hold the stream in most slices. Streams with similar
-        fingerprints are stored side by side and go to the same replica.
-        """
-        held = np.zeros((len(self.fraction), self.replicas_count), np.int64)
-        np.add.at(held, (self.stream, self.replica), 1)
-        best = held == held.max(axis=1, keepdims=True)
-        wanted = (self.fraction * best.sum(axis=1)).astype(np.int64)
-        is_it = best & (np.cumsum(best, axis=1) == (wanted + 1)[:, None])
-        found: _Ints = is_it.argmax(axis=1)
-        return found
-
-    def doubtful(self, owners: _Ints) -> _Ints:
-        """Return the time slices for which all replicas must answer, ascending."""
-        is_owners = self.replica == owners[self.stream]
-        is_held = np.logical_or.reduceat(is_owners, self.starts)
-        found: _Ints = np.unique(self.slice[self.starts[~(self.agrees & is_held)]])
-        return found
+    # Group the cells by stream and slice. A group is fine if its cells are equal and
+    # one of them is the owner's.
+    order = np.lexsort((replica, slices, stream))
+    stream, slices, replica = stream[order], slices[order], replica[order]
+    count = np.concatenate([each.count for each in cells])[order]
+    total = np.concatenate([each.total for each in cells])[order]
+    is_first = np.ones(len(stream), np.bool_)
+    is_first[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
+    is_equal = is_first.copy()
+    is_equal[1:] |= (count[1:] == count[:-1]) & (total[1:] == total[:-1])
+    starts = np.flatnonzero(is_first)
+    is_fine = np.logical_and.reduceat(is_equal, starts)
+    is_fine &= np.logical_or.reduceat(replica == owners[stream], starts)
+    return owners, np.unique(slices[starts[~is_fine]])
 
 
 def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
-    """Return by replica the number of each of its streams, the same for equal ones."""
+    """Number the streams of each replica, so that equal streams get the same number."""
     first = replicas[0].streams
     own = np.arange(len(first))
     if all(tuple(each.streams) == tuple(first) for each in replicas):
@@ -188,9 +148,9 @@ def _fractions(
 ) -> npt.NDArray[np.float64]:
     """Return a number in [0, 1) by stream, which determines the replica that answers.
 
-    Many entries are spread, by the streams' places in the order of fingerprints.
-    Few have one for all, by the first stream: so questions go to all replicas,
-    and equal ones to the same.
+    With many entries, it is the stream's rank by fingerprint, which spreads the work.
+    With few, all streams get one number, taken from the lowest fingerprint: different
+    queries then go to different replicas, and a repeated query to the same one.
     """
     streams_count = max(int(own.max(initial=-1)) for own in numbers) + 1
     prints = np.zeros(streams_count, np.uint64)

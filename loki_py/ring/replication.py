@@ -131,7 +131,9 @@ class ReadTracker:
             f"{lost_domains_max(self.replication_factor)} {kind} may be missing"
         )
 
+    def domain_of(self, instance: InstanceDesc) -> str:
+        """Return the failure domain of an instance: its zone, or itself."""
+        return instance.zone if self.zone_aware else instance.instance_id
+
     def _domains_count(self, instances: Iterable[InstanceDesc]) -> int:
-        if self.zone_aware:
-            return len({instance.zone for instance in instances})
-        return len({instance.instance_id for instance in instances})
+        return len(set(map(self.domain_of, instances)))

@@ -3,7 +3,7 @@
 import asyncio
 import random
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -34,6 +34,15 @@ async def end_task(task: "asyncio.Task[Any] | None") -> None:
     await asyncio.wait({task})
     if not task.cancelled():
         task.result()
+
+
+class Tasks(set[asyncio.Task[None]]):
+    """Running tasks that nobody awaits; the loop itself refers to them only weakly."""
+
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self.add(task)
+        task.add_done_callback(self.discard)
 
 
 T = TypeVar("T")

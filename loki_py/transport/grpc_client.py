@@ -4,15 +4,20 @@ Every call has a deadline. Errors are those of `grpc_calls`.
 """
 
 import asyncio
+import weakref
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Any
 
+import grpc
+
+from loki_py.config.grpc_schema import IngesterClientConfig
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import BodyTooLarge, LokiError
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import (
+    Arrivals,
     Discard,
     Following,
     HeldPatterns,
@@ -23,36 +28,29 @@ from loki_py.model.components import (
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan
+from loki_py.model.values import dataclass
 from loki_py.replicas.remote_units import (
     MAP_S_MAX,
     RemoteSelection,
-    cells_in,
-    without_units,
 )
-from loki_py.transport import grpc_names as names
+from loki_py.runtime.tasks import Tasks
 from loki_py.transport.grpc_calls import error_of, failures_of
-from loki_py.transport.remote_tail import RemoteFollowing
+from loki_py.transport.grpc_names import method_of
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.messages import decode_message, encode_message
-from loki_py.wire.messages_batch import (
+from loki_py.wire.messages import Header, decode_message, encode_message
+from loki_py.wire.payloads import (
+    decode_entries,
     decode_labels,
     decode_patterns,
-    encode_own,
-    shape_of,
-)
-from loki_py.wire.messages_select import (
-    matchers_asked,
-    scan_asked,
-    units_told,
+    encode_entries,
 )
 
-FLUSH_S_MAX = 3_600.0
+LONG_CALLS_S_MAX = {"Flush": 3_600.0, "Map": MAP_S_MAX, "MapPacks": MAP_S_MAX}
+"""The deadlines of methods that may take longer than the configured one."""
 
 RELEASE_S = 0.2
 """How long the release of a session may wait to be sent together with others."""
-
-_S_PER_NS = 1e-9
 
 
 class PushEncoder:
@@ -69,9 +67,7 @@ class PushEncoder:
         last = self._last
         if last is not None and last[0] is batch and last[1] == tenant:
             return last[2], last[3]
-        columns, texts, positions = encode_own(batch)
-        header = wire.PushAsked(tenant, len(columns), shape_of(batch))
-        data = encode_message(header, [*columns.pieces, texts])
+        data, positions = encode_entries(wire.PushAsked, batch, tenant=tenant)
         self._last = (batch, tenant, data, positions)
         asyncio.get_running_loop().call_soon(self._forget)
         return data, positions
@@ -81,10 +77,10 @@ class PushEncoder:
 
 
 class GrpcIngester:
-    """One ingester in another process; used on one event loop.
+    """One ingester or querier in another process; used on one event loop.
 
     Args:
-        labels: caches the label sets of answers; may be shared.
+        encoder, labels: shared by the clients of a pool.
         compares: whether selections are compared with those of other replicas.
     """
 
@@ -92,25 +88,25 @@ class GrpcIngester:
         self,
         instance_id: str,
         channel: Any,
+        config: IngesterClientConfig,
         encoder: PushEncoder,
         labels: LabelCache,
         *,
-        call_ns_max: int,
-        message_bytes_max: int,
         compares: bool,
     ) -> None:
         self.instance_id = instance_id
+        self.channel = channel
         self._encoder = encoder
         self._labels = labels
-        self._deadline_s = call_ns_max * _S_PER_NS
-        self._message_bytes_max = message_bytes_max
+        self._deadline_s = config.call_ns_max / NS_PER_S
+        self._message_bytes_max = config.grpc.message_bytes_max
         self._compares = compares
-        self._unary = {n: channel.unary_unary(names.method_of(n)) for n in names.UNARY}
-        self._streams = {
-            n: channel.unary_stream(names.method_of(n)) for n in names.STREAMS
-        }
+        self._methods = {}
+        for name in wire.REQUESTS:
+            new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
+            self._methods[name] = new(method_of(name))
         self._ended: list[str] = []
-        self._releases: set[asyncio.Task[None]] = set()
+        self._releases = Tasks()
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store the batch there; see `IngesterClient.push`.
@@ -118,113 +114,76 @@ class GrpcIngester:
         Raises: InstanceLost if it is not known whether the batch was stored.
         """
         data, positions = self._encoder.encode(tenant, batch)
-        answer = await self._stored(names.PUSH, data, wire.PushAnswered)
-        return PushAnswer(
-            {positions[told.stream]: error_of(told) for told in answer.rejected},
-            [
-                Discard(
-                    told.reason,
-                    told.entries,
-                    told.bytes,
-                    -1 if told.stream < 0 else positions[told.stream],
-                )
-                for told in answer.discards
-            ],
-        )
+        answer = await self._store("Push", data, wire.PushAnswered)
+        rejected = {positions[told.stream]: error_of(told) for told in answer.rejected}
+        discards = []
+        for told in answer.discards:
+            stream = -1 if told.stream < 0 else positions[told.stream]
+            discards.append(Discard(told.reason, told.entries, told.bytes, stream))
+        return PushAnswer(rejected, discards)
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
-        columns, texts, positions = encode_own(batch)
-        header = wire.TransferAsked(tenant, len(columns), shape_of(batch))
-        data = encode_message(header, [*columns.pieces, texts])
-        answer = await self._stored(names.TRANSFER, data, wire.TransferAnswered)
-        return PushAnswer(
-            {positions[told.stream]: error_of(told) for told in answer.refused}
-        )
+        data, positions = encode_entries(wire.TransferAsked, batch, tenant=tenant)
+        answer = await self._store("Transfer", data, wire.TransferAnswered)
+        return PushAnswer({positions[r.stream]: error_of(r) for r in answer.refused})
 
-    async def _stored(self, name: str, data: bytes, kind: type[Any]) -> Any:
+    async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
         if len(data) > self._message_bytes_max:
             raise BodyTooLarge(
                 f"push is {len(data)} bytes between components; limit is "
                 f"{self._message_bytes_max}"
             )
-        return (await self._asked(name, data, kind))[0]
+        with failures_of(self.instance_id):
+            answer = await self._methods[method](data, timeout=self._deadline_s)
+            return decode_message(answer, kind)[0]
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what the instance holds; its units are read later, when needed."""
-        asked = encode_message(scan_asked(tenant, scan, cells=self._compares))
-        answer, payload = await self._asked(names.SELECT, asked, wire.SelectAnswered)
-        found = without_units(answer)
-        if not answer.session:
-            return found
-        selection = RemoteSelection(
-            self,
-            tenant,
-            answer.session,
-            answer.digests,
-            answer.evaluates,
-            asyncio.get_running_loop(),
-            wait_s_max=self._deadline_s + 1,
-        )
-        selection.on_forgotten(partial(self._released, answer.session))
+        asked = wire.SelectAsked.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
-            units = selection.units_of(units_told(answer, payload, self._labels))
-            cells = cells_in(answer, payload, units[0].streams)
-        return replace(
-            found, units=units, streams=units[0].streams, cells=lambda _: cells
-        )
+            told, payload = await self._ask("Select", asked, wire.SelectAnswered)
+            found = RemoteSelection(self, tenant, told, self._deadline_s + 1)
+            if told.session:
+                release = partial(self._forgotten, found.loop, told.session)
+                weakref.finalize(found, release).atexit = False
+            return found.decode(payload, self._labels)
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[LabelSet]:
-        header = wire.SeriesAsked(tenant, matchers_asked(matchers), start_ns, end_ns)
-        asked = encode_message(header)
-        answer, payload = await self._asked(names.SERIES, asked, wire.SeriesAnswered)
+        asked = wire.SeriesAsked(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            return decode_labels(payload, self._labels) if answer.streams else ()
+            _, payload = await self._ask("Series", asked, wire.SeriesAnswered)
+            return decode_labels(payload, self._labels)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> HeldPatterns:
-        header = wire.SeriesAsked(tenant, matchers_asked(matchers), start_ns, end_ns)
-        asked = encode_message(header)
-        told, payload = await self._asked(names.PATTERNS, asked, wire.PatternsAnswered)
+        asked = wire.SeriesAsked(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
+            told, payload = await self._ask("Patterns", asked, wire.PatternsAnswered)
             rows = await asyncio.to_thread(decode_patterns, payload)
         return HeldPatterns(told.writer, rows, tuple(told.covered))
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        asked = wire.TailAsked(tenant, matchers_asked(matchers))
+        asked = wire.TailAsked(tenant, tuple(matchers))
         with failures_of(self.instance_id):
-            call = self._streams[names.TAIL](encode_message(asked))
+            call = self._methods["Tail"](encode_message(asked))
         return RemoteFollowing(self.instance_id, call, self._labels)
 
     async def flush(self) -> None:
-        await self._called(
-            names.FLUSH, encode_message(wire.FlushAsked()), timeout_s=FLUSH_S_MAX
-        )
+        await self.fetch("Flush", wire.FlushAsked())
 
-    async def fetch_rows(self, asked: wire.ReadAsked, bits: bytes) -> list[bytes]:
-        return await self._all_of(names.READ, asked, [bits], self._deadline_s)
-
-    async def fetch_digests(self, asked: wire.DigestsAsked, bits: bytes) -> bytes:
-        return await self._called(names.DIGESTS, encode_message(asked, [bits]))
-
-    async def fetch_partials(self, asked: wire.MapAsked, bits: bytes) -> list[bytes]:
-        return await self._all_of(names.MAP, asked, [bits], MAP_S_MAX)
-
-    async def fetch_partials_of_packs(self, asked: wire.PacksAsked) -> list[bytes]:
-        return await self._all_of(names.MAP_PACKS, asked, [], MAP_S_MAX)
-
-    async def _all_of(
-        self, name: str, asked: Any, payload: Sequence[bytes], timeout_s: float
-    ) -> list[bytes]:
-        """Return all messages of an answer; each may take as long as a whole call."""
+    async def fetch(self, method: str, asked: Any, payload: bytes = b"") -> list[bytes]:
+        """Return all messages of an answer; each must come by the usual deadline."""
+        data = encode_message(asked, [payload])
+        timeout_s = LONG_CALLS_S_MAX.get(method, self._deadline_s)
         clock = asyncio.get_running_loop().time
         found: list[bytes] = []
         with failures_of(self.instance_id):
-            call = self._streams[name](
-                encode_message(asked, payload), timeout=timeout_s
-            )
+            call = self._methods[method](data, timeout=timeout_s)
+            if method not in wire.STREAMED:
+                return [await call]
             try:
                 async with asyncio.timeout(self._deadline_s) as bound:
                     async for message in call:
@@ -234,35 +193,53 @@ class GrpcIngester:
                 raise InstanceLost(self.instance_id, "no answer in time") from None
         return found
 
-    def _released(self, session: str) -> None:
+    async def _ask(
+        self, method: str, asked: Any, kind: type[Header]
+    ) -> tuple[Header, memoryview]:
+        call = self._methods[method](encode_message(asked), timeout=self._deadline_s)
+        return decode_message(await call, kind)
+
+    def _forgotten(self, loop: asyncio.AbstractEventLoop, session: str) -> None:
+        """Release a session whose units are all garbage. Called on any thread."""
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(self._release_soon, session)
+
+    def _release_soon(self, session: str) -> None:
         self._ended.append(session)
         if len(self._ended) == 1:
-            asyncio.get_running_loop().call_later(RELEASE_S, self._release_ended)
+            loop = asyncio.get_running_loop()
+            loop.call_later(RELEASE_S, lambda: self._releases.start(self._release()))
 
-    def _release_ended(self) -> None:
-        ended, self._ended = self._ended, []
-        task = asyncio.get_running_loop().create_task(self._tell_released(ended))
-        self._releases.add(task)
-        task.add_done_callback(self._releases.discard)
-
-    async def _tell_released(self, sessions: list[str]) -> None:
-        data = encode_message(wire.ReleaseAsked(sessions[0], sessions[1:]))
+    async def _release(self) -> None:
+        (first, *more), self._ended = self._ended, []
         with suppress(LokiError):  # the instance ends unused sessions by itself
-            await self._called(names.RELEASE, data)
+            await self.fetch("Release", wire.ReleaseAsked(first, more))
 
-    async def _asked(
-        self, name: str, data: bytes, kind: type[Any]
-    ) -> tuple[Any, memoryview]:
-        """Return the header of an answer, and the bytes after it."""
-        answer = await self._called(name, data)
-        with failures_of(self.instance_id):
-            return decode_message(answer, kind)
 
-    async def _called(
-        self, name: str, data: bytes, *, timeout_s: float | None = None
-    ) -> bytes:
-        with failures_of(self.instance_id):
-            answer: bytes = await self._unary[name](
-                data, timeout=timeout_s or self._deadline_s
-            )
-        return answer
+@dataclass(frozen=True, slots=True)
+class RemoteFollowing:
+    """The answer to a `Tail` call; a `Following`."""
+
+    _instance_id: str
+    _call: Any
+    _labels: LabelCache
+
+    async def begun(self) -> None:
+        """Wait for the first message, which is empty."""
+        await self.arrivals()
+
+    async def arrivals(self) -> Arrivals:
+        """Wait for the next batch."""
+        with failures_of(self._instance_id):
+            data = await self._call.read()
+            if data is grpc.aio.EOF:
+                raise InstanceLost(self._instance_id, "the tail ended")
+            told, payload = decode_message(data, wire.TailTold)
+            batch = decode_entries(told, payload, self._labels)
+        batches = (batch,) if len(batch) else ()
+        if told.is_dropped:
+            return Arrivals((), batches, told.dropped)
+        return Arrivals(batches)
+
+    def close(self) -> None:
+        self._call.cancel()

@@ -7,21 +7,6 @@ HEALTH_SERVICE = "grpc.health.v1.Health"
 ERROR_KEY = "loki-py-error-bin"
 """Trailing metadata that holds a `Rejection` as JSON."""
 
-PUSH = "Push"
-SELECT = "Select"
-READ = "Read"
-DIGESTS = "Digests"
-MAP = "Map"
-RELEASE = "Release"
-SERIES = "Series"
-PATTERNS = "Patterns"
-TAIL = "Tail"
-FLUSH = "Flush"
-TRANSFER = "Transfer"
-MAP_PACKS = "MapPacks"
-
-UNARY = (PUSH, SELECT, DIGESTS, RELEASE, SERIES, PATTERNS, FLUSH, TRANSFER)
-STREAMS = (READ, MAP, MAP_PACKS, TAIL)
 
 KEEPALIVE_MS = 10_000
 KEEPALIVE_ANSWER_MS_MAX = 5_000
@@ -47,20 +32,21 @@ def host_port(host: str, port: int) -> str:
     return f"[{bare}]:{port}" if ":" in bare else f"{bare}:{port}"
 
 
-def size_options(message_bytes_max: int) -> Options:
+def _shared_options(message_bytes_max: int) -> Options:
     return [
         ("grpc.max_send_message_length", message_bytes_max),
         ("grpc.max_receive_message_length", message_bytes_max),
+        ("grpc.keepalive_permit_without_calls", 1),
+        ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
     ]
 
 
 def client_options(message_bytes_max: int) -> Options:
     """Return the options of a channel: it notices dead peers and reconnects."""
     return [
-        *size_options(message_bytes_max),
+        *_shared_options(message_bytes_max),
         ("grpc.keepalive_time_ms", KEEPALIVE_MS),
         ("grpc.keepalive_timeout_ms", KEEPALIVE_ANSWER_MS_MAX),
-        ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
         # Named after pauses, but it also limits a single attempt to connect.
@@ -69,19 +55,14 @@ def client_options(message_bytes_max: int) -> Options:
         # If an instance gets the address of a former one, it needs a new connection.
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.enable_http_proxy", 0),
-        ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
     ]
 
 
 def server_options(message_bytes_max: int) -> Options:
-    """Return the options of a server: no other process shares its port; pings are
-    allowed.
-    """
+    """Return the options of a server: it allows pings and does not share its port."""
     return [
-        *size_options(message_bytes_max),
+        *_shared_options(message_bytes_max),
         ("grpc.so_reuseport", 0),
         ("grpc.http2.min_recv_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
-        ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.http2.max_ping_strikes", 0),
-        ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
     ]

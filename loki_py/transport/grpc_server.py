@@ -5,8 +5,7 @@ gives running calls some time to finish.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from functools import wraps
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Protocol, TypeAlias
 
 import grpc
@@ -14,32 +13,29 @@ import msgspec
 
 from loki_py.config.schema import ServerConfig
 from loki_py.errors import CorruptData, LokiError, NotReady, RequestRejected
+from loki_py.model.tenants import check_tenant
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.logs import logger_of
 from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import rejection_of
+from loki_py.wire.messages import REQUESTS, STREAMED, decode_message
 
-Call: TypeAlias = Any
 _HEALTHY = b"\x08\x01"
 _UNHEALTHY = b"\x08\x02"
-_ENCODER = msgspec.json.Encoder()
 _log = logger_of("grpc")
+
+Method: TypeAlias = Callable[[Any, memoryview], Any]
+"""Takes the header and payload of a request whose tenant was checked. A coroutine that
+returns a message, or for `STREAMED` methods an asynchronous generator of messages."""
 
 
 class Calls(Protocol):
-    """The calls that one component answers, by name."""
+    """The calls that one component answers."""
 
-    @property
-    def unary(self) -> Mapping[str, Callable[[bytes, Call], Awaitable[bytes]]]: ...
+    def methods(self) -> Mapping[str, Method]: ...
 
-    @property
-    def streams(
-        self,
-    ) -> Mapping[str, Callable[[bytes, Call], AsyncIterator[bytes]]]: ...
-
-    async def start(self) -> None: ...
-
-    async def stop(self) -> None: ...
+    def close(self) -> None:
+        """Wait for the work on threads. Blocking."""
 
 
 class GrpcServer:
@@ -71,8 +67,6 @@ class GrpcServer:
         Raises: NotReady if the port is in use.
         """
         settings, tls = self._settings, self._settings.grpc_tls_config
-        for calls in self.calls:
-            await calls.start()
         server = grpc.aio.server(
             options=names.server_options(settings.grpc_message_bytes_max),
             maximum_concurrent_rpcs=settings.grpc_calls_max,
@@ -98,21 +92,17 @@ class GrpcServer:
         """Refuse new calls, wait for the running ones, and close."""
         await self._server.stop(self._grace_s)
         for calls in self.calls:
-            await calls.stop()
+            await asyncio.to_thread(calls.close)
 
-    async def health(self, _data: bytes, _call: Call) -> bytes:
+    async def health(self, _data: bytes, _call: Any) -> bytes:
         """Answer `grpc.health.v1.Health/Check`: serving or not."""
         return _UNHEALTHY if self._reason_not_ready() else _HEALTHY
 
     def _handlers(self) -> tuple[Any, ...]:
         table = {
-            name: grpc.unary_unary_rpc_method_handler(_answering(method))
+            name: _handler_of(name, method)
             for calls in self.calls
-            for name, method in calls.unary.items()
-        } | {
-            name: grpc.unary_stream_rpc_method_handler(_streaming(method))
-            for calls in self.calls
-            for name, method in calls.streams.items()
+            for name, method in calls.methods().items()
         }
         health = {"Check": grpc.unary_unary_rpc_method_handler(self.health)}
         return (
@@ -121,45 +111,38 @@ class GrpcServer:
         )
 
 
-def _answering(
-    method: Callable[[bytes, Call], Awaitable[bytes]],
-) -> Callable[[bytes, Call], Awaitable[bytes]]:
-    """Return the method, sending its errors to the caller."""
+def _handler_of(name: str, method: Method) -> Any:
+    """Return gRPC's handler for a method; it sends errors to the caller."""
 
-    @wraps(method)
-    async def answered(data: bytes, call: Call) -> bytes:
+    def called(data: bytes) -> Any:
+        asked, payload = decode_message(data, REQUESTS[name])
+        if hasattr(asked, "tenant"):
+            check_tenant(asked.tenant)
+        return method(asked, payload)
+
+    async def unary(data: bytes, call: Any) -> Any:
         try:
-            return await method(data, call)
-        except Exception as error:  # every failure has an answer
-            await _tell(error, call)
-            raise
+            return await called(data)
+        except Exception as error:  # noqa: BLE001  # every failure has an answer
+            await _abort(call, error)
 
-    return answered
-
-
-def _streaming(
-    method: Callable[[bytes, Call], AsyncIterator[bytes]],
-) -> Callable[[bytes, Call], AsyncIterator[bytes]]:
-    """Return the method, sending its errors to the caller."""
-
-    @wraps(method)
-    async def answered(data: bytes, call: Call) -> AsyncIterator[bytes]:
+    async def streamed(data: bytes, call: Any) -> AsyncIterator[bytes]:
         try:
-            async for message in method(data, call):
+            async for message in called(data):
                 yield message
-        except Exception as error:  # every failure has an answer
-            await _tell(error, call)
-            raise
+        except Exception as error:  # noqa: BLE001  # every failure has an answer
+            await _abort(call, error)
 
-    return answered
+    if name in STREAMED:
+        return grpc.unary_stream_rpc_method_handler(streamed)
+    return grpc.unary_unary_rpc_method_handler(unary)
 
 
-async def _tell(error: Exception, call: Call) -> None:
+async def _abort(call: Any, error: Exception) -> None:
     """End the call with the part of the error that the caller may see."""
     if not isinstance(error, LokiError):
         _log.exception("call failed")
     told = rejection_of(error)
     is_theirs = isinstance(error, RequestRejected | CorruptData)
     code = grpc.StatusCode.INVALID_ARGUMENT if is_theirs else grpc.StatusCode.ABORTED
-    trailers = ((names.ERROR_KEY, _ENCODER.encode(told)),)
-    await call.abort(code, told.text, trailers)
+    await call.abort(code, told.text, ((names.ERROR_KEY, msgspec.json.encode(told)),))

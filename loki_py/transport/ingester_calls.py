@@ -5,97 +5,80 @@ When a push is answered, its accepted entries are on disk.
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from typing import Any, TypeAlias
+from contextlib import closing
+from functools import cached_property
+from typing import TypeAlias
+
+import numpy as np
+import pyarrow as pa
 
 from loki_py.errors import Overloaded
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import PushAnswer, ServedIngester
-from loki_py.model.tenants import check_tenant
-from loki_py.replicas.serving import Distinct, LeafRunner, ReadCalls
-from loki_py.runtime.clock import Clock
-from loki_py.transport import grpc_names as names
+from loki_py.model.components import PushAnswer
+from loki_py.replicas.serving import ReadCalls
 from loki_py.transport.grpc_calls import rejection_of
-from loki_py.transport.remote_tail import NO_ARRIVALS, encode_arrivals
+from loki_py.transport.grpc_server import Method
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
-from loki_py.wire.messages import decode_message, encode_message
-from loki_py.wire.messages_batch import (
-    decode_batch,
-    decode_labels,
+from loki_py.wire.messages import encode_message
+from loki_py.wire.payloads import (
+    decode_entries,
+    encode_entries,
     encode_labels,
     encode_patterns,
 )
-from loki_py.wire.messages_select import matchers_of
 
 PUSHES_BYTES_MAX = 512 << 20
 """Bytes of all pushes being processed; further pushes are refused."""
 
-Call: TypeAlias = Any
 Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushAnswer]]
 
 
-class IngesterCalls:
-    """What others may ask of an ingester; a `grpc_server.Calls`.
+_NOTHING = EntryBatch(
+    (), np.zeros(0, np.uint32), np.zeros(0, np.int64), pa.nulls(0, pa.large_string())
+)
 
-    Args:
-        distinct: turns units into as many that contain no entry twice.
-        leaves: evaluates leaves for queriers elsewhere; `stop` closes it.
-    """
 
-    def __init__(
-        self,
-        ingester: ServedIngester,
-        *,
-        clock: Clock,
-        distinct: Distinct,
-        leaves: LeafRunner,
-    ) -> None:
-        self.reads = ReadCalls(ingester, clock=clock, distinct=distinct, leaves=leaves)
-        self._ingester = ingester
-        self._labels = LabelCache()
-        self._pushes_bytes = 0
+class IngesterCalls(ReadCalls):
+    """All calls of an ingester; a `grpc_server.Calls`."""
 
-    @property
-    def unary(self) -> Mapping[str, Callable[[bytes, Call], Awaitable[bytes]]]:
+    _pushes_bytes = 0
+
+    @cached_property
+    def _labels(self) -> LabelCache:
+        return LabelCache()
+
+    def methods(self) -> Mapping[str, Method]:
         return {
-            names.PUSH: self.push,
-            names.SELECT: self.reads.select,
-            names.DIGESTS: self.reads.digests,
-            names.RELEASE: self.reads.release,
-            names.SERIES: self.series,
-            names.PATTERNS: self.patterns,
-            names.FLUSH: self.flush,
-            names.TRANSFER: self.transfer,
+            "Push": self.push,
+            "Transfer": self.transfer,
+            "Select": self.select,
+            "Read": self.read,
+            "Digests": self.digests,
+            "Map": self.map,
+            "Release": self.release,
+            "Series": self.series,
+            "Patterns": self.patterns,
+            "Tail": self.tail,
+            "Flush": self.flush,
         }
 
-    @property
-    def streams(self) -> Mapping[str, Callable[[bytes, Call], AsyncIterator[bytes]]]:
-        return {
-            names.READ: self.reads.read,
-            names.MAP: self.reads.map,
-            names.TAIL: self.tail,
-        }
-
-    async def start(self) -> None:
-        self.reads.start()
-
-    async def stop(self) -> None:
-        await self.reads.stop()
-
-    async def push(self, data: bytes, _call: Call) -> bytes:
-        answer = await self._stored(data, self._ingester.push)
+    async def push(self, asked: wire.PushAsked, payload: memoryview) -> bytes:
+        answer = await self._stored(asked, payload, self._ingester.push)
         discards = [
             wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
             for d in answer.discards
         ]
         return encode_message(wire.PushAnswered(_rejections(answer), discards))
 
-    async def transfer(self, data: bytes, _call: Call) -> bytes:
+    async def transfer(self, asked: wire.PushAsked, payload: memoryview) -> bytes:
         """Store chunks of a leaving ingester."""
-        answer = await self._stored(data, self._ingester.take_over)
+        answer = await self._stored(asked, payload, self._ingester.take_over)
         return encode_message(wire.TransferAnswered(_rejections(answer)))
 
-    async def _stored(self, data: bytes, store: Store) -> PushAnswer:
+    async def _stored(
+        self, asked: wire.PushAsked, data: memoryview, store: Store
+    ) -> PushAnswer:
         if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
             raise Overloaded(
                 f"pushes in progress have {self._pushes_bytes} bytes, and {len(data)} "
@@ -103,57 +86,48 @@ class IngesterCalls:
             )
         self._pushes_bytes += len(data)
         try:
-            asked, payload = decode_message(data, wire.PushAsked)
-            check_tenant(asked.tenant)
-            streams = decode_labels(payload[asked.batch_bytes :], self._labels)
-            batch = decode_batch(payload[: asked.batch_bytes], asked.batch, streams)
-            return await store(asked.tenant, batch)
+            return await store(asked.tenant, decode_entries(asked, data, self._labels))
         finally:
             self._pushes_bytes -= len(data)
 
-    async def series(self, data: bytes, _call: Call) -> bytes:
-        asked, _ = decode_message(data, wire.SeriesAsked)
-        check_tenant(asked.tenant)
+    async def series(self, asked: wire.SeriesAsked, _: memoryview) -> bytes:
         found = await self._ingester.series(
-            asked.tenant,
-            matchers_of(asked.matchers),
-            start_ns=asked.start_ns,
-            end_ns=asked.end_ns,
+            asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
         )
         return encode_message(wire.SeriesAnswered(len(found)), [encode_labels(found)])
 
-    async def patterns(self, data: bytes, _call: Call) -> bytes:
-        """Return the patterns counted here that are not stored yet."""
-        asked, _ = decode_message(data, wire.SeriesAsked)
-        check_tenant(asked.tenant)
+    async def patterns(self, asked: wire.SeriesAsked, _: memoryview) -> bytes:
         held = await self._ingester.patterns(
-            asked.tenant,
-            matchers_of(asked.matchers),
-            start_ns=asked.start_ns,
-            end_ns=asked.end_ns,
+            asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
         )
         told = wire.PatternsAnswered(held.writer, list(held.covered))
         rows = await asyncio.to_thread(encode_patterns, held.rows)
         return encode_message(told, [rows])
 
-    async def tail(self, data: bytes, _call: Call) -> AsyncIterator[bytes]:
-        """Send new entries until the caller ends the call."""
-        asked, _ = decode_message(data, wire.TailAsked)
-        check_tenant(asked.tenant)
-        following = self._ingester.tail(asked.tenant, matchers_of(asked.matchers))
-        try:
-            await following.begun()
-            yield NO_ARRIVALS
-            while True:
-                for message in encode_arrivals(await following.arrivals()):
-                    yield message
-        finally:
-            following.close()
+    async def tail(self, asked: wire.TailAsked, _: memoryview) -> AsyncIterator[bytes]:
+        """Send new entries until the caller ends the call.
 
-    async def flush(self, data: bytes, _call: Call) -> bytes:
-        decode_message(data, wire.FlushAsked)
+        A slow reader slows this down, and the ingester's bounded queue drops entries.
+        """
+        with closing(self._ingester.tail(asked.tenant, asked.matchers)) as following:
+            await following.begun()
+            yield _tailed(_NOTHING)
+            while True:
+                new = await following.arrivals()
+                for batch in new.batches:
+                    yield _tailed(batch)
+                if new.dropped_count:
+                    yield _tailed(_NOTHING, dropped=new.dropped_count, is_dropped=True)
+                for batch in new.dropped:
+                    yield _tailed(batch, is_dropped=True)
+
+    async def flush(self, _asked: wire.FlushAsked, _: memoryview) -> bytes:
         await self._ingester.flush()
         return encode_message(wire.Done())
+
+
+def _tailed(batch: EntryBatch, **fields: int) -> bytes:
+    return encode_entries(wire.TailTold, batch, **fields)[0]
 
 
 def _rejections(answer: PushAnswer) -> list[wire.Rejection]:

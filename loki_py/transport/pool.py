@@ -13,11 +13,13 @@ from typing import Any, TypeAlias
 
 import grpc
 
-from loki_py.config.grpc_schema import GrpcClientConfig, IngesterClientConfig
+from loki_py.config.grpc_schema import IngesterClientConfig
+from loki_py.config.units import NS_PER_S
 from loki_py.model.components import ServedIngester
 from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.tasks import Tasks
 from loki_py.transport.grpc_client import GrpcIngester, PushEncoder
 from loki_py.transport.grpc_names import client_options
 from loki_py.wire.label_cache import LabelCache
@@ -31,11 +33,10 @@ IDLE_NS_MAX = 600_000_000_000
 CLOSE_S_MAX = 5.0
 """How long running calls may continue when their client is closed."""
 
-_NS_PER_S = 1_000_000_000
-LOOK_NS = 10 * _NS_PER_S
+LOOK_NS = 10 * NS_PER_S
 """How often certificate files are checked for changes."""
 
-_Files: TypeAlias = tuple[bytes | None, bytes | None, bytes | None]
+_Files: TypeAlias = tuple[bytes | None, ...]
 
 
 @dataclass(slots=True)
@@ -47,7 +48,6 @@ class _Client:
     """
 
     process: tuple[str, int, _Files]
-    channel: Any
     ingester: GrpcIngester
     used_ns: int
 
@@ -76,15 +76,11 @@ class IngesterPool:
         self._encoder = PushEncoder()
         self._labels = LabelCache()
         self._credentials: Any = None
-        self._files: _Files = (None, None, None)
+        self._files: _Files = ()
         self._next_look_ns = 0
-        self._closing: set[asyncio.Task[None]] = set()
+        self._closing = Tasks()
 
     async def start(self) -> None:
-        """Read the certificates.
-
-        Raises: OSError.
-        """
         if self._config.grpc.tls_enabled:
             await asyncio.to_thread(self._read)
 
@@ -94,8 +90,13 @@ class IngesterPool:
         Raises: OSError; the old certificates then stay in use.
         """
         self._next_look_ns = self._clock.monotonic_ns() + LOOK_NS
-        files = _files_of(self._config.grpc)
-        if self._credentials is None or files != self._files:
+        tls = self._config.grpc
+        if tls.tls_cert_path:  # raises if key and certificate do not belong together
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_cert_chain(tls.tls_cert_path, tls.tls_key_path)
+        paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
+        files = tuple(Path(path).read_bytes() if path else None for path in paths)
+        if files != self._files:
             self._credentials = grpc.ssl_channel_credentials(*files)
             self._files = files
 
@@ -103,7 +104,7 @@ class IngesterPool:
         """Close every channel, after its running calls."""
         clients, self._clients = self._clients, {}
         for client in clients.values():
-            await client.channel.close()
+            await client.ingester.channel.close()
 
     def client_of(self, instance: InstanceDesc) -> ServedIngester:
         return self._local.get(instance.instance_id) or self.peer_of(instance)
@@ -118,12 +119,12 @@ class IngesterPool:
         process = (instance.address, instance.started_ns, self._files)
         if client is None or client.process != process:
             self._close_idle(instance.instance_id, now_ns)
-            client = self._connected(instance, now_ns)
+            client = _Client(process, self._connected(instance), now_ns)
             self._clients[instance.instance_id] = client
         client.used_ns = now_ns
         return client.ingester
 
-    def _connected(self, instance: InstanceDesc, now_ns: int) -> _Client:
+    def _connected(self, instance: InstanceDesc) -> GrpcIngester:
         grpc_config = self._config.grpc
         options = client_options(grpc_config.message_bytes_max)
         if grpc_config.tls_server_name:
@@ -135,49 +136,20 @@ class IngesterPool:
             if grpc_config.tls_enabled
             else grpc.aio.insecure_channel(address, options=options)
         )
-        ingester = GrpcIngester(
+        return GrpcIngester(
             instance.instance_id,
             channel,
+            self._config,
             self._encoder,
             self._labels,
-            call_ns_max=self._config.call_ns_max,
-            message_bytes_max=grpc_config.message_bytes_max,
             compares=self._compares,
         )
-        process = (address, instance.started_ns, self._files)
-        return _Client(process, channel, ingester, now_ns)
 
     def _close_idle(self, replaced: str, now_ns: int) -> None:
         """Close the replaced client of an instance, and unused clients."""
         by_use = sorted(self._clients, key=lambda name: self._clients[name].used_ns)
-        idle = [
-            name
-            for kept, name in enumerate(reversed(by_use), start=1)
-            if name == replaced
-            or kept >= CLIENTS_MAX
-            or now_ns - self._clients[name].used_ns > IDLE_NS_MAX
-        ]
-        for name in idle:
-            closing = self._clients.pop(name).channel.close(CLOSE_S_MAX)
-            task = asyncio.ensure_future(closing)
-            self._closing.add(task)
-            task.add_done_callback(self._closing.discard)
-
-
-def _files_of(config: GrpcClientConfig) -> _Files:
-    """Return authorities, key and certificate.
-
-    Raises: OSError, also if key and certificate do not belong together.
-    """
-    if config.tls_cert_path:
-        pair = config.tls_cert_path, config.tls_key_path
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_cert_chain(*pair)
-    return (
-        _bytes_at(config.tls_ca_path),
-        _bytes_at(config.tls_key_path),
-        _bytes_at(config.tls_cert_path),
-    )
-
-
-def _bytes_at(path: str) -> bytes | None:
-    return Path(path).read_bytes() if path else None
+        for rank, name in enumerate(reversed(by_use), start=1):
+            is_idle = now_ns - self._clients[name].used_ns > IDLE_NS_MAX
+            if is_idle or name == replaced or rank >= CLIENTS_MAX:
+                channel = self._clients.pop(name).ingester.channel
+                self._closing.start(channel.close(CLOSE_S_MAX))

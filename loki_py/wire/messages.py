@@ -7,19 +7,22 @@ Format (version 1), integers little-endian:
 `header` is JSON with the fields of one of the structs below, filled up with spaces
 so that the payload begins at a multiple of 8 bytes. A reader ignores
 fields that it does not know and refuses versions that it does not know. What
-the payload is depends on the header, see `messages_batch` and `messages_select`.
+the payload is depends on the header, see `payloads`.
 
 Pure: `transport` sends and receives.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
 
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.model.json_types import decoder_of
+from loki_py.model.matchers import Matcher
+from loki_py.model.scan import Columns, Scan
+from loki_py.model.shares import Spans
 
 MAGIC = b"LP"
 VERSION = 1
@@ -27,8 +30,8 @@ _HEAD = struct.Struct("<2sHI")
 _ENCODER = msgspec.json.Encoder()
 
 PLANS = "1"
-"""Which plans and partial results this program makes of a question. Peers that
-tell the same can evaluate for each other; changes with the meaning of either."""
+"""The version of plans and partial results; it changes with the meaning of either.
+Peers with the same version can evaluate queries for each other."""
 
 Header = TypeVar("Header", bound=msgspec.Struct)
 
@@ -50,7 +53,7 @@ class BatchShape(msgspec.Struct):
 
 
 class PushAsked(msgspec.Struct):
-    """A push. Behind it: the batch, then the label texts that its rows refer to."""
+    """A push. Payload: the batch, then the label texts that its rows refer to."""
 
     tenant: str
     batch_bytes: int
@@ -67,11 +70,7 @@ class Rejection(msgspec.Struct):
 
 
 class Discarded(msgspec.Struct):
-    """Entries of a stream refused for one reason.
-
-    Attributes:
-        stream: position among the label texts of the push; -1 where nobody said.
-    """
+    """A `Discard`; `stream` is a position among the label texts of the push."""
 
     reason: str
     entries: int
@@ -86,19 +85,20 @@ class PushAnswered(msgspec.Struct):
     discards: list[Discarded] = []
 
 
-class MatcherAsked(msgspec.Struct):
-    """One matcher."""
-
-    name: str
-    type: str
-    value: str
-
-
 class ColumnsAsked(msgspec.Struct):
     """Which columns are wanted; metadata null means every name."""
 
     line: bool
     metadata: list[str] | None
+
+    @classmethod
+    def of(cls, columns: Columns) -> "ColumnsAsked":
+        names = columns.metadata
+        return cls(columns.line, None if names is None else sorted(names))
+
+    def columns(self) -> Columns:
+        names = self.metadata
+        return Columns(self.line, None if names is None else frozenset(names))
 
 
 class QuestionAsked(msgspec.Struct):
@@ -118,20 +118,26 @@ class QuestionAsked(msgspec.Struct):
 
 
 class SelectAsked(msgspec.Struct):
-    """A scan; nothing is behind it.
-
-    Attributes:
-        cells: whether to tell the cells of what is found.
-    """
+    """A scan; `cells` asks for the cells of what is found, too."""
 
     tenant: str
-    matchers: list[MatcherAsked]
+    matchers: tuple[Matcher, ...]
     start_ns: int
     end_ns: int
     columns: ColumnsAsked
     newest_first: bool
-    literals: list[str] = []
+    literals: tuple[str, ...] = ()
     cells: bool = False
+
+    @classmethod
+    def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectAsked":
+        rows = scan.matchers, scan.start_ns, scan.end_ns
+        columns = ColumnsAsked.of(scan.columns)
+        return cls(tenant, *rows, columns, scan.newest_first, scan.literals, cells)
+
+    def scan(self) -> Scan:
+        rows = self.matchers, self.start_ns, self.end_ns
+        return Scan(*rows, self.columns.columns(), self.newest_first, self.literals)
 
 
 class UnitTold(msgspec.Struct):
@@ -139,7 +145,7 @@ class UnitTold(msgspec.Struct):
 
     Attributes:
         table: which of the selection's stream tables its rows refer to.
-        runs: how many of the runs behind the header are its.
+        runs: how many of the runs in the payload belong to it.
     """
 
     table: int
@@ -153,16 +159,12 @@ class UnitTold(msgspec.Struct):
 class SelectAnswered(msgspec.Struct):
     """A selection, to be read unit by unit while the session lasts.
 
-    Behind it: the runs of all units (all `min_ns` i64, then all `max_ns` i64, then
-    all `stream` u32), the label texts of each table, the cells (all `slice` i64,
-    `count` i64, `total` u64, `stream` u32).
-
     Attributes:
-        session: what a read names it by; "" where there is nothing to read.
-        digests: how numbers of entries are made, see `digests.KIND`.
+        session: its name in later reads; "" if there is nothing to read.
+        digests: how digests are computed, see `digests.KIND`.
         tables: bytes of the label texts of each table.
         evaluates: which plans the peer can evaluate, see `PLANS`.
-        cells: how many there are; -1 where none are told. They refer to table 0.
+        cells: how many there are; -1 if none are sent. They refer to table 0.
         shift: 2^shift ns are a slice of the cells.
         missing: what the ingester once held and cannot read any more, in words.
         skipped: chunks that were passed over, by the names of `Skipped`.
@@ -182,24 +184,17 @@ class SelectAnswered(msgspec.Struct):
 
 
 class ShareAsked(msgspec.Struct):
-    """Which rows of a session's units are meant.
+    """A `Share` of a session's rows.
 
-    Behind the header that it is in: a bit for each label set of table 0, the first
-    in the highest bit of the first byte; set for those that are meant.
-
-    Attributes:
-        spans: half-open, in ns; ascending and apart.
+    Its streams are the payload of the message: a bit for each label set of table 0,
+    the first in the highest bit of the first byte.
     """
 
-    spans: list[tuple[int, int]]
+    spans: Spans
 
 
 class ReadAsked(msgspec.Struct):
-    """Ask for the rows of one unit of a session.
-
-    Attributes:
-        share: which of the rows; null for all.
-    """
+    """Ask for the rows of one unit of a session: those of `share`, or all."""
 
     tenant: str
     session: str
@@ -209,18 +204,14 @@ class ReadAsked(msgspec.Struct):
 
 
 class ReadAnswered(msgspec.Struct):
-    """Some of the rows of a unit; a batch is behind it.
-
-    Attributes:
-        stats: what reading cost, in the first message of an answer only.
-    """
+    """Some rows of a unit. Payload: a batch. Only the first message has `stats`."""
 
     batch: BatchShape
     stats: dict[str, int] = {}
 
 
 class DigestsAsked(msgspec.Struct):
-    """Ask for the numbers of a unit's entries, in the order in which it is read."""
+    """Ask for the digests of a unit's entries, in the order of its rows."""
 
     tenant: str
     session: str
@@ -229,13 +220,13 @@ class DigestsAsked(msgspec.Struct):
 
 
 class DigestsAnswered(msgspec.Struct):
-    """Behind it: keys u64[rows], times i64[rows]."""
+    """Payload: keys u64[rows], times i64[rows]."""
 
     rows: int
 
 
 class MapAsked(msgspec.Struct):
-    """Ask for what a plan makes of the rows of some units of a session."""
+    """Ask to evaluate a leaf over some units of a session."""
 
     tenant: str
     session: str
@@ -245,7 +236,7 @@ class MapAsked(msgspec.Struct):
 
 
 class PacksAsked(msgspec.Struct):
-    """Ask for what a plan makes of everything that it wants of some packs."""
+    """Ask to evaluate a leaf over some packs."""
 
     tenant: str
     packs: list[str]
@@ -256,7 +247,7 @@ class ColumnTold(msgspec.Struct):
     """A column of numbers.
 
     Attributes:
-        type: numpy's name of what lies there.
+        type: NumPy's name of the type.
         bytes: how many.
         is_constant: whether one number stands for all.
     """
@@ -281,7 +272,7 @@ class SamplesTold(msgspec.Struct, tag="samples"):
         labels: of each series.
         rows: of each column.
         columns: series, times or buckets, and what they are.
-        failure: of the query, where a sample has an error.
+        failure: the query's error, if a sample has one.
     """
 
     labels: list[list[tuple[str, str]]]
@@ -292,18 +283,14 @@ class SamplesTold(msgspec.Struct, tag="samples"):
 
 
 class MapAnswered(msgspec.Struct):
-    """Some partial results, in order; their columns are behind it.
-
-    Attributes:
-        stats: what reading cost, in the last message of an answer only.
-    """
+    """Partial results, in order. Payload: their columns. The last one has `stats`."""
 
     partials: list[RowsTold | SamplesTold]
     stats: dict[str, int] = {}
 
 
 class ReleaseAsked(msgspec.Struct, omit_defaults=True):
-    """Forget a session, and more of them."""
+    """End one or more sessions."""
 
     session: str
     more: list[str] = []
@@ -313,7 +300,7 @@ class SeriesAsked(msgspec.Struct):
     """Ask for label sets."""
 
     tenant: str
-    matchers: list[MatcherAsked]
+    matchers: tuple[Matcher, ...]
     start_ns: int
     end_ns: int
 
@@ -325,20 +312,20 @@ class SeriesAnswered(msgspec.Struct):
 
 
 class TailAsked(msgspec.Struct):
-    """Ask for what comes from now on."""
+    """Subscribe to new entries."""
 
     tenant: str
-    matchers: list[MatcherAsked]
+    matchers: tuple[Matcher, ...]
 
 
 class TailTold(msgspec.Struct):
-    """Some of what came. Behind it: the batch, then its label texts.
+    """New entries. Payload: the batch, then its label texts.
 
     The first message of an answer has no rows: it says that following began.
 
     Attributes:
         dropped: how many entries there was no room for.
-        is_dropped: whether the batch is of those.
+        is_dropped: whether the batch lists dropped entries.
     """
 
     batch_bytes: int
@@ -352,7 +339,7 @@ class FlushAsked(msgspec.Struct):
 
 
 class Done(msgspec.Struct):
-    """It is done."""
+    """An answer without content."""
 
 
 def encode_message(header: msgspec.Struct, payload: Sequence[Any] = ()) -> bytes:
@@ -365,8 +352,7 @@ def encode_message(header: msgspec.Struct, payload: Sequence[Any] = ()) -> bytes
 def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]:
     """Return the header and the payload behind it, which is not copied.
 
-    Raises: UnknownVersion where a newer program sent it, CorruptData where
-    nobody of us did.
+    Raises: UnknownVersion if a newer program sent it; CorruptData.
     """
     if len(data) < _HEAD.size:
         raise TruncatedData(f"message has {len(data)} bytes; its head {_HEAD.size}")
@@ -388,11 +374,7 @@ def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]
 
 
 class TransferAsked(PushAsked):
-    """Chunks of a leaving ingester, in the form of a push.
-
-    Attributes:
-        sender: older receivers need the field.
-    """
+    """Chunks of a leaving ingester, as a push; older receivers need `sender`."""
 
     sender: str = ""
 
@@ -404,12 +386,27 @@ class TransferAnswered(msgspec.Struct):
 
 
 class PatternsAnswered(msgspec.Struct):
-    """What an instance counted and holds. Behind it: the rows, as an Arrow stream.
-
-    Attributes:
-        writer: which instance.
-        covered: keys of objects whose rows are among these.
-    """
+    """A `HeldPatterns`. Payload: its rows, as an Arrow stream."""
 
     writer: str
     covered: list[str] = []
+
+
+REQUESTS: Mapping[str, type[Any]] = {
+    "Push": PushAsked,
+    "Transfer": TransferAsked,
+    "Select": SelectAsked,
+    "Read": ReadAsked,
+    "Digests": DigestsAsked,
+    "Map": MapAsked,
+    "MapPacks": PacksAsked,
+    "Release": ReleaseAsked,
+    "Series": SeriesAsked,
+    "Patterns": SeriesAsked,
+    "Tail": TailAsked,
+    "Flush": FlushAsked,
+}
+"""The methods that processes call on each other, with the header of each request."""
+
+STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})
+"""The methods that answer with several messages."""

@@ -11,7 +11,7 @@ BYTES = bytes(range(1, 33))
 def test_numbers_are_little_endian():
     buf = Decbuf(BYTES)
 
-    assert buf.u8() == 0x01
+    assert buf.view(1) == b"\x01"
     assert buf.u16le() == 0x0302
     assert buf.u32le() == 0x07060504
     assert buf.u64le() == 0x0F0E0D0C0B0A0908
@@ -20,7 +20,7 @@ def test_numbers_are_little_endian():
 
 
 @pytest.mark.parametrize(
-    ("method", "width"), [("u8", 1), ("u16le", 2), ("u32le", 4), ("u64le", 8)]
+    ("method", "width"), [("u16le", 2), ("u32le", 4), ("u64le", 8)]
 )
 def test_number_past_the_end_is_refused(method, width):
     for length in range(width):

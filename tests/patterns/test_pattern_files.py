@@ -22,7 +22,7 @@ from loki_py.patterns.store import (
     decode_pattern_file,
     encode_pattern_file,
 )
-from loki_py.wire.messages_batch import decode_patterns, encode_patterns
+from loki_py.wire.payloads import decode_patterns, encode_patterns
 
 API, WEB = LabelSet.of({"app": "api"}), LabelSet.of({"app": 'w"eb'})
 END = bytes(4) + b"PAR1"

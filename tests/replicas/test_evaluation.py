@@ -202,7 +202,10 @@ async def test_many_units_are_evaluated_in_few_calls():
         units = [replace(unit, share=share) for unit in found.units]
         few = grouped(units)
         large = [
-            replace(unit, desc=replace(unit.desc, rows_max=GROUP_ROWS_MAX // 10))
+            replace(
+                unit,
+                desc=msgspec.structs.replace(unit.desc, rows_max=GROUP_ROWS_MAX // 10),
+            )
             for unit in units
         ]
         sizes = [len(group.units) for group in grouped(large)]
@@ -223,7 +226,7 @@ async def test_work_that_takes_long_says_that_it_goes_on():
 
     assert decode_message(sign, MapAnswered)[0].partials == []
     assert await outbox.next() is None
-    assert len(decode_message(outbox.last({}), MapAnswered)[0].partials) == 1
+    assert len(decode_message(outbox.cut({}), MapAnswered)[0].partials) == 1
 
 
 async def test_units_of_peers_with_other_plans_are_read_instead():
@@ -233,7 +236,7 @@ async def test_units_of_peers_with_other_plans_are_read_instead():
         found = await client.select("t", question_about('{app="a"}').planned().scan)
         unit = found.units[0]
         shared = unit.shared(Share(np.ones(len(unit.streams), np.bool_), ALWAYS))
-        unit.selection.plans = "other"
+        unit.selection.told.evaluates = "other"
 
         assert not shared.maps
         assert not isinstance(grouped([shared])[0], RemoteGroup)

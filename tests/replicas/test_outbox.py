@@ -16,10 +16,10 @@ from loki_py.replicas.outbox import (
     ReaderStalled,
 )
 from loki_py.replicas.partials import question_asked
-from loki_py.replicas.serving import ReadCalls
+from loki_py.replicas.serving import ReadCalls, Session
 from loki_py.runtime.clock import SystemClock
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import MapAnswered, decode_message, encode_message
+from loki_py.wire.messages import MapAnswered, decode_message
 
 PARTIAL = LogPartial(batch_of([({"app": "a"}, 1, "x" * 1_000)]), 1)
 
@@ -112,11 +112,9 @@ class FullLeaves:
 
 
 def reads_of(ingester, leaves):
-    calls = ReadCalls(
+    return ReadCalls(
         ingester, clock=SystemClock(), distinct=distinct_units, leaves=leaves
     )
-    calls.start()
-    return calls
 
 
 async def test_work_for_a_reader_that_went_away_ends():
@@ -125,11 +123,11 @@ async def test_work_for_a_reader_that_went_away_ends():
     await ingester.push("t", batch_of(ROWS))
     reads = reads_of(ingester, leaves)
     streams = batch_of(ROWS).streams
-    session = reads.sessions.open("t", None, [], streams)
+    session = reads.open(Session("t", None, [], streams))
     share = wire.ShareAsked([(0, 60)])
     question = question_asked(question_about('{app="a"}'))
     asked = wire.MapAsked("t", session, [], share, question)
-    answer = reads.map(encode_message(asked, [b"\xc0"]), None)
+    answer = reads.map(asked, b"\xc0")
 
     await anext(answer)
     await answer.aclose()

@@ -11,10 +11,10 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Scan
 from loki_py.model.units import BatchUnit
-from loki_py.replicas.serving import READS_MAX, ReadCalls
+from loki_py.replicas.serving import READS_MAX, ReadCalls, Session
 from loki_py.runtime.clock import SystemClock
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import decode_message, encode_message
+from loki_py.wire.messages import decode_message
 
 STREAMS = [LabelSet.of({"app": "a"})]
 LINE = pa.array(["line"], pa.large_string())
@@ -39,12 +39,11 @@ class NoLeaves:
 
 async def test_reads_of_one_tenant_do_not_hold_up_another():
     calls = ReadCalls(None, clock=SystemClock(), distinct=list, leaves=NoLeaves())
-    calls.start()
     slow = Slow(BATCH)
 
     async def ask(tenant, unit):
-        session = calls.sessions.open(tenant, Scan((), 0, 9), [unit], STREAMS)
-        asked = encode_message(wire.DigestsAsked(tenant, session, 0))
+        session = calls.open(Session(tenant, Scan((), 0, 9), [unit], STREAMS))
+        asked = wire.DigestsAsked(tenant, session, 0)
         told, _ = decode_message(await calls.digests(asked, None), wire.DigestsAnswered)
         return told.rows
 
@@ -55,4 +54,4 @@ async def test_reads_of_one_tenant_do_not_hold_up_another():
     assert not any(task.done() for task in many)
     slow.may_end.set()
     assert await asyncio.gather(*many) == [1] * len(many)
-    await calls.stop()
+    calls.close()

@@ -27,7 +27,7 @@ from loki_py.model.components import Discard, InstanceLost, PushAnswer
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.replicas.remote_units import counts_of
+from loki_py.replicas.partials import counts_of
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.runtime.clock import ManualClock, SystemClock
 from loki_py.transport import grpc_names as names
@@ -35,15 +35,14 @@ from loki_py.transport import pool as pool_module
 from loki_py.transport.grpc_calls import error_of_call
 from loki_py.transport.grpc_names import RECONNECT_MS_MIN
 from loki_py.transport.pool import LOOK_NS, IngesterPool
-from loki_py.wire.messages import ReadAsked
-from loki_py.wire.messages_select import columns_asked
+from loki_py.wire.messages import ColumnsAsked, ReadAsked
 
 A, B = {"app": "a"}, {"app": "b", "env": 'x"\n'}
 EVERY_APP = (Matcher("app", MatchType.REGEXP, ".+"),)
 
 
 def read_of(tenant, session):
-    return ReadAsked(tenant, session, 0, columns_asked(Columns()), None)
+    return ReadAsked(tenant, session, 0, ColumnsAsked.of(Columns()), None)
 
 
 def scan_of(*, columns=None, literals=(), matchers=EVERY_APP):
@@ -237,11 +236,11 @@ async def test_session_ends_when_nobody_holds_its_units():
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
-        assert len(server.calls[0].reads.sessions) == 1
+        assert len(server.calls[0].sessions) == 1
         del found
         gc.collect()
         async with asyncio.timeout(5):
-            while len(server.calls[0].reads.sessions):  # noqa: ASYNC110  # nothing tells it
+            while len(server.calls[0].sessions):  # noqa: ASYNC110  # nothing tells it
                 await asyncio.sleep(0.001)
 
 
@@ -251,11 +250,11 @@ async def test_session_of_another_tenant_is_refused():
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
-        session = next(iter(server.calls[0].reads.sessions._sessions))
+        session = next(iter(server.calls[0].sessions))
         with pytest.raises(TenantInvalid):
-            await client.fetch_rows(read_of("other", session), b"")
+            await client.fetch("Read", read_of("other", session), b"")
         with pytest.raises(Unavailable):
-            await client.fetch_rows(read_of("t", "no such"), b"")
+            await client.fetch("Read", read_of("t", "no such"), b"")
         del found
 
 
@@ -269,7 +268,7 @@ async def test_message_of_another_version_is_refused_with_a_clear_text():
     """A newer peer learns why it is not understood."""
     async with served(FakeIngester()) as (_, server):
         channel = grpc.aio.insecure_channel(f"127.0.0.1:{server.port}")
-        call = channel.unary_unary(names.method_of(names.PUSH))
+        call = channel.unary_unary(names.method_of("Push"))
         with pytest.raises(grpc.aio.AioRpcError) as refused:
             await call(b"LP\x02\x00\x00\x00\x00\x00")
         await channel.close()

@@ -8,20 +8,21 @@ from fakes.ingesters import batch_of, rows_of
 
 from loki_py.errors import BadMagic, CorruptData, UnknownVersion
 from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher, MatchType
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import (
-    BatchShape,
     Done,
     PushAsked,
     ReleaseAsked,
+    TailAsked,
     decode_message,
     encode_message,
 )
-from loki_py.wire.messages_batch import (
+from loki_py.wire.payloads import (
     decode_batch,
-    decode_labels,
-    encode_own,
-    shape_of,
+    decode_entries,
+    encode_batch,
+    encode_entries,
 )
 
 ODD = {"app": 'a\n"\\ü😀', "b": "x,y}"}
@@ -29,15 +30,11 @@ ROWS = [({"app": "a"}, 1, "one"), (ODD, 2, "zwei ü"), ({"app": "a"}, 3, "")]
 
 
 def pushed(batch):
-    columns, texts, _ = encode_own(batch)
-    header = PushAsked("t", len(columns), shape_of(batch))
-    return encode_message(header, [*columns.pieces, texts])
+    return encode_entries(PushAsked, batch, tenant="t")[0]
 
 
 def arrived(data):
-    asked, payload = decode_message(data, PushAsked)
-    streams = decode_labels(payload[asked.batch_bytes :], LabelCache())
-    return decode_batch(payload[: asked.batch_bytes], asked.batch, streams)
+    return decode_entries(*decode_message(data, PushAsked), LabelCache())
 
 
 def test_example_matches_the_writer():
@@ -81,6 +78,19 @@ def test_unknown_fields_are_ignored():
     assert decode_message(encode_message(Newer("s")), ReleaseAsked)[0].session == "s"
 
 
+def test_matchers_are_sent_as_name_operator_and_value():
+    """They are values of the model, whose fields must not change the format."""
+    matcher = Matcher("a", MatchType.REGEXP, "b")
+    assert matcher.matches("b")
+
+    data = encode_message(TailAsked("t", (matcher,)))
+
+    assert b'"matchers":[{"name":"a","type":"=~","value":"b"}]' in data
+    assert decode_message(data, TailAsked)[0].matchers == (matcher,)
+    with pytest.raises(CorruptData):
+        decode_message(data.replace(b"=~", b"<>"), TailAsked)
+
+
 def test_unknown_version_is_refused_with_both_numbers():
     data = encode_message(Done()).replace(b"LP\x01", b"LP\x07", 1)
 
@@ -121,19 +131,21 @@ def test_large_batches_arrive_as_small_ones_do(rows):
 
 def test_rows_of_streams_that_are_not_there_are_refused():
     batch = batch_of(ROWS)
-    columns, _, _ = encode_own(batch)
+    shape, columns = encode_batch(batch, batch.stream)
 
     with pytest.raises(CorruptData, match="refers to stream 1 of 1"):
         decode_batch(
-            memoryview(b"".join(columns.pieces)),
-            shape_of(batch),
+            memoryview(columns),
+            shape,
             [LabelSet.of({"a": "b"})],
         )
 
 
 def test_header_that_promises_other_rows_is_refused():
     batch = batch_of(ROWS)
-    columns, _, _ = encode_own(batch)
+    shape, columns = encode_batch(batch, batch.stream)
 
     with pytest.raises(CorruptData, match="3 rows; its header 4"):
-        decode_batch(memoryview(b"".join(columns.pieces)), BatchShape(4), batch.streams)
+        decode_batch(
+            memoryview(columns), msgspec.structs.replace(shape, rows=4), batch.streams
+        )

@@ -1,0 +1,243 @@
+"""The payloads of messages: label sets, batches, selections and patterns.
+
+    labels    := the canonical text of each label set, joined by newlines
+                 (newlines in values are escaped)
+    batch     := one Arrow IPC record batch message without its schema: `stream`
+                 u32, `timestamp` i64, `line` large_string, `md:<name>` nullable
+                 large_string each, `metadata_rest` map; its shape is in the header
+    selection := runs  labels*  cells
+    runs      := min_ns:i64*  max_ns:i64*  stream:u32*            of all units
+    cells     := slice:i64*  count:i64*  total:u64*  stream:u32*
+    patterns  := an Arrow IPC stream
+
+Pure. Decoders raise CorruptData, and their columns share the payload's memory.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import accumulate, pairwise
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.encoding.decbuf import Decbuf
+from loki_py.errors import CorruptData, RequestRejected
+from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch
+from loki_py.model.cells import Cells
+from loki_py.model.labels import LabelSet
+from loki_py.model.pattern_rows import PatternRows, check_rows
+from loki_py.model.runs import StreamRuns
+from loki_py.model.units import ScanUnit
+from loki_py.wire.label_cache import LabelCache
+from loki_py.wire.label_text import parse_labels
+from loki_py.wire.messages import (
+    BatchShape,
+    PushAsked,
+    SelectAnswered,
+    TailTold,
+    UnitTold,
+    encode_message,
+)
+
+PIECE_BYTES = 2 << 20
+"""Line and metadata bytes of one message, about."""
+
+_SCHEMAS_CACHED_MAX = 256
+_RUN_COLUMNS = {"min_ns": "i8", "max_ns": "i8", "stream": "u4"}
+_CELL_COLUMNS = {"slice": "i8", "count": "i8", "total": "u8", "stream": "u4"}
+
+
+def encode_labels(streams: Sequence[LabelSet]) -> bytes:
+    return "\n".join([labels.text for labels in streams]).encode()
+
+
+def decode_labels(payload: memoryview, cache: LabelCache) -> list[LabelSet]:
+    """Return the label sets of texts; those seen before are the same objects."""
+    if not len(payload):
+        return []
+    try:
+        return cache.get_all(
+            bytes(payload).split(b"\n"), lambda text: parse_labels(text.decode())
+        )
+    except (RequestRejected, UnicodeDecodeError) as error:
+        raise CorruptData(f"label text does not parse: {error}") from error
+
+
+def encode_batch(
+    batch: EntryBatch, stream: npt.NDArray[np.uint32]
+) -> tuple[BatchShape, pa.Buffer]:
+    """Return shape and bytes of a batch, with `stream` as its stream column."""
+    line, rest = batch.line, batch.metadata_rest
+    shape = BatchShape(
+        len(batch), [*batch.metadata], line is not None, rest is not None
+    )
+    columns = [
+        _array_of(pa.uint32(), stream),
+        _array_of(pa.int64(), batch.timestamp_ns),
+    ]
+    columns += (c for c in (line, *batch.metadata.values(), rest) if c is not None)
+    schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
+    return shape, pa.RecordBatch.from_arrays(columns, schema=schema).serialize()
+
+
+def pieces_of(batch: EntryBatch) -> Iterator[EntryBatch]:
+    """Yield the rows in pieces that fit into messages, at least one."""
+    weight = batch.total_metadata_bytes() + 12 * len(batch)
+    if batch.line is not None:
+        weight += batch.total_line_bytes()
+    count = max(-(-weight // PIECE_BYTES), 1)
+    edges = np.linspace(0, len(batch), count + 1).astype(int).tolist()
+    for start, end in pairwise(edges):
+        yield batch.slice(start, end)
+
+
+def encode_entries(
+    kind: type[PushAsked | TailTold], batch: EntryBatch, **fields: Any
+) -> tuple[bytes, list[int]]:
+    """Return a message with a batch and the label sets that its rows use.
+
+    Also returns the positions of these label sets in the batch's `streams`.
+    """
+    used = np.zeros(len(batch.streams), np.bool_)
+    used[batch.stream] = True
+    present = np.flatnonzero(used)
+    number_of = np.zeros(len(used), np.uint32)
+    number_of[present] = np.arange(len(present), dtype=np.uint32)
+    positions: list[int] = present.tolist()
+    shape, columns = encode_batch(batch, number_of[batch.stream])
+    labels = encode_labels([batch.streams[n] for n in positions])
+    header = kind(batch_bytes=len(columns), batch=shape, **fields)
+    return encode_message(header, [columns, labels]), positions
+
+
+def decode_entries(
+    header: PushAsked | TailTold, payload: memoryview, cache: LabelCache
+) -> EntryBatch:
+    streams = decode_labels(payload[header.batch_bytes :], cache)
+    return decode_batch(payload[: header.batch_bytes], header.batch, streams)
+
+
+def decode_batch(
+    payload: memoryview, shape: BatchShape, streams: Sequence[LabelSet]
+) -> EntryBatch:
+    if len(shape.names) > METADATA_COLUMNS_MAX:
+        raise CorruptData(
+            f"batch has {len(shape.names)} names; limit is {METADATA_COLUMNS_MAX}"
+        )
+    schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
+    try:
+        found = pa.ipc.read_record_batch(pa.py_buffer(payload), schema)
+        found.validate()
+    except (pa.ArrowException, OSError, EOFError) as error:
+        raise CorruptData(f"message holds no record batch: {error}") from error
+    stream = found.column(0).to_numpy()
+    if len(stream) != shape.rows:
+        raise CorruptData(f"batch has {len(stream)} rows; its header {shape.rows}")
+    _check_streams("row", stream, streams)
+    first = 2 + shape.has_line
+    return EntryBatch(
+        streams,
+        stream,
+        found.column(1).to_numpy(),
+        found.column(2) if shape.has_line else None,
+        dict(zip(shape.names, found.columns[first:], strict=False)),
+        found.columns[-1] if shape.has_rest else None,
+    )
+
+
+@lru_cache(maxsize=_SCHEMAS_CACHED_MAX)
+def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
+    fields = [pa.field("stream", pa.uint32()), pa.field("timestamp", pa.int64())]
+    if line:
+        fields.append(pa.field("line", pa.large_string()))
+    fields += [pa.field(f"md:{name}", pa.large_string()) for name in names]
+    if rest:
+        fields.append(pa.field("metadata_rest", REST_TYPE))
+    return pa.schema(fields)
+
+
+def _array_of(kind: "pa.DataType", values: "npt.NDArray[np.generic]") -> "pa.Array":
+    data = pa.py_buffer(np.ascontiguousarray(values))
+    return pa.Array.from_buffers(kind, len(values), [None, data])
+
+
+def encode_selection(
+    header: SelectAnswered, units: Sequence[ScanUnit], cells: Cells | None
+) -> bytes:
+    """Return a message that describes the units; completes the header for that."""
+    tables = {id(unit.streams): unit.streams for unit in units}
+    number_of = {key: number for number, key in enumerate(tables)}
+    texts = [encode_labels(streams) for streams in tables.values()]
+    header.tables = [len(text) for text in texts]
+    runs = [unit.runs for unit in units]
+    for unit, own in zip(units, runs, strict=True):
+        table, bounds = number_of[id(unit.streams)], (unit.min_ns, unit.max_ns)
+        header.units.append(
+            UnitTold(table, *bounds, unit.rows_max, unit.origin, len(own.stream))
+        )
+    payload = [*_encode_columns(runs, _RUN_COLUMNS), *texts]
+    if cells is not None:
+        header.cells, header.shift = len(cells), cells.shift
+        payload += _encode_columns([cells], _CELL_COLUMNS)
+    return encode_message(header, payload)
+
+
+def decode_selection(
+    header: SelectAnswered, payload: memoryview, cache: LabelCache
+) -> tuple[list[list[LabelSet]], list[StreamRuns], Cells | None]:
+    """Return the tables of label sets, the runs of each unit, and the cells."""
+    source = Decbuf(payload)
+    edges = [0, *accumulate(unit.runs for unit in header.units)]
+    low, high, stream = _decode_columns(source, _RUN_COLUMNS, edges[-1]).values()
+    runs = [StreamRuns(stream[a:b], low[a:b], high[a:b]) for a, b in pairwise(edges)]
+    tables = [decode_labels(source.view(size), cache) for size in header.tables]
+    for unit, own in zip(header.units, runs, strict=True):
+        if unit.table >= len(tables) or not unit.runs:
+            raise CorruptData(f"unit of {unit.runs} runs refers to table {unit.table}")
+        _check_streams("run", own.stream, tables[unit.table])
+    cells = None
+    if header.cells >= 0:
+        cells = Cells(
+            header.shift, **_decode_columns(source, _CELL_COLUMNS, header.cells)
+        )
+        _check_streams("cell", cells.stream, tables[0])
+    if source.remaining:
+        raise CorruptData(f"selection has {source.remaining} bytes too many")
+    return tables, runs, cells
+
+
+def _encode_columns(parts: Sequence[Any], types: Mapping[str, str]) -> Iterator[Any]:
+    for name, kind in types.items():
+        yield np.asarray(np.concatenate([getattr(part, name) for part in parts]), kind)
+
+
+def _decode_columns(
+    source: Decbuf, types: Mapping[str, str], count: int
+) -> dict[str, Any]:
+    return {
+        name: np.frombuffer(source.view(count * np.dtype(kind).itemsize), kind)
+        for name, kind in types.items()
+    }
+
+
+def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
+    if len(stream) and int(stream.max()) >= len(streams):
+        raise CorruptData(f"{what} refers to stream {stream.max()} of {len(streams)}")
+
+
+def encode_patterns(rows: PatternRows) -> "pa.Buffer":
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, rows.schema) as stream:
+        stream.write_table(rows.unify_dictionaries().combine_chunks())
+    return sink.getvalue()
+
+
+def decode_patterns(payload: memoryview) -> PatternRows:
+    try:
+        with pa.ipc.open_stream(pa.py_buffer(payload)) as stream:
+            rows = stream.read_all()
+    except (pa.ArrowException, OSError) as error:
+        raise CorruptData(f"rows of patterns do not parse: {error}") from error
+    return check_rows(rows)
