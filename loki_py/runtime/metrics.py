@@ -78,7 +78,7 @@ class RequestMetrics:
             "route",
         )
         self.panics = new.counter(
-            "panic_total", "Requests that failed with an unexpected error."
+            "panic_total", "Requests that failed for a reason that nobody foresaw."
         )
         self._durations_of = cache(durations.labels)
         self._waiting_of = cache(waiting.labels)

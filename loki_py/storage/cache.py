@@ -139,7 +139,8 @@ class CacheMetrics:
         hits = new.gauge("hits", "Parts of objects that the cache had.", "name")
         self.fetched_keys, self.hits = asked.labels("chunks"), hits.labels("chunks")
         self.corrupt = new.counter(
-            "corrupt_chunks_total", "Values refused because they are damaged."
+            "corrupt_chunks_total",
+            "Values refused because they are not what was stored.",
         )
         self.memcached_seconds = Histogram(
             "loki_memcache_request_duration_seconds",

@@ -102,7 +102,8 @@ class S3Metrics:
             "retries_total", "Requests that were tried again.", "operation"
         )
         self.retries_refused = counter(
-            "retries_refused_total", "Retries left out because there were too many."
+            "retries_refused_total",
+            "Requests not tried again because too many others were.",
         )
         self.bytes = counter(
             "bytes_total", "Bytes of objects sent and received.", "operation"

@@ -7,7 +7,7 @@ from loki_py.config.otlp import OtlpRules
 from loki_py.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
 from loki_py.wire.otlp_batch import batch_of
-from loki_py.wire.otlp_json import OtlpJsonDecoder
+from loki_py.wire.otlp_json import decode_records
 from loki_py.wire.push import NO_STREAMS, DecodedPush
 
 if TYPE_CHECKING:
@@ -21,13 +21,7 @@ JSON_TYPE, PROTO_TYPE = "application/json", "application/x-protobuf"
 
 
 class OtlpDecoder:
-    """Decodes OTLP bodies; holds the resources seen before.
-
-    Not thread-safe.
-    """
-
-    def __init__(self) -> None:
-        self._json = OtlpJsonDecoder()
+    """Decodes OTLP bodies, and caches their resources. Not thread-safe."""
 
     @cached_property
     def _proto(self) -> "OtlpProtoDecoder":
@@ -49,9 +43,6 @@ class OtlpDecoder:
         """Return the entries of one request.
 
         Args:
-            body: as it came.
-            content_type: of the request.
-            content_encoding: of the request.
             decoded_bytes_max: how large the body may be after decompression.
             rules: what becomes of attributes.
             now_ns: the time of records that have none.
@@ -68,8 +59,8 @@ class OtlpDecoder:
                 " are supported"
             )
         plain = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
-        decoder = self._json if media_type == JSON_TYPE else self._proto
-        records = decoder.decode(plain, rules)
+        decode = decode_records if media_type == JSON_TYPE else self._proto.decode
+        records = decode(plain, rules)
         if not len(records.time_ns):
             raise ValidationFailed(NO_STREAMS, status=422)
         return DecodedPush(batch_of(records, rules, now_ns=now_ns), len(plain), FORMAT)

@@ -1,24 +1,23 @@
-"""Read OTLP JSON in every form that protobuf's JSON mapping allows.
+"""The messages of OTLP JSON, in every form that protobuf's JSON mapping allows.
 
-Exporters write names in lowerCamelCase and plain numbers; `otlp_json` decodes that at
-once. Whatever is written otherwise is brought into that form here: names as in the
-.proto files, numbers as texts or with exponents, names of enum values, base64 of both
-alphabets, null for nothing.
+Exporters write names in lowerCamelCase and plain numbers, which msgspec decodes
+directly. Other bodies are read value by value, by the readers in the annotations of the
+same messages. That covers the names of the .proto files, numbers as texts or with
+exponents, names of enum values, base64 of both alphabets, and null.
 
-Members of unknown names are ignored, as OTLP demands. A value of the wrong type is
-refused, and so is an object that should hold log records, or be one, or be its body,
-if it has members and none is known: they would be lost without a word.
+Unknown members are ignored, as OTLP demands. But we refuse a record, its body or an
+object around it if all its members are unknown, because lines would be lost silently.
 
 Pure.
 """
 
 import base64
-import binascii
 import math
 import re
 from collections.abc import Callable, Mapping
-from decimal import Decimal
-from typing import Any, TypeAlias
+from decimal import Decimal, InvalidOperation
+from functools import cache, partial
+from typing import Annotated, Any, TypeAlias, cast, get_args, get_origin
 
 import msgspec
 
@@ -32,14 +31,10 @@ OBJECTS_MAX = 1_000_000
 NUMBER_CHARS_MAX = 1_000
 """Longer numbers are refused."""
 SHOWN_CHARS_MAX = 40
-"""Of a wrong value, in errors."""
+"""Errors quote this much of a wrong value."""
 
-_INT64_MAX = 2**63 - 1
-_UINT32_MAX, _UINT64_MAX = 2**32 - 1, 2**64 - 1
-_INT32_MIN, _INT64_MIN = -(2**31), -(2**63)
 _NUMBER = re.compile(r"-?[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]{1,9})?")
 _HEX_DIGITS = re.compile("[0-9a-fA-F]*")
-_WORD_START = re.compile("[A-Z]")
 _TYPES = {dict: "object", list: "array", Decimal: "float", type(None): "null"}
 _NOT_FINITE = {"NaN": math.nan, "Infinity": math.inf, "-Infinity": -math.inf}
 _LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL")
@@ -50,88 +45,10 @@ _SEVERITIES = {
 }
 
 
-def _original_of(name: str) -> str:
-    """Return the name of a field as the .proto file has it."""
-    return _WORD_START.sub(lambda found: "_" + found[0].lower(), name)
-
-
 class _Misfit(Exception):
-    """A value is not what its field takes; the place grows on the way out."""
+    """A value does not fit its field. Each caller adds its part of the place."""
 
-    def __init__(self, reason: str) -> None:
-        super().__init__(reason)
-        self.reason = reason
-        self.place = ""
-
-
-class _Message:
-    """Reads the objects of one kind.
-
-    Args:
-        fields: by their names in lowerCamelCase.
-        must_be_known: refuse an object that has members and none of these.
-    """
-
-    def __init__(
-        self, fields: Mapping[str, Reader], *, must_be_known: bool = False
-    ) -> None:
-        self._must_be_known = must_be_known
-        self._fields: dict[str, tuple[str, Reader]] = {}
-        self.add(fields)
-
-    def add(self, fields: Mapping[str, Reader]) -> None:
-        """Add fields; kinds that hold each other are made in two steps."""
-        for name, read in fields.items():
-            original = _original_of(name)
-            self._fields[name] = self._fields[original] = (name, read)
-
-    @property
-    def names(self) -> set[str]:
-        """The names of the fields in lowerCamelCase."""
-        return {name for name, _ in self._fields.values()}
-
-    def __call__(self, value: Any) -> dict[str, Any]:
-        """Return the members that are known and set, in the usual form."""
-        members = _checked(value, dict, "object")
-        read_members = {}
-        for given, member in members.items():
-            field = self._fields.get(given)
-            if field is None or member is None:
-                continue
-            name, read = field
-            try:
-                read_members[name] = read(member)
-            except _Misfit as misfit:
-                misfit.place = f".{given}{misfit.place}"
-                raise
-        if self._must_be_known and members and not members.keys() & self._fields:
-            found = ", ".join(f"`{_shown(name)}`" for name in list(members)[:5])
-            known = ", ".join(f"`{name}`" for name in sorted(self.names))
-            raise _Misfit(f"Object contains only unknown fields, {found}; of {known}")
-        return read_members
-
-
-def with_usual_names(body: bytes) -> bytes:
-    """Return a body with lowerCamelCase for the names of the .proto files.
-
-    Most bodies in another form differ from the usual one in this alone, and then
-    need no reading value by value.
-    """
-    return _ORIGINAL_NAME.sub(lambda found: _USUAL_NAMES[found[1]], body)
-
-
-def usual_form_of(body: bytes) -> dict[str, Any]:
-    """Return the request in a body as exporters write it, unknown members left out.
-
-    Raises: ValidationFailed with the place of what is wrong; BodyTooLarge;
-    msgspec.DecodeError and UnicodeDecodeError where it is no JSON.
-    """
-    check_count(body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
-    try:
-        return _REQUEST(_DECODER.decode(body))
-    except _Misfit as misfit:
-        place = f" - at `${misfit.place}`" if misfit.place else ""
-        raise ValidationFailed(f"json: {misfit.reason}{place}") from None
+    place = ""
 
 
 def _shown(value: Any) -> str:
@@ -147,29 +64,6 @@ def _checked(value: Any, wanted: type, name: str) -> Any:
     return value
 
 
-def _text(value: Any) -> Any:
-    return _checked(value, str, "str")
-
-
-def _boolean(value: Any) -> Any:
-    return _checked(value, bool, "bool")
-
-
-def _list_of(read: Reader) -> Reader:
-    def read_list(value: Any) -> list[Any]:
-        items: list[Any] = []
-        try:
-            for item in _checked(value, list, "array"):
-                items.append(read(item))  # noqa: PERF401  its length is the place
-        except _Misfit as misfit:
-            if type(value) is list:
-                misfit.place = f"[{len(items)}]{misfit.place}"
-            raise
-        return items
-
-    return read_list
-
-
 def _number_of(value: Any, wanted: str) -> int | Decimal:
     """Return a number, which may be a text."""
     if type(value) is int or type(value) is Decimal:
@@ -181,7 +75,7 @@ def _number_of(value: Any, wanted: str) -> int | Decimal:
 
 
 def _integer(low: int, high: int, *, largest: int | None = None) -> Reader:
-    """Return what reads integers in [low, high]; those over `largest` become it."""
+    """Return a reader of integers in [low, high]; those over `largest` become it."""
 
     def read(value: Any) -> int:
         number = _number_of(value, "int")
@@ -204,23 +98,23 @@ def _severity(value: Any) -> int:
 def _double(value: Any) -> float:
     if type(value) is str and value in _NOT_FINITE:
         return _NOT_FINITE[value]
-    number = float(_number_of(value, "float"))
+    number = float(Decimal(_number_of(value, "float")))
     if math.isinf(number):
         raise _Misfit(f"Expected `float`, got {_shown(value)}, which is too large")
     return number
 
 
 def _bytes(value: Any) -> bytes:
-    text = _text(value).rstrip("=").replace("-", "+").replace("_", "/")
+    text = _checked(value, str, "str").rstrip("=").replace("-", "+").replace("_", "/")
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
-    except binascii.Error:
+    except ValueError:
         raise _Misfit(f"Expected base64, got {_shown(value)!r}") from None
 
 
 def _hex(digits_count: int) -> Reader:
     def read(value: Any) -> str:
-        digits: str = _text(value)
+        digits: str = _checked(value, str, "str")
         if len(digits) in {0, digits_count} and _HEX_DIGITS.fullmatch(digits):
             return digits
         raise _Misfit(
@@ -230,67 +124,178 @@ def _hex(digits_count: int) -> Reader:
     return read
 
 
-def _value_or_null(value: Any) -> dict[str, Any]:
-    return {} if value is None else _VALUE(value)
+def _decimal(text: str) -> Decimal:
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        raise _Misfit(f"Number out of range: {_shown(text)}") from None
 
 
-_int32 = _integer(_INT32_MIN, 2**31 - 1)
-_uint32 = _integer(0, _UINT32_MAX)
-_time = _integer(0, _UINT64_MAX, largest=_INT64_MAX)
+_int32 = _integer(-(2**31), 2**31 - 1)
+_Time = Annotated[int | str, _integer(0, 2**64 - 1, largest=2**63 - 1)]
+_Uint32 = Annotated[int, msgspec.Meta(ge=0, lt=2**32), _integer(0, 2**32 - 1)]
+_Severity = Annotated[int, msgspec.Meta(ge=-(2**31), lt=2**31), _severity]
 
-_VALUE = _Message({})
-_ATTRIBUTES = _list_of(_Message({"key": _text, "value": _VALUE}))
-_VALUE_FIELDS: Mapping[str, Reader] = {
-    "stringValue": _text,
-    "boolValue": _boolean,
-    "intValue": _integer(_INT64_MIN, _UINT64_MAX),
-    "doubleValue": _double,
-    "arrayValue": _Message({"values": _list_of(_value_or_null)}),
-    "kvlistValue": _Message({"values": _ATTRIBUTES}),
-    "bytesValue": _bytes,
-}
-_VALUE.add(_VALUE_FIELDS)
-_RECORD = _Message(
-    {
-        "timeUnixNano": _time,
-        "observedTimeUnixNano": _time,
-        "severityNumber": _severity,
-        "severityText": _text,
-        "body": _Message(_VALUE_FIELDS, must_be_known=True),
-        "attributes": _ATTRIBUTES,
-        "droppedAttributesCount": _uint32,
-        "flags": _uint32,
-        "traceId": _hex(32),
-        "spanId": _hex(16),
-        "eventName": _text,
-    },
-    must_be_known=True,
-)
-_SCOPE = _Message(
-    {
-        "name": _text,
-        "version": _text,
-        "attributes": _ATTRIBUTES,
-        "droppedAttributesCount": _uint32,
-    }
-)
-_SCOPE_LOGS = _Message(
-    {"scope": _SCOPE, "logRecords": _list_of(_RECORD), "schemaUrl": _text},
-    must_be_known=True,
-)
-_RESOURCE = _Message({"attributes": _ATTRIBUTES, "droppedAttributesCount": _uint32})
-_RESOURCE_LOGS = _Message(
-    {"resource": _RESOURCE, "scopeLogs": _list_of(_SCOPE_LOGS), "schemaUrl": _text},
-    must_be_known=True,
-)
-_REQUEST = _Message({"resourceLogs": _list_of(_RESOURCE_LOGS)}, must_be_known=True)
-_DECODER = msgspec.json.Decoder(float_hook=Decimal)
 
+class _Message(msgspec.Struct, gc=False, forbid_unknown_fields=True, rename="camel"):
+    """Fields have the names of the .proto files."""
+
+
+class Value(_Message):
+    string_value: str | None = None
+    bool_value: bool | None = None
+    int_value: Annotated[int | str, _integer(-(2**63), 2**64 - 1)] | None = None
+    double_value: Annotated[float, _double] | None = None
+    array_value: "_Array | None" = None
+    kvlist_value: "_Map | None" = None
+    bytes_value: Annotated[bytes, _bytes] | None = None
+
+
+class Attribute(_Message):
+    key: str = ""
+    value: Value | None = None
+
+
+class _Array(_Message):
+    values: list[Value | None] | None = None
+
+
+class _Map(_Message):
+    values: list[Attribute] | None = None
+
+
+class _Body(Value):
+    pass
+
+
+class Record(_Message):
+    time_unix_nano: _Time | None = None
+    observed_time_unix_nano: _Time | None = None
+    severity_number: _Severity | None = None
+    severity_text: str | None = None
+    body: _Body | None = None
+    attributes: list[Attribute] | None = None
+    dropped_attributes_count: _Uint32 | None = None
+    flags: _Uint32 | None = None
+    trace_id: Annotated[str, _hex(32)] | None = None
+    span_id: Annotated[str, _hex(16)] | None = None
+    event_name: str | None = None
+
+
+class _Scope(_Message):
+    name: str | None = None
+    version: str | None = None
+    attributes: list[Attribute] | None = None
+    dropped_attributes_count: _Uint32 | None = None
+
+
+class _ScopeLogs(_Message):
+    scope: _Scope | None = None
+    log_records: list[Record] | None = None
+    schema_url: str | None = None
+
+
+class _Resource(_Message):
+    attributes: list[Attribute] | None = None
+    dropped_attributes_count: _Uint32 | None = None
+    entity_refs: Annotated[list[dict[str, Any]], lambda _ignored: None] | None = None
+
+
+class _ResourceLogs(_Message):
+    resource: _Resource | None = None
+    scope_logs: list[_ScopeLogs] | None = None
+    schema_url: str | None = None
+
+
+class Request(_Message):
+    resource_logs: list[_ResourceLogs] | None = None
+
+
+_HOLDING_LINES = (Request, _ResourceLogs, _ScopeLogs, Record, _Body)
+_DECODER = msgspec.json.Decoder(float_hook=_decimal)
 _USUAL_NAMES = {
-    _original_of(name).encode(): f'"{name}":'.encode()
-    for message in (_REQUEST, _RESOURCE_LOGS, _RESOURCE, _SCOPE_LOGS, _RECORD, _VALUE)
-    for name in message.names
-    if name != _original_of(name)
+    name.encode(): f'"{usual}":'.encode()
+    for kind in _HOLDING_LINES
+    for name, usual in zip(
+        kind.__struct_fields__, kind.__struct_encode_fields__, strict=True
+    )
+    if name != usual
 }
 # In JSON, only a member's name has this form: within a text, quotes are escaped.
 _ORIGINAL_NAME = re.compile(rb'(?<!\\)"(' + b"|".join(_USUAL_NAMES) + rb')"[ \t\r\n]*:')
+
+
+def with_usual_names(body: bytes) -> bytes:
+    """Return a body with lowerCamelCase for the names of the .proto files.
+
+    Most unusual bodies differ only in this, and need not be read value by value.
+    """
+    return _ORIGINAL_NAME.sub(lambda found: _USUAL_NAMES[found[1]], body)
+
+
+def read_request(body: bytes) -> Request:
+    """Return the request in a body of any form, read value by value.
+
+    Raises: ValidationFailed with the place of what is wrong; BodyTooLarge;
+    msgspec.DecodeError and UnicodeDecodeError if it is not JSON.
+    """
+    check_count(body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
+    try:
+        return cast("Request", _read_message(Request, _DECODER.decode(body)))
+    except _Misfit as misfit:
+        place = f" - at `${misfit.place}`" if misfit.place else ""
+        raise ValidationFailed(f"json: {misfit}{place}") from None
+
+
+def _read_message(kind: type, value: Any) -> Any:
+    fields, found = _fields_of(kind), {}
+    for given, member in _checked(value, dict, "object").items():
+        if member is not None and given in fields:
+            name, read = fields[given]
+            try:
+                found[name] = read(member)
+            except _Misfit as misfit:
+                misfit.place = f".{given}{misfit.place}"
+                raise
+    if value and kind in _HOLDING_LINES and fields.keys().isdisjoint(value):
+        names = ", ".join(f"`{_shown(name)}`" for name in list(value)[:5])
+        known = ", ".join(f"`{name}`" for name in sorted(fields) if "_" not in name)
+        raise _Misfit(f"Object contains only unknown fields, {names}; of {known}")
+    return kind(**found)
+
+
+def _read_list(read: Reader, value: Any) -> list[Any]:
+    items: list[Any] = []
+    for item in _checked(value, list, "array"):
+        try:
+            items.append(read(item))
+        except _Misfit as misfit:
+            misfit.place = f"[{len(items)}]{misfit.place}"
+            raise
+    return items
+
+
+@cache
+def _fields_of(kind: type) -> Mapping[str, tuple[str, Reader]]:
+    """Return attribute and reader of each field, under both of its names."""
+    return {
+        given: (field.name, _reader_of(field.type))
+        for field in msgspec.structs.fields(kind)
+        for given in (field.name, field.encode_name)
+    }
+
+
+def _reader_of(kind: Any) -> Reader:
+    origin, arguments = get_origin(kind), get_args(kind)
+    if origin is Annotated:
+        return cast("Reader", arguments[-1])
+    if origin is list:
+        read = _reader_of(item := arguments[0])
+        if get_args(item):  # items may be null
+            return partial(_read_list, lambda v: None if v is None else read(v))
+        return partial(_read_list, read)
+    if arguments:  # `X | None`
+        return _reader_of(arguments[0])
+    if issubclass(kind, _Message):
+        return partial(_read_message, kind)
+    return lambda value: _checked(value, kind, kind.__name__)

@@ -1,11 +1,12 @@
 """Decode OTLP log bodies in protobuf (ExportLogsServiceRequest) into columns.
 
-The protobuf runtime finds the records, as bytes; their fields, attributes and
-values are read at once by `proto_fields`. Values that are lists or maps, which
-few are, are read one by one by the runtime.
+The protobuf runtime finds the records, as bytes. `proto_fields` reads their fields and
+attributes, all at once. Values other than texts and integers are rare; the runtime
+reads those one by one.
 """
 
-from collections.abc import Mapping
+import binascii
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -25,11 +26,10 @@ from loki_py.wire.otlp_batch import (
     Pairs,
     Records,
     Resource,
+    Scope,
     Texts,
     resource_of,
     scope_metadata_of,
-    split_attributes,
-    texts_of_numbers,
 )
 from loki_py.wire.otlp_values import text_of
 from loki_py.wire.proto_fields import (
@@ -45,7 +45,7 @@ from loki_py.wire.proto_fields import (
 from loki_py.wire.text import texts_of_spans
 
 RECORDS_MAX = 2_000_000
-"""Records of a body; each takes more memory than the two bytes it may be."""
+"""Records in a body; an empty one has two bytes there, but needs far more memory."""
 RESOURCES_KEPT_MAX = 10_000
 """Resources whose labels are remembered."""
 
@@ -64,11 +64,11 @@ _WIRE_TYPES = {
     _OBSERVED: FIXED64,
     _EVENT: BYTES,
 }
-_STRING, _BOOL, _INT, _DOUBLE, _ARRAY, _MAP, _BYTES = 1, 2, 3, 4, 5, 6, 7
-_HEX = np.frombuffer(b"0123456789abcdef", np.uint8)
+_STRING, _INT = 1, 3
+_OTHER_VALUES = {2: VARINT, 4: FIXED64, 5: BYTES, 6: BYTES, 7: BYTES}
+"""The fields of AnyValue for bool, double, list, map and bytes, with wire types."""
 _TEXT = pa.large_string()
 
-_FIELD = descriptor_pb2.FieldDescriptorProto
 _SCHEMA = {
     "Logs": (("Group", True),),
     "Group": (("resource", False), ("Scope", True)),
@@ -76,32 +76,27 @@ _SCHEMA = {
 }
 
 
-def _classes_with_bytes_for_texts() -> tuple[Any, Any, Any]:
-    """Return AnyValue, InstrumentationScope and Resource as this module reads them.
+def _with_bytes_for_texts(*classes: Any) -> Iterator[Any]:
+    """Yield copies of message classes in which all text fields are bytes.
 
-    The runtime refuses a whole message for one text that is not UTF-8.
+    The runtime would refuse a whole message for one text that is not UTF-8.
     """
     pool = descriptor_pool.DescriptorPool()
-    for module in (common_pb2, resource_pb2):
+    for kind in classes:
         file = descriptor_pb2.FileDescriptorProto()
-        module.DESCRIPTOR.CopyToProto(file)
+        kind.DESCRIPTOR.file.CopyToProto(file)
         for message in file.message_type:
             for field in message.field:
-                if field.type == _FIELD.TYPE_STRING:
-                    field.type = _FIELD.TYPE_BYTES
+                if field.type == field.TYPE_STRING:
+                    field.type = field.TYPE_BYTES
         pool.Add(file)
-    any_value, scope, resource = (
-        message_factory.GetMessageClass(pool.FindMessageTypeByName(each.full_name))
-        for each in (
-            common_pb2.AnyValue.DESCRIPTOR,
-            common_pb2.InstrumentationScope.DESCRIPTOR,
-            resource_pb2.Resource.DESCRIPTOR,
-        )
-    )
-    return any_value, scope, resource
+        found = pool.FindMessageTypeByName(kind.DESCRIPTOR.full_name)
+        yield message_factory.GetMessageClass(found)
 
 
-_AnyValue, _ScopeMessage, _ResourceMessage = _classes_with_bytes_for_texts()
+_AnyValue, _ScopeMessage, _ResourceMessage = _with_bytes_for_texts(
+    common_pb2.AnyValue, common_pb2.InstrumentationScope, resource_pb2.Resource
+)
 
 
 class OtlpProtoDecoder:
@@ -128,33 +123,29 @@ class OtlpProtoDecoder:
             raise ValidationFailed(f"proto: {error}") from None
 
     def _records(self, groups: Any, rules: OtlpRules) -> Records:
-        resources, scopes, resource, parts = [], [], [], []
-        for position, group in enumerate(groups):
-            resources.append(self._resource(group.resource, rules))
-            for scope in group.Scope:
-                scopes.append(_scope_metadata(scope.scope, rules))
-                resource.append(position)
-                parts.append(scope.records)
-        counts = np.array([len(part) for part in parts], np.int64)
-        check_count(int(counts.sum()), what="records", count_max=RECORDS_MAX)
-        messages = [record for part in parts for record in part]
-        data = b"".join([*messages, PADDING])
-        end = np.cumsum(np.fromiter(map(len, messages), np.int64, len(messages)))
-        start = np.concatenate([[0], end[:-1]]).astype(np.int64)[: len(messages)]
-        read = _RecordReader(data, start, end)
-        attributes, labels = split_attributes(*read.attributes(), rules)
-        return Records(
-            np.repeat(np.arange(len(parts)), counts),
-            scopes,
-            np.array(resource, np.int64),
-            resources,
-            read.time_ns(_TIME),
-            read.time_ns(_OBSERVED),
-            read.body(),
-            read.columns(),
-            attributes,
-            labels,
-        )
+        resources = [self._resource(group.resource, rules) for group in groups]
+        scopes = [
+            Scope(position, _scope_metadata(scope.scope, rules), scope.records)
+            for position, group in enumerate(groups)
+            for scope in group.Scope
+        ]
+        count = sum(len(scope.records) for scope in scopes)
+        check_count(count, what="records", count_max=RECORDS_MAX)
+        read = _RecordReader([record for scope in scopes for record in scope.records])
+        numbers = {
+            "severity_number": read.numbers(_SEVERITY),
+            "dropped_attributes_count": read.numbers(_DROPPED),
+            "flags": read.numbers(_FLAGS),
+        }
+        attributes, body = read.attributes(), read.body()
+        texts = {
+            SEVERITY_TEXT: read.texts(_SEVERITY_TEXT),
+            "trace_id": read.ids(_TRACE, size=16, name="TraceID"),
+            "span_id": read.ids(_SPAN, size=8, name="SpanID"),
+            "event_name": read.texts(_EVENT),
+        }
+        times = read.numbers(_TIME), read.numbers(_OBSERVED)
+        return Records(resources, scopes, *times, body, numbers, texts, attributes)
 
     def _resource(self, message: bytes, rules: OtlpRules) -> Resource:
         if rules is not self._rules or len(self._resources) >= RESOURCES_KEPT_MAX:
@@ -170,21 +161,16 @@ def _scope_metadata(message: bytes, rules: OtlpRules) -> Pairs:
     if not message:
         return ()
     read = _ScopeMessage.FromString(message)
-    return scope_metadata_of(
-        _pairs_of(read.attributes),
-        name=_text_of_bytes(read.name),
-        version=_text_of_bytes(read.version),
-        dropped_count=read.dropped_attributes_count,
-        rules=rules,
-    )
+    fields = _text(read.name), _text(read.version), read.dropped_attributes_count
+    return scope_metadata_of(_pairs_of(read.attributes), fields, rules)
 
 
-def _text_of_bytes(data: bytes) -> str:
+def _text(data: bytes) -> str:
     return data.decode(errors="replace")
 
 
 def _pairs_of(attributes: Any) -> list[tuple[str, Any]]:
-    return [(_text_of_bytes(each.key), _value_of(each.value)) for each in attributes]
+    return [(_text(each.key), _value_of(each.value)) for each in attributes]
 
 
 def _value_of(message: Any) -> Any:
@@ -194,7 +180,7 @@ def _value_of(message: Any) -> Any:
         case None | "string_value_strindex":
             return None
         case "string_value":
-            return _text_of_bytes(message.string_value)
+            return _text(message.string_value)
         case "array_value":
             return [_value_of(each) for each in message.array_value.values]
         case "kvlist_value":
@@ -206,90 +192,60 @@ def _value_of(message: Any) -> Any:
 class _RecordReader:
     """The records of one body, field by field."""
 
-    def __init__(self, data: bytes, start: Rows, end: Rows) -> None:
-        self._data = data
-        self._reader = FieldReader(data)
-        self._count = len(start)
-        self._start = start
-        self._fields = self._reader.read(start, end)
-        self._check_fields(start < end)
+    def __init__(self, messages: Sequence[bytes]) -> None:
+        self._data = b"".join([*messages, PADDING])
+        self._reader = FieldReader(self._data)
+        self._count = len(messages)
+        sizes = np.fromiter(map(len, messages), np.int64, len(messages))
+        end = np.cumsum(sizes)
+        self._fields = self._reader.read(end - sizes, end)
+        self._check_fields(sizes > 0)
 
     def _check_fields(self, is_filled: Mask) -> None:
-        """Raise ValidationFailed for records that are something else.
+        """Raise ValidationFailed if the records are something else, such as spans.
 
-        Spans and metrics are such: their lines would be empty, or not lines. Unknown
-        fields beside known ones are ignored.
+        Unknown fields are ignored if a record also has known ones.
         """
-        has_unknown = False
         is_known = ~is_filled
-        for tag in self._fields.tags():
-            number, wire_type = tag >> 3, tag & 7
+        for number, wire_type in (divmod(tag, 8) for tag in self._fields.tags()):
             wanted = _WIRE_TYPES.get(number)
-            if wanted is None:
-                has_unknown = True
-            elif wire_type != wanted:
+            if wire_type == wanted:
+                is_known[self._fields.of(number, wire_type).rows] = True
+            elif wanted is not None:
                 raise ValidationFailed(
                     f"proto: field {number} of a log record has wire type {wire_type}, "
                     f"not {wanted}"
                 )
-            else:
-                is_known[self._fields.of(number, wire_type).rows] = True
-        if has_unknown and not is_known.all():
+        if not is_known.all():
             raise ValidationFailed("proto: no field of a log record is known")
 
-    def time_ns(self, number: int) -> Rows:
-        """Return a time of each record, 0 where it has none."""
-        found = self._fields.of(number, FIXED64)
-        times = np.zeros(self._count, np.int64)
-        words = self._reader.numbers_at(found.start, size=8)
-        times[found.rows] = np.minimum(words, np.uint64(2**63 - 1)).astype(np.int64)
-        return times
-
-    def columns(self) -> dict[str, Texts]:
-        """Return the fields that are set in any record."""
-        numbers = {
-            "severity_number": self._varints(_SEVERITY),
-            "dropped_attributes_count": self._varints(_DROPPED),
-            "flags": self._fixed32(_FLAGS),
-        }
-        columns = {
-            name: texts_of_numbers(values, values != 0)
-            for name, values in numbers.items()
-            if values.any()
-        }
-        texts = {
-            SEVERITY_TEXT: self._text(_SEVERITY_TEXT),
-            "trace_id": self._hex(_TRACE, size=16, name="TraceID"),
-            "span_id": self._hex(_SPAN, size=8, name="SpanID"),
-            "event_name": self._text(_EVENT),
-        }
-        return columns | {n: v for n, v in texts.items() if v is not None}
+    def numbers(self, number: int) -> Rows:
+        """Return a numeric field of each record, 0 if it is not set."""
+        kind = _WIRE_TYPES[number]
+        found = self._fields.of(number, kind)
+        if kind == VARINT:
+            return found.numbers(self._count)
+        values = np.zeros(self._count, np.int64)
+        words = self._reader.numbers_at(found.start, size=8 if kind == FIXED64 else 4)
+        values[found.rows] = np.minimum(words, np.uint64(2**63 - 1))
+        return values
 
     def body(self) -> Texts:
-        """Return the body of each record as text, "" where it has none."""
+        """Return the body of each record as text, "" if it has none."""
         found = self._fields.of(_BODY, BYTES).last()
-        texts, nested = self._values(found.start, found.end)
-        if nested:
-            texts = _replaced(texts, {i: text_of(v) for i, v in nested.items()})
-        if len(found.rows) == self._count:
-            return texts
-        position = np.full(self._count, len(texts), np.int64)
-        position[found.rows] = np.arange(len(texts))
-        return pa.concat_arrays([texts, pa.array([""], _TEXT)]).take(pa.array(position))
+        texts, maps = self._values(found.start, found.end)
+        texts = _replaced(texts, list(maps), [text_of(each) for each in maps.values()])
+        texts = self._scattered(found.rows, texts)
+        return texts.fill_null("") if texts.null_count else texts
 
-    def attributes(self) -> tuple[Attributes, Mapping[int, Any]]:
-        """Return the attributes of all records, and the values that are maps."""
+    def attributes(self) -> Attributes:
         found = self._fields.of(_ATTRIBUTES, BYTES)
         order = np.argsort(found.start, kind="stable")
         start, end = found.start[order], found.end[order]
         parts = self._reader.read(start, end)
-        names = parts.of(1, BYTES).spans(start)
-        values = parts.of(2, BYTES).spans(start)
-        texts, nested = self._values(*values)
-        return (
-            Attributes(found.rows[order], texts_of_spans(self._data, *names), texts),
-            nested,
-        )
+        names = texts_of_spans(self._data, *parts.of(1, BYTES).spans(start))
+        texts, maps = self._values(*parts.of(2, BYTES).spans(start))
+        return Attributes(found.rows[order], names, texts, maps)
 
     def _values(self, start: Rows, end: Rows) -> tuple[Texts, dict[int, Any]]:
         """Return the text of each AnyValue, and the maps, by position."""
@@ -298,38 +254,18 @@ class _RecordReader:
         texts = texts_of_spans(self._data, *strings.spans(start))
         if len(strings.rows) == len(start):
             return texts, {}
-        changed: dict[int, str] = {}
-        numbers = fields.of(_INT, VARINT)
-        nested: dict[int, Any] = {}
-        for number, wire_type in (
-            (_BOOL, VARINT), (_DOUBLE, FIXED64), (_ARRAY, BYTES), (_MAP, BYTES),
-            (_BYTES, BYTES),
-        ):  # fmt: skip
-            for row in fields.of(number, wire_type).rows.tolist():
-                value = _value_of(
-                    _AnyValue.FromString(self._data[start[row] : end[row]])
-                )
-                if isinstance(value, dict):
-                    nested[row] = value
-                else:
-                    changed[row] = text_of(value)
-        position = np.arange(len(texts))
-        position[numbers.rows] = len(texts) + np.arange(len(numbers.rows))
-        digits = pa.array(numbers.number).cast(_TEXT)
-        texts = pa.concat_arrays([texts, digits]).take(pa.array(position))
-        return _replaced(texts, changed), nested
+        integers = fields.of(_INT, VARINT)
+        texts = _replaced(texts, integers.rows, integers.number)
+        others = {
+            row: _value_of(_AnyValue.FromString(self._data[start[row] : end[row]]))
+            for field in _OTHER_VALUES.items()
+            for row in fields.of(*field).rows.tolist()
+        }
+        maps = {row: value for row, value in others.items() if isinstance(value, dict)}
+        rows = [row for row in others if row not in maps]
+        return _replaced(texts, rows, [text_of(others[row]) for row in rows]), maps
 
-    def _varints(self, number: int) -> Rows:
-        return self._fields.of(number, VARINT).numbers(self._count)
-
-    def _fixed32(self, number: int) -> Rows:
-        found = self._fields.of(number, FIXED32)
-        values = np.zeros(self._count, np.int64)
-        words = self._reader.numbers_at(found.start, size=4)
-        values[found.rows] = words.astype(np.int64)
-        return values
-
-    def _text(self, number: int) -> Texts | None:
+    def texts(self, number: int) -> Texts | None:
         found = self._fields.of(number, BYTES).last()
         filled = found.end > found.start
         if not filled.any():
@@ -337,8 +273,8 @@ class _RecordReader:
         rows, start, end = found.rows[filled], found.start[filled], found.end[filled]
         return self._scattered(rows, texts_of_spans(self._data, start, end))
 
-    def _hex(self, number: int, *, size: int, name: str) -> Texts | None:
-        """Return ids as hexadecimal digits; null where all of it is zero."""
+    def ids(self, number: int, *, size: int, name: str) -> Texts | None:
+        """Return ids as hexadecimal digits; null if they are all zero."""
         found = self._fields.of(number, BYTES).last()
         lengths = found.end - found.start
         if not np.isin(lengths, (0, size)).all():
@@ -350,10 +286,10 @@ class _RecordReader:
         if not is_set.any():
             return None
         ids, rows = ids[is_set], rows[is_set]
-        digits = np.stack([_HEX[ids >> 4], _HEX[ids & 15]], axis=2)
+        digits = binascii.hexlify(ids.tobytes())
         offsets = np.arange(len(ids) + 1, dtype=np.int64) * (2 * size)
         texts = pa.LargeStringArray.from_buffers(
-            len(ids), pa.py_buffer(offsets), pa.py_buffer(digits.tobytes())
+            len(ids), pa.py_buffer(offsets), pa.py_buffer(digits)
         )
         return self._scattered(rows, texts)
 
@@ -366,10 +302,10 @@ class _RecordReader:
         return texts.take(pa.array(position, mask=position < 0))
 
 
-def _replaced(texts: Texts, by_position: Mapping[int, str]) -> Texts:
-    if not by_position:
+def _replaced(texts: Texts, rows: Rows | list[int], values: Rows | list[str]) -> Texts:
+    if not len(rows):
         return texts
     position = np.arange(len(texts))
-    position[list(by_position)] = len(texts) + np.arange(len(by_position))
-    others = pa.array(list(by_position.values()), _TEXT)
-    return pa.concat_arrays([texts, others]).take(pa.array(position))
+    position[rows] = len(texts) + np.arange(len(rows))
+    new = pa.array(values, _TEXT if isinstance(values, list) else None).cast(_TEXT)
+    return pa.concat_arrays([texts, new]).take(pa.array(position))

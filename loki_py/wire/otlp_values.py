@@ -1,24 +1,16 @@
-"""OpenTelemetry attribute values as the texts that are stored.
+"""Turn OTLP attribute values into the texts that the collector's Go code makes.
 
-A value is a Python one here: text, bool, int, float, bytes, a list, a dict, or
-None for nothing. Texts are those of the collector's Go code.
+Values are Python's str, bool, int, float, bytes, list and dict, or None if not set.
 """
 
 import base64
 import json
 import math
 from collections.abc import Iterator
+from decimal import Decimal
 from typing import Any
 
-_ESCAPES = str.maketrans(
-    {
-        "<": "\\u003c",
-        ">": "\\u003e",
-        "&": "\\u0026",
-        "\u2028": "\\u2028",
-        "\u2029": "\\u2029",
-    }
-)
+_ESCAPES = {ord(char): f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"}
 
 
 def text_of(value: Any) -> str:
@@ -33,14 +25,14 @@ def text_of(value: Any) -> str:
         case int():
             return str(value)
         case float():
-            if math.isfinite(value):
-                return _text_of_float(value)
-            shown = {math.inf: "+Inf", -math.inf: "-Inf"}.get(value, "NaN")
-            return f"json: unsupported value: {shown}"
+            return _text_of_float(value)
         case bytes():
             return base64.b64encode(value).decode()
         case _:
-            return _json_of(value)
+            try:
+                return _json_of(value)
+            except ValueError:
+                return ""
 
 
 def flattened(name: str, value: Any) -> Iterator[tuple[str, str]]:
@@ -53,51 +45,27 @@ def flattened(name: str, value: Any) -> Iterator[tuple[str, str]]:
 
 
 def _json_of(value: Any) -> str:
-    """Return JSON as Go's encoder writes it; "" where it refuses a number."""
-    try:
-        return "".join(_json_pieces(value))
-    except ValueError:
-        return ""
-
-
-def _json_pieces(value: Any) -> Iterator[str]:
+    """Return JSON as Go's encoder writes it. Raises: ValueError for NaN and Inf."""
     match value:
         case dict():
-            yield "{"
-            for position, name in enumerate(sorted(value)):
-                yield ("," if position else "") + _quoted(name) + ":"
-                yield from _json_pieces(value[name])
-            yield "}"
+            pairs = [f"{_json_of(key)}:{_json_of(value[key])}" for key in sorted(value)]
+            return "{" + ",".join(pairs) + "}"
         case list():
-            yield "["
-            for position, each in enumerate(value):
-                yield "," if position else ""
-                yield from _json_pieces(each)
-            yield "]"
-        case None:
-            yield "null"
+            return "[" + ",".join(map(_json_of, value)) + "]"
         case str() | bytes():
-            yield _quoted(value if isinstance(value, str) else text_of(value))
+            return json.dumps(text_of(value), ensure_ascii=False).translate(_ESCAPES)
         case float() if not math.isfinite(value):
             raise ValueError(f"no JSON number: {value}")
         case _:
-            yield text_of(value)
-
-
-def _quoted(text: str) -> str:
-    return json.dumps(text, ensure_ascii=False).translate(_ESCAPES)
+            return text_of(value) or "null"
 
 
 def _text_of_float(value: float) -> str:
-    """Return the shortest digits that give the number back, as JSON has them."""
-    size = abs(value)
-    if value == 0:
-        return "-0" if math.copysign(1, value) < 0 else "0"
-    if size >= 1e21 or size < 1e-6:
-        digits, _, exponent = repr(value).partition("e")
-        return f"{digits.removesuffix('.0')}e{int(exponent):+d}"
-    digits, _, exponent = repr(value).partition("e")
-    if exponent:
-        decimals = max(len(digits.partition(".")[2]) - int(exponent), 0)
-        digits = f"{value:.{decimals}f}"
-    return digits.removesuffix(".0")
+    """Return the shortest digits that identify the number, as Go's JSON has them."""
+    if not math.isfinite(value):
+        shown = {math.inf: "+Inf", -math.inf: "-Inf"}.get(value, "NaN")
+        return f"json: unsupported value: {shown}"
+    text = repr(value)
+    if "e" not in text:
+        return text.removesuffix(".0")
+    return format(Decimal(text), "f" if 1e-6 <= abs(value) < 1e21 else "e")

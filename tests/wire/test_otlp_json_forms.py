@@ -277,6 +277,23 @@ def test_refusal_names_the_place(name, value, told):
     )
 
 
+@pytest.mark.parametrize(
+    "value",
+    ['"bytesValue": "ü"', '"doubleValue": 1' + "0" * 400, '"intValue": 1e' + "9" * 30],
+    ids=["base64", "double", "exponent"],
+)
+def test_value_that_python_cannot_convert_is_the_clients_fault(value):
+    body = json.dumps(record_of(body={"V": 0})).replace('"V": 0', value)
+
+    assert refusal(body.encode())[0] == 400
+
+
+def test_large_double_has_its_shortest_digits_as_in_go():
+    body = record_of(body={"doubleValue": 1.2345678901234567e20})
+
+    assert rows(body)[0][2] == "123456789012345670000"
+
+
 def test_empty_record_is_one():
     """All fields of a message may be left out."""
     assert [row[1:3] for row in rows(record_of())] == [(NOW_NS, "")]
