@@ -9,7 +9,7 @@ from loki_py.config.units import MIB, NS_PER_S
 
 
 class ServerTlsConfig(Section):
-    """`server.http_tls_config`, `….grpc_tls_config`: ours, and that of clients.
+    """`server.http_tls_config`, `….grpc_tls_config`: our certificate, clients' CA.
 
     The files for HTTP are read again while running, for new connections.
 

@@ -42,9 +42,9 @@ from loki_py.config.yaml_text import parse_yaml
 
 ONLY_0 = "only 0 has an effect here"
 _ONLY_0 = ("max_query_parallelism", "tsdb_max_query_parallelism")
-"""Limits of which that is true."""
+"""The limits that get this remark."""
 
-# Beyond, the bytes are no finite number.
+# A larger number would overflow when it is converted to bytes.
 _MEBIBYTES_MAX = sys.float_info.max / MIB
 
 

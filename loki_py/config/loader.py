@@ -51,16 +51,16 @@ def parse_config(
     try:
         wanted = _wanted(text, environment)
         loki_files.move(wanted, tell)
-        for key in _references_in(wanted) if environment is None else ():
-            tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
+        if environment is None:
+            _tell_references(wanted, tell)
         for key, value in defaults.items():
             if loki_files.find(wanted, key) is None:
-                _assign(wanted, key, parse_scalar(value))
+                loki_files.assign(wanted, key, parse_scalar(value))
         for key, value in switches:
-            _assign(wanted, loki_files.our_key(key), parse_scalar(value))
+            loki_files.assign(wanted, loki_files.our_key(key), parse_scalar(value))
         for number, assignment in enumerate(assignments, start=1):
             key, value = _parts_of(assignment, number)
-            _assign(wanted, loki_files.our_key(key), value)
+            loki_files.assign(wanted, loki_files.our_key(key), value)
         loki_files.adapt(wanted, tell)
         problem = "; ".join(_misfits(wanted, _KEYS, tell))
         if not problem:
@@ -84,8 +84,23 @@ def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
         raise ConfigInvalid(f"{what}: a mapping is part of itself") from None
 
 
+def _tell_references(wanted: Mapping[str, Any], tell: loki_files.Tell) -> None:
+    for key, value in _leaves(wanted):
+        if isinstance(value, str) and REFERENCE.search(value):
+            tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
+
+
 def known_keys() -> list[str]:
-    return list(_leaf_keys(_KEYS, ""))
+    return [key for key, _ in _leaves(_KEYS)]
+
+
+def _leaves(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the values of nested mappings, each with its `key.path`."""
+    for key, value in tree.items():
+        if isinstance(value, dict):
+            yield from _leaves(value, f"{prefix}{key}.")
+        else:
+            yield f"{prefix}{key}", value
 
 
 def _keys_of(model: type[BaseModel]) -> KeyTree:
@@ -105,14 +120,6 @@ def _keys_of(model: type[BaseModel]) -> KeyTree:
 _KEYS = _keys_of(Config)
 
 
-def _leaf_keys(tree: KeyTree, prefix: str) -> Iterator[str]:
-    for key, below in tree.items():
-        if below is None:
-            yield prefix + key
-        else:
-            yield from _leaf_keys(below, f"{prefix}{key}.")
-
-
 def _misfits(
     values: dict[str, Any], tree: KeyTree, tell: loki_files.Tell, prefix: str = ""
 ) -> Iterator[str]:
@@ -127,25 +134,12 @@ def _misfits(
             del values[key]
             unknown = list(_unknown_to_loki(path, value))
             yield from unknown
-            if not unknown and not _is_empty(value):
+            if not unknown and any(_leaves({key: value})):
                 tell(path, loki_files.instead_of(path))
         elif below is not None and isinstance(value, dict):
             yield from _misfits(value, below, tell, f"{path}.")
         elif below is not None:
             yield f"{path}: not a section with keys of its own: {kind_of(value)}"
-
-
-def _references_in(values: dict[str, Any], prefix: str = "") -> Iterator[str]:
-    """Yield the keys whose values contain variables of the environment."""
-    for key, value in values.items():
-        if isinstance(value, dict):
-            yield from _references_in(value, f"{prefix}{key}.")
-        elif isinstance(value, str) and REFERENCE.search(value):
-            yield f"{prefix}{key}"
-
-
-def _is_empty(value: object) -> bool:
-    return isinstance(value, dict) and all(map(_is_empty, value.values()))
 
 
 def _unknown_to_loki(path: str, value: object) -> Iterator[str]:
@@ -165,17 +159,6 @@ def _parts_of(assignment: str, number: int) -> tuple[str, Any]:
         return path, parse_yaml(text)
     except ValueError as error:
         raise ConfigInvalid(f"{path} is not YAML: {error}") from None
-
-
-def _assign(values: dict[str, Any], path: str, value: Any) -> None:
-    *parents, last = path.split(".")
-    section = values
-    for parent in parents:
-        below = section.setdefault(parent, {})
-        if not isinstance(below, dict):
-            raise ConfigInvalid(f"{parent!r} of {path!r} is not a section")
-        section = below
-    section[last] = value
 
 
 def _mapping_of(value: object, what: str, tree: KeyTree) -> dict[str, Any]:
@@ -203,21 +186,16 @@ Mode = Literal["", "diff", "defaults"]
 
 def print_config(config: Config, *, mode: Mode = "") -> str:
     """Return all settings, the defaults, or only settings that differ from these."""
-    if mode == "defaults":
-        return _yaml_of(_values_of(Config()))
-    values = _values_of(config)
+    values = _shown(Config() if mode == "defaults" else config)
     if mode == "diff":
-        values = _difference(values, _values_of(Config()))
-    return _yaml_of(values)
-
-
-def _values_of(config: Config) -> dict[str, Any]:
-    values: dict[str, Any] = _shown(config.model_dump(by_alias=True))
-    return values
+        values = _difference(values, _shown(Config()))
+    return yaml.safe_dump(values, sort_keys=False, allow_unicode=True)
 
 
 def _shown(value: Any) -> Any:
     """Return a value without passwords in URLs; other secrets hide themselves."""
+    if isinstance(value, Config):
+        value = value.model_dump(by_alias=True)
     if isinstance(value, Mapping):
         return {key: _shown(each) for key, each in value.items()}
     if isinstance(value, list | tuple):
@@ -236,7 +214,3 @@ def _difference(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str,
         elif value != other:
             changed[key] = value
     return changed
-
-
-def _yaml_of(values: Mapping[str, Any]) -> str:
-    return yaml.safe_dump(dict(values), sort_keys=False, allow_unicode=True)

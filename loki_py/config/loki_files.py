@@ -9,12 +9,14 @@ Pure.
 
 import re
 from collections.abc import Callable, Iterator, MutableMapping
+from contextlib import suppress
 from typing import Any, TypeAlias
 from urllib.parse import unquote, urlsplit
 
 from loki_py.config.loki_keys import tree
 from loki_py.config.scalars import value_of
 from loki_py.config.telling import told
+from loki_py.errors import ConfigInvalid
 
 Values: TypeAlias = MutableMapping[str, Any]
 Tell: TypeAlias = Callable[[str, str], None]
@@ -164,7 +166,9 @@ def our_key(key: str) -> str:
 def move(values: Values, tell: Tell) -> None:
     """Rename the keys that have another name in Loki."""
     thanos = value_of(find(values, "storage_config.use_thanos_objstore"))
-    unused = {True: "storage_config.aws", False: ".object_store."}.get(thanos)
+    unused = ""
+    if thanos in (True, False):
+        unused = "storage_config.aws" if thanos else ".object_store."
     if thanos is not False:
         _choose_path_style(values)
     for theirs, ours in _MOVED.items():
@@ -192,14 +196,14 @@ def adapt(values: Values, tell: Tell) -> None:
         if value_of(find(values, key)):
             raise ValueError(f"{key}: {why}")
     store = find(values, _RING_STORE)
-    if store in {"consul", "memberlist", "multi"}:
+    if store in ("consul", "memberlist", "multi"):
         _put(values, _RING_STORE, "inmemory")
         tell(_RING_STORE, f"{store}: this process is alone; clusters need etcd")
     _adapt_s3(values, tell)
     _adapt_memcached(values, tell)
     has_any = find(values, f"{_S3}.bucketnames") or find(values, _CHUNKS)
     store = _store_of(values)
-    if store not in {None, "filesystem"} and not has_any:
+    if store not in (None, "filesystem") and not has_any:
         raise ValueError(
             f"schema_config: object_store is {told(store)}, but objects are kept here "
             f"where {_S3} or {_CHUNKS} say, and neither is set"
@@ -220,7 +224,7 @@ def _adapt_s3(values: Values, tell: Tell) -> None:
         if find(values, f"{_S3}.{name}") is None:
             _put(values, f"{_S3}.{name}", value)
     key = f"{_S3}.http_config.response_header_timeout"
-    if find(values, key) in {"0", "0s"}:
+    if find(values, key) in ("0", "0s"):
         _take(values, key)
         tell(key, "what is not answered within 15s is asked again")
 
@@ -276,21 +280,23 @@ def _take(values: Values, key: str) -> Any:
     return above.pop(last, None) if isinstance(above, dict) else None
 
 
-def _put(values: Values, key: str, value: Any) -> None:
-    """Set a key; if it is a section, keys that it already has stay."""
+def assign(values: Values, key: str, value: Any) -> None:
+    """Set a key; raise ConfigInvalid if one of its sections is not a mapping."""
     *parents, last = key.split(".")
     for parent in parents:
-        below = values.setdefault(parent, {})
-        if not isinstance(below, dict):
-            return  # the schema refuses it, because it is no section
-        values = below
-    _merge(values, last, value)
+        values = values.setdefault(parent, {})
+        if not isinstance(values, dict):
+            raise ConfigInvalid(f"{parent!r} of {key!r} is not a section")
+    values[last] = value
 
 
-def _merge(values: Values, name: str, value: Any) -> None:
-    below = values.get(name)
-    if isinstance(value, dict) and isinstance(below, dict):
-        for key, item in value.items():
-            _merge(below, key, item)
-    else:
-        values[name] = value
+def _put(values: Values, key: str, value: Any) -> None:
+    """Set a key; if it is a section, keys that it already has stay."""
+    with suppress(ConfigInvalid):  # the schema reports it with the other errors
+        assign(values, key, _merged(find(values, key), value))
+
+
+def _merged(old: Any, new: Any) -> Any:
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old | {key: _merged(old.get(key), value) for key, value in new.items()}
+    return new

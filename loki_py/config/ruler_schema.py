@@ -236,7 +236,7 @@ class RulerStorageConfig(Section):
 
 
 def with_own(base: SectionT, own: SectionT) -> SectionT:
-    """Return a section with those keys over it that another one sets."""
+    """Return `base`, overridden by the keys that were set in `own`."""
     changes = {name: getattr(own, name) for name in own.model_fields_set}
     for name, value in changes.items():
         if isinstance(value, Section):

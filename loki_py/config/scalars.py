@@ -32,10 +32,3 @@ def value_of(given: Any) -> Any:
 def text_of(given: Any) -> Any:
     """Return the text as it was written, for settings that are text."""
     return str(given) if isinstance(given, Plain) else given
-
-
-def texts_of(given: Any) -> Any:
-    """Return the items of a list as they were written, for settings that are text."""
-    if isinstance(given, Plain) and isinstance(given.value, list):
-        given = given.value
-    return [text_of(item) for item in given] if isinstance(given, list) else given

@@ -182,12 +182,12 @@ class IngesterConfig(Section):
             came for so long, or when its oldest part is so old.
         chunk_retain_ns: how long block files stay after their flush at least,
             whatever their size.
-        handover_bytes_max: an ingester that leaves for good gives a chunk, its
-            unflushed lines of a stream, to the stream's next owners where it is
-            no more than this; 0 uploads all.
+        handover_bytes_max: when an ingester leaves for good, it sends a stream's
+            unflushed lines to the next owners if they are at most this large, and
+            uploads them otherwise; 0 uploads all.
         unordered_window_ns: how far behind its stream's newest entry an entry
             may be; 0 means no window, every entry is taken.
-        memory_bytes_max: what heads take together, those included that wait for
+        memory_bytes_max: the memory of all heads, including those that wait for
             the disk; a larger `head_bytes_max` is lowered to a third of it. Beyond
             it pushes wait and are refused. 0 means a quarter of the memory there is.
         disk_ratio_max: share of the file system in use beyond which pushes
@@ -237,7 +237,7 @@ class CompactorConfig(Section):
     """`compactor`: merging, deletion and retention.
 
     Attributes:
-        interval_ns: how often it is looked what is due; 0 for only when asked.
+        interval_ns: how often the compactor looks for work; 0 for only when asked.
         closed_ns: how long after its end a day (UTC) is merged.
         grace_ns: how long replaced objects stay.
         retention_enabled: whether limits make data expire, and tenants may delete.

@@ -6,6 +6,7 @@ Numbers without a unit are accepted if Loki accepts them. Bytes are powers of 1,
 """
 
 import re
+from contextlib import suppress
 from datetime import UTC, date, datetime
 
 from loki_py.config.telling import WrongValue
@@ -28,7 +29,7 @@ _DURATION_NS = {
     "w": 7 * DAY_NS,
     "y": 365 * DAY_NS,
 }
-_DURATION_PART = re.compile(r"(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h|d|w|y)")
+_DURATION_PART = re.compile(r"(\d+)(?:\.(\d+))?(ns|us|µs|ms|s|m|h|d|w|y)")
 _PRINTED = ("w", "d", "h", "m", "s", "ms", "us", "ns")
 
 _BYTES_PER = {"": 1, "B": 1}
@@ -44,29 +45,13 @@ def parse_duration_ns(value: object) -> int:
     """
     if value == 0 and not isinstance(value, bool):
         return 0
-    if not isinstance(value, str):
+    text = value.strip() if isinstance(value, str) else ""
+    if text != "0" and not re.fullmatch(f"(?:{_DURATION_PART.pattern})+", text):
         raise WrongValue("not a duration", value)
-    text = value.strip()
-    if text == "0":
-        return 0
-    total, position = 0, 0
-    while position < len(text):
-        part = _DURATION_PART.match(text, position)
-        if part is None:
-            break
-        total += _scaled(part[1], _DURATION_NS[part[2]])
-        position = part.end()
-    if not text or position != len(text):
-        raise WrongValue("not a duration", value)
-    return total
-
-
-def _scaled(number: str, unit_ns: int) -> int:
-    whole, _, fraction = number.partition(".")
-    scaled = int(whole) * unit_ns
-    if fraction:
-        scaled += int(fraction) * unit_ns // 10 ** len(fraction)
-    return scaled
+    return sum(
+        int(whole + fraction) * _DURATION_NS[unit] // 10 ** len(fraction)
+        for whole, fraction, unit in _DURATION_PART.findall(text)
+    )
 
 
 def print_duration(duration_ns: int) -> str:
@@ -113,10 +98,8 @@ def parse_time_ns(value: object) -> int:
     if value in (0, "", "0") or value is None:
         return 0
     if isinstance(value, str):
-        try:
+        with suppress(ValueError):
             value = datetime.fromisoformat(value)
-        except ValueError:
-            raise WrongValue("not an RFC 3339 time", value) from None
     if isinstance(value, date) and not isinstance(value, datetime):
         value = datetime(value.year, value.month, value.day, tzinfo=UTC)
     if not isinstance(value, datetime):

@@ -14,7 +14,7 @@ from yaml.constructor import ConstructorError
 
 from loki_py.config.scalars import Plain
 
-# These name what stands there, which may be a secret without its quotes.
+# These errors of PyYAML cite the text, which may be a secret that lacks its quotes.
 _CITING = (
     "could not determine a constructor for the tag",
     "duplicate tag handle",
@@ -79,16 +79,10 @@ class _Loader(yaml.SafeLoader):
         return node
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002  # as above it
-        """Return the value; one that its type does not take has a place, too."""
+        """Return the value; if it is invalid for its tag, the error has its line."""
         try:
             value = super().construct_object(node, deep)
-        except (
-            ArithmeticError,
-            AttributeError,
-            LookupError,
-            TypeError,
-            ValueError,
-        ):
+        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError):
             raise ConstructorError(
                 problem="not a value of its type", problem_mark=node.start_mark
             ) from None
@@ -125,7 +119,9 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
-        raise ValueError(f"{where}{_uncited(str(error.problem))}") from None
+        problem = str(error.problem)
+        uncited = next(filter(problem.startswith, _CITING), problem)
+        raise ValueError(where + uncited) from None
     except yaml.YAMLError as error:
         raise ValueError(" ".join(str(error).split())) from None
     except RecursionError:
@@ -133,7 +129,7 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
 
 
 def parse_scalar(text: str) -> Any:
-    """Return what a text is that stands behind a key, whatever it holds."""
+    """Return the value of a switch; characters of YAML's syntax are plain text."""
     return parse_yaml("${it}", {"it": text})
 
 
@@ -142,8 +138,8 @@ def _marked(
 ) -> str:
     """Return the text with a mark for each reference.
 
-    What is a part of the file, keys with their values, and stands alone on its line is
-    put in as it is.
+    If a reference is alone on its line and its value is a YAML mapping, that is
+    inserted as it is.
     """
 
     def value_of(found: re.Match[str], first: int = 0) -> str:
@@ -177,10 +173,3 @@ def _parsed(text: str) -> Any:
         return parse_yaml(text)
     except ValueError:
         return None
-
-
-def _uncited(problem: str) -> str:
-    for start in _CITING:
-        if problem.startswith(start):
-            return start
-    return problem

@@ -176,3 +176,15 @@ def test_switches_of_loki_reach_our_keys():
     assert switches()["auth.enabled"].is_boolean
     assert switches()["common.storage.ring.etcd.endpoints"].is_list
     assert len(reached & set(known_keys())) > 100
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "common.ring.kvstore.store",
+        "common.storage.s3.http_config.response_header_timeout",
+    ],
+)
+def test_list_in_the_place_of_a_word_is_an_error_of_the_configuration(key):
+    with pytest.raises(ConfigInvalid, match=key):
+        parse_config("", assignments=[f"{key}=[a]"])
