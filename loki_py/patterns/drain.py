@@ -39,11 +39,7 @@ _decoder = msgspec.json.Decoder(_Message)
 
 @dataclass(frozen=True, slots=True)
 class Tokens:
-    """The tokens of a line.
-
-    Attributes:
-        after: the text behind each token: "", " " or "=".
-    """
+    """The tokens of a line, and the text after each: "", " " or "="."""
 
     texts: Sequence[str]
     after: Sequence[str]
@@ -58,12 +54,10 @@ def tokens_of(line: str) -> Tokens | None:
     if len(line) > LINE_CHARS_MAX:
         return None
     if line[:1] == "{":
-        message = _message_of(line)
-        if message is None:
-            return None
-        return _bounded(_plain(message))
-    pairs = _logfmt(line)
-    return _bounded(_plain(line) if pairs is None else pairs)
+        tokens = _plain(_message_of(line) or "")
+    else:
+        tokens = _logfmt(line) or _plain(line)
+    return tokens if TOKENS_MIN <= len(tokens.texts) <= TOKENS_MAX else None
 
 
 def text_of(texts: Sequence[str], after: Sequence[str]) -> str:
@@ -101,10 +95,6 @@ def _logfmt(line: str) -> Tokens | None:
     if at != len(line) or len(texts) < 2 * LOGFMT_PAIRS_MIN:
         return None
     return Tokens(texts, ["=", " "] * (len(texts) // 2))
-
-
-def _bounded(tokens: Tokens) -> Tokens | None:
-    return tokens if TOKENS_MIN <= len(tokens.texts) <= TOKENS_MAX else None
 
 
 CLUSTERS_MAX = 300
@@ -147,8 +137,8 @@ class Drain:
 
     def __init__(self) -> None:
         self._by_length: dict[int, _Node] = {}
-        # The clusters in the order they were seen last, with their leaves.
-        self._seen: dict[Cluster, _Node] = {}
+        # Least recently seen first, each with the tokens that lead to its leaf.
+        self._seen: dict[Cluster, Sequence[str]] = {}
 
     def __len__(self) -> int:
         return len(self._seen)
@@ -165,16 +155,23 @@ class Drain:
             leaf.clusters.append(cluster)
         else:
             _generalise(cluster, tokens.texts)
-        self._seen[cluster] = self._seen.pop(cluster, leaf)
+        self._seen[cluster] = self._seen.pop(cluster, tokens.texts)
         if len(self._seen) > CLUSTERS_MAX:
             self.remove(next(iter(self._seen)))
         return cluster
 
     def remove(self, cluster: Cluster) -> None:
-        """Remove a cluster; its branch of the tree stays."""
-        self._seen.pop(cluster).clusters.remove(cluster)
-        if not self._seen:
-            self._by_length.clear()
+        """Remove a cluster, and the branch of the tree that leads to no other."""
+        texts = self._seen.pop(cluster)
+        node, path = self._by_length[len(texts)], []
+        for text in texts[: min(DEPTH_MAX, len(texts) - 1)]:
+            key = text if text in node.children else WILDCARD
+            path.append((node, key))
+            node = node.children[key]
+        node.clusters.remove(cluster)
+        while path and not (node.clusters or node.children):
+            node, key = path.pop()
+            del node.children[key]
 
     def _leaf_of(self, texts: Sequence[str]) -> _Node:
         node = self._by_length.setdefault(len(texts), _Node())

@@ -1,8 +1,7 @@
 """Answer with patterns: those that ingesters count now, and those stored before.
 
 An ingester's counts are in several places, each line in one of them, so they are
-summed. Replicas count the same lines, so of their counts the highest is taken: it
-missed fewest.
+summed. Replicas count the same lines, so the highest of their counts is taken.
 
 Ingesters are asked first and the store is listed after. What one stores in between is
 in both; the ingester names the files that its answer covers, and those are skipped.
@@ -10,6 +9,7 @@ in both; the ingester names the files that its answer covers, and those are skip
 
 import asyncio
 from collections.abc import Sequence
+from dataclasses import field
 
 import numpy as np
 import numpy.typing as npt
@@ -77,30 +77,22 @@ class OneInstance:
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[HeldPatterns]:
-        """See `PatternSources.patterns`."""
         held = await self.source.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
         return (held,)
 
 
+@dataclass(frozen=True, slots=True)
 class PatternQuerier:
-    """Answers queries for patterns, of any tenant.
+    """Answers queries for patterns, of any tenant; `removals` may be turned off."""
 
-    Args:
-        removals: None if nothing is ever deleted.
-    """
-
-    def __init__(
-        self,
-        sources: PatternSources,
-        store: PatternStore,
-        removals: RemovalsInForce | None = None,
-    ) -> None:
-        self._sources = sources
-        self._store = store
-        self._removals = removals
-        self._turns = TenantTurns(Shares(QUERIES_MAX))
+    sources: PatternSources
+    store: PatternStore
+    removals: RemovalsInForce | None = None
+    _turns: TenantTurns = field(
+        default_factory=lambda: TenantTurns(Shares(QUERIES_MAX))
+    )
 
     async def select(
         self,
@@ -116,25 +108,25 @@ class PatternQuerier:
         Raises: RequestRejected if the range is too large; Unavailable.
         """
         async with self._turns.turn(tenant):
-            held = await self._sources.patterns(
+            held = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
-            stored = await asyncio.to_thread(
-                self._store.read,
+            stored, missing = await asyncio.to_thread(
+                self.store.read,
                 tenant,
                 matchers,
                 start_ns=start_ns,
                 end_ns=end_ns,
                 skip={key for each in held for key in each.covered},
             )
-            parts = [*((each.writer, each.rows) for each in held), *stored.parts]
-            if self._removals is not None:
-                await self._removals.prepare(tenant)
-                removals = self._removals.of(tenant)
+            parts = [*((each.writer, each.rows) for each in held), *stored]
+            if self.removals is not None:
+                await self.removals.prepare(tenant)
+                removals = self.removals.of(tenant)
                 removals = removals.within(start_ns=start_ns, end_ns=end_ns)
                 parts = await asyncio.to_thread(_kept_parts, parts, removals)
             found = await asyncio.to_thread(merged_patterns, parts, step_ns=step_ns)
-            return PatternAnswer(found, stored.missing)
+            return PatternAnswer(found, missing)
 
 
 def _kept_parts(
@@ -196,17 +188,17 @@ def _patterns_of(total: "pa.Table") -> list[Pattern]:
 
 
 _ANYTHING = "\0"
-"""Stands for what varies: no text that is sought has it, but `.` matches it."""
+"""Replaces wildcards: no filter's text contains it, but `.` matches it."""
 
 
 def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
-    Lines are not at hand, only their patterns. So a line filter deletes the patterns
-    all of whose lines it would: those whose text passes it, whatever stands in place of
-    what varies. Other filters ask for labels, which patterns do not have.
+    We have only the patterns, not the lines. So a line filter deletes a pattern if it
+    matches whatever the wildcards stand for. Other filters need labels, which patterns
+    do not have, and delete none.
 
-    Raises: CorruptData where a stream is no label set.
+    Raises: CorruptData if the labels of a stream are invalid.
     """
     rows = kept_rows(rows, removals)
     for removal in removals.requests:

@@ -8,11 +8,13 @@ import threading
 from collections import OrderedDict
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from loki_py.config.units import DAY_NS
 from loki_py.encoding.parquet_check import verify, with_check
 from loki_py.encoding.parquet_names import KEY_TENANT, KEY_WRITER
 from loki_py.errors import CorruptData, LimitExceeded, ObjectNotFound, UnknownVersion
@@ -33,7 +35,7 @@ from loki_py.storage.abc import ObjectStore
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokipat1"
 FILE_BYTES_MAX = 64 << 20
-"""A larger object is none of ours."""
+"""A larger object is treated as damaged."""
 
 KEY_VERSION = b"loki_py.patterns.version"
 
@@ -44,8 +46,6 @@ _TEXTS = ["stream", "level", "pattern"]
 
 @dataclass(frozen=True, slots=True)
 class PatternFile:
-    """A decoded file."""
-
     tenant: str
     writer: str
     rows: PatternRows
@@ -101,7 +101,6 @@ def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
     return PatternFile(tenant, writer, check_rows(rows.unify_dictionaries()))
 
 
-DAY_NS = 86_400_000_000_000
 DAYS_WRITTEN_MAX = 40
 """The newest days of a write; counts of older days are dropped."""
 
@@ -120,19 +119,6 @@ READ_THREADS = 4
 _log = logger_of("patterns")
 
 
-@dataclass(frozen=True, slots=True)
-class StoredPatterns:
-    """Stored patterns of a query.
-
-    Attributes:
-        parts: rows, and the ingester that counted them.
-        missing: which files cannot be read, and why.
-    """
-
-    parts: Sequence[tuple[str, PatternRows]] = ()
-    missing: tuple[str, ...] = ()
-
-
 def files_of(
     tenant: str, writer: str, rows: PatternRows, *, now_ns: int
 ) -> list[tuple[str, PatternFile]]:
@@ -144,10 +130,7 @@ def files_of(
     files = []
     for day in newest.tolist():
         key = pattern_key(
-            tenant,
-            about_ns=day * DAY_NS,
-            ulid=new_ulid(now_ns),
-            writer=writer,
+            tenant, about_ns=day * DAY_NS, ulid=new_ulid(now_ns), writer=writer
         )
         of_day = rows.filter(pa.array(days == day))
         files.append((key, PatternFile(tenant, writer, of_day)))
@@ -183,8 +166,8 @@ class PatternStore:
         start_ns: int,
         end_ns: int,
         skip: Collection[str] = (),
-    ) -> StoredPatterns:
-        """Return the rows of matching streams in [start, end).
+    ) -> tuple[Sequence[tuple[str, PatternRows]], tuple[str, ...]]:
+        """Return matching rows in [start, end) by writer, and errors of damaged files.
 
         Args:
             skip: keys of files whose rows an ingester has answered with.
@@ -194,15 +177,10 @@ class PatternStore:
         keys = self._keys(tenant, start_ns, end_ns, frozenset(skip))
         found = list(self._pool.map(lambda key: self._file(key, tenant), keys))
         missing = tuple(each for each in found if isinstance(each, str))
-        parts = [
-            (
-                file.writer,
-                selected_rows(file.rows, matchers, start_ns=start_ns, end_ns=end_ns),
-            )
-            for file in found
-            if isinstance(file, PatternFile)
-        ]
-        return StoredPatterns([part for part in parts if len(part[1])], missing)
+        files = [each for each in found if isinstance(each, PatternFile)]
+        select = partial(selected_rows, start_ns=start_ns, end_ns=end_ns)
+        parts = [(file.writer, select(file.rows, matchers)) for file in files]
+        return [part for part in parts if len(part[1])], missing
 
     def _keys(
         self, tenant: str, start_ns: int, end_ns: int, skip: frozenset[str]

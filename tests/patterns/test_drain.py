@@ -1,5 +1,7 @@
 """Drain: which lines share a pattern, and what a pattern looks like."""
 
+from itertools import product
+
 import pytest
 
 from loki_py.patterns.drain import CLUSTERS_MAX, Drain, text_of, tokens_of
@@ -65,3 +67,15 @@ def test_tree_forgets_the_cluster_longest_unseen():
         tree.add(tokens_of(f"{word} {word}x {word}y {word}z"))
 
     assert len(tree) <= CLUSTERS_MAX
+
+
+def test_removed_clusters_take_their_branches_along():
+    def nodes_below(node):
+        return sum(1 + nodes_below(child) for child in node.children.values())
+
+    tree = Drain()
+    for words in product("abcdefgh", repeat=4):
+        tree.add(tokens_of(" ".join(words) + " end"))
+
+    assert len(tree) == CLUSTERS_MAX
+    assert nodes_below(tree._by_length[5]) <= 4 * CLUSTERS_MAX
