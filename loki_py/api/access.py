@@ -4,7 +4,6 @@ Pure. Without a `Guard`, security is off.
 """
 
 import base64
-import binascii
 from collections.abc import Callable
 from enum import Enum
 from hashlib import sha256
@@ -54,7 +53,7 @@ def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access
     process needs `admin`.
 
     Args:
-        is_change: whether it is not asked by GET. Who changes rules needs `admin`.
+        is_change: whether the route has no GET. Changing rules needs `admin`.
     """
     if is_change and path.startswith(_RULES):
         return Access.ADMIN
@@ -106,7 +105,7 @@ NOBODY = Principal("anonymous", frozenset(), frozenset())
 
 
 class Caller(NamedTuple):
-    """Who asks, and about which tenant, "" where the route is about none."""
+    """The caller and the tenant of a request; "" if the route has no tenant."""
 
     principal: Principal = NOBODY
     tenant: str = ""
@@ -135,7 +134,7 @@ class Guard:
         Raises: AccessDenied with status 401.
         """
         token = _token_of(authorization)
-        # The look-up's time tells about a hash, from which no secret is guessed.
+        # Timing this look-up can reveal only a hash, not the secret.
         found = self.find(sha256(token.encode()).digest())
         if found is not None:
             return found
@@ -168,18 +167,15 @@ class Guard:
         if access is not Access.KNOWN and access.value not in principal.scopes:
             raise AccessDenied(f"{principal.name} may not {access.value}")
         if gate.has_tenant:
-            several = gate.takes_several
-            return Caller(
-                principal, self._tenant_of(principal, org_id, several=several)
-            )
+            return Caller(principal, self._tenant_of(principal, org_id, gate))
         if access is not Access.KNOWN and not principal.is_for_all:
             raise AccessDenied(f"{principal.name} is not for all tenants")
         return Caller(principal)
 
-    def _tenant_of(self, principal: Principal, org_id: str, *, several: bool) -> str:
+    def _tenant_of(self, principal: Principal, org_id: str, gate: Gate) -> str:
         if not org_id and len(principal.tenants) == 1 and not principal.is_for_all:
             [org_id] = principal.tenants
-        tenant = self.tenancy.tenant_of(org_id, several=several)
+        tenant = self.tenancy.tenant_of(org_id, several=gate.takes_several)
         for one in tenant.split(SEPARATOR):
             if one not in principal.tenants and not principal.is_for_all:
                 raise AccessDenied(f"{principal.name} is not for tenant '{one}'")
@@ -196,7 +192,7 @@ def _token_of(authorization: str) -> str:
     if scheme.lower() == "basic":
         try:
             pair = base64.b64decode(given, validate=True).decode()
-        except (binascii.Error, UnicodeDecodeError):
+        except ValueError:
             raise AccessDenied("broken basic authentication", status=401) from None
         return pair.partition(":")[2]
     raise AccessDenied("a bearer token or basic authentication is needed", status=401)

@@ -1,7 +1,6 @@
 """Routes about the process itself: ready, metrics, config, flush, log level."""
 
-from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, get_args
 
 import yaml
 from fastapi import APIRouter, Query
@@ -18,7 +17,6 @@ from loki_py.config.loader import Mode, print_config
 from loki_py.errors import ValidationFailed
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-_MODES: Mapping[str, Mode] = {"": "", "diff": "diff", "defaults": "defaults"}
 
 
 router = APIRouter(route_class=LokiRoute)
@@ -27,12 +25,10 @@ actions = APIRouter(route_class=ActionRoute)
 ThisProcess = Annotated[Process, component("process")]
 
 
-def parse_mode(text: str) -> Mode:
-    """Return which settings are shown."""
-    mode = _MODES.get(text)
-    if mode is None:
+def parse_mode(text: str) -> str:
+    if text not in get_args(Mode):
         raise ValidationFailed(f'unknown mode "{text}"; it is diff or defaults')
-    return mode
+    return text
 
 
 ShownMode = Annotated[
@@ -49,10 +45,7 @@ ShownMode = Annotated[
 @router.get("/ready")
 async def ready(process: ThisProcess) -> PlainTextResponse:
     """200 if the process accepts requests, otherwise 503 with the reason."""
-    reason = process.lifecycle.reason_not_ready()
-    if reason is None:
-        return PlainTextResponse("ready\n")
-    return PlainTextResponse(reason, 503)
+    return process.readiness()
 
 
 @router.get("/metrics")

@@ -1,9 +1,8 @@
-"""What the functions of routes are called with, with less work than by FastAPI.
+"""Call the function of a route with less work per request than FastAPI needs.
 
-For each request FastAPI works out anew what every argument is; a small query spends a
-fourth of its time there. Most functions take only parameters of the URL, the
-request, and what `async` functions make of these: for them it is worked out once, when
-the route is made. All others are left to FastAPI.
+FastAPI resolves every argument anew for each request, which takes a quarter of a small
+query's time. If a function takes only URL parameters, the request and `async`
+dependencies of these, we resolve them once, when the route is made.
 """
 
 import inspect
@@ -36,7 +35,7 @@ class _Parameter(NamedTuple):
     Attributes:
         name: of the argument.
         alias: of the parameter.
-        field: FastAPI's, which knows what is valid; None where every text is.
+        field: FastAPI's validator; None if every text is valid.
     """
 
     name: str
@@ -76,14 +75,14 @@ class Call:
     request_name: str
 
     async def __call__(self, request: Request) -> Any:
-        """Return what the function does for a request.
+        """Call the function with the arguments from a request.
 
         Raises: RequestValidationError, and what the functions raise.
         """
         found: dict[str, Any] = {}
         for name, call in self.needs:
             found[name] = await call(request)
-        found.pop("", None)  # what a router asks for is no argument
+        found.pop("", None)  # dependencies of a router have no name
         for parameter in self.in_path:
             found[parameter.name] = parameter.value_in(request.path_params)
         for parameter in self.in_query:

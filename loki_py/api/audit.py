@@ -5,7 +5,7 @@ import os
 import re
 from collections import Counter
 from dataclasses import field
-from pathlib import Path
+from functools import partial
 
 import msgspec
 
@@ -44,10 +44,10 @@ class AdminCall(msgspec.Struct, kw_only=True):
     """
 
     who: str = ANYBODY
-    client: str
-    method: str
-    route: str
-    query: str
+    client: str = ""
+    method: str = ""
+    route: str = ""
+    query: str = ""
     tenant: str = ""
     status: int
     repeats: int = 0
@@ -84,14 +84,7 @@ class AuditLog:
         """
         key = _key_of(call)
         if key not in self._repeats and len(self._repeats) >= CALLERS_MAX:
-            call = AdminCall(
-                who="others",
-                client="",
-                method="",
-                route="",
-                query="",
-                status=call.status,
-            )
+            call = AdminCall(who="others", status=call.status)
             key = _key_of(call)
         if key in self._repeats:
             self._repeats[key] += 1
@@ -117,18 +110,11 @@ class AuditLog:
             return
         call.time = print_time(self.clock.now_ns())
         try:
-            self._append(msgspec.json.encode(call) + b"\n")
+            # Opened for each call, so that the file may be moved away at any time.
+            with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
+                file.write(msgspec.json.encode(call) + b"\n")
         except OSError as error:
             _log.error("audit file refuses", error=str(error), **told)
-
-    def _append(self, line: bytes) -> None:
-        # Opened for each call, so that the file may be moved away at any time.
-        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT
-        number = os.open(Path(self.file), flags, _MODE)
-        try:
-            os.write(number, line)
-        finally:
-            os.close(number)
 
 
 def without_secrets(query: str) -> str:

@@ -5,18 +5,17 @@ from html import escape
 from typing import Annotated
 
 from fastapi import APIRouter, Query
-from pydantic import BeforeValidator
 from starlette.responses import HTMLResponse, Response
 
 from loki_py.api.answers import Answer, json_answer
 from loki_py.api.dependencies import component
 from loki_py.api.pages import page_of
+from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.compaction.day import TenantDay
 from loki_py.compaction.days import Work
 from loki_py.compaction.service import Compactor
-from loki_py.errors import ValidationFailed
 
 router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
@@ -25,25 +24,15 @@ actions = APIRouter(route_class=ActionRoute)
 TheCompactor = Annotated[Compactor, component("compactor")]
 
 
-def parse_closed(text: str) -> bool:
-    """Return whether all that is flushed counts as closed."""
-    if text not in {"", "true", "false"}:
-        raise ValidationFailed(f"closed is {text!r}; it is true or false")
-    return text == "true"
-
-
 Closed = Annotated[
     bool,
-    BeforeValidator(parse_closed),
+    switch("closed", default=False),
     Query(description="`true`: also merge days that are not over yet. Default: false."),
 ]
 
 
 @actions.api_route("/compactor/run", methods=GET_POST)
-async def run(
-    compactor: TheCompactor,
-    closed: Closed = False,  # noqa: FBT002  # a parameter of the URL
-) -> Answer:
+async def run(compactor: TheCompactor, *, closed: Closed = False) -> Answer:
     """Do all that is due; answers with what was done, when it is done."""
     done = await compactor.run(closed=closed)
     return json_answer({"days": _shown(done), "set_aside": _aside(compactor)})

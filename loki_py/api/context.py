@@ -6,6 +6,7 @@ from urllib.parse import urlencode
 
 from prometheus_client import CollectorRegistry
 from starlette.requests import HTTPConnection
+from starlette.responses import PlainTextResponse
 
 from loki_py.api.access import Access, Caller, Gate, Guard
 from loki_py.api.audit import AdminCall, AuditLog
@@ -28,7 +29,7 @@ REFUSED = {401, 403}
 """Statuses of requests that are refused for lack of rights."""
 
 RECHECK_S = 1.0
-"""How often it is asked whether who was let in still would be."""
+"""How often the token of a long answer, such as a tail, is checked again."""
 
 _PUSHES = Gate(Access.WRITE)
 
@@ -55,7 +56,7 @@ class ApiContext:
     headers: Headers = ()
 
     def caller_of(self, headers: RawHeaders, gate: Gate) -> Caller:
-        """Return who asks.
+        """Return the caller and the tenant of a request.
 
         All requests pass here: pushes, queries, tails and OTLP over gRPC.
 
@@ -83,11 +84,10 @@ class ApiContext:
         status: int,
         parameters: object,
     ) -> None:
-        """Tell the audit log where it wants to know.
+        """Write admin calls and refused requests to the audit log.
 
         Args:
-            parameters: of the URL and of a form; as text they are what a URL has.
-                They are printed only if the audit log wants them.
+            parameters: of the URL and the form; turned into text only if it is logged.
         """
         is_refused = self.guard is not None and status in REFUSED
         if gate.access is not Access.ADMIN and not is_refused:
@@ -112,11 +112,7 @@ class ApiContext:
             self.audit.note(call)
 
     def note_refused(self, call: AdminCall, *, authorization: str, org_id: str) -> None:
-        """Log a refused request with the name of its caller.
-
-        Args:
-            org_id: the tenant header.
-        """
+        """Log a refused request with its caller's name and its tenant header."""
         if self.guard is None or call.status not in REFUSED:
             return
         call.who = self.guard.name_of(authorization)
@@ -131,7 +127,7 @@ class ApiContext:
 
 @dataclass(slots=True)
 class StandingRight:
-    """The right to an answer that lasts: it ends when the caller's token does."""
+    """Ends a long answer when its caller's token expires or is revoked."""
 
     headers: RawHeaders
     gate: Gate
@@ -139,11 +135,10 @@ class StandingRight:
     _next_ns: int = 0
 
     def __post_init__(self) -> None:
-        """The caller was let in just now."""
         self._next_ns = self._now_ns() + int(RECHECK_S * NS_PER_S)
 
     def check(self) -> None:
-        """Look again, once in a while, whether the caller would be let in.
+        """Check the caller's token again if RECHECK_S have passed.
 
         Raises: AccessDenied, TenantInvalid.
         """
@@ -170,3 +165,7 @@ class Process:
     lifecycle: Lifecycle
     log_level: LogLevel
     flush: Callable[[], Awaitable[None]]
+
+    def readiness(self) -> PlainTextResponse:
+        reason = self.lifecycle.reason_not_ready()
+        return PlainTextResponse(reason or "ready\n", 503 if reason else 200)

@@ -1,9 +1,9 @@
 """Routes about delete requests, with Loki's texts and order of checks."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Annotated, Any
+from typing import Annotated
 
 from fastapi import APIRouter, Depends, Query
 from starlette.responses import Response
@@ -13,7 +13,7 @@ from loki_py.api.encode import encode_json
 from loki_py.api.parameters import LogQl, parse_time
 from loki_py.api.requests import LokiRequest, parameters_of
 from loki_py.api.route import LokiRoute
-from loki_py.config.units import NS_PER_S
+from loki_py.config.units import NS_PER_S, parse_duration_ns
 from loki_py.deletion.requests import ListedRequest, deleting_query, has_filter
 from loki_py.deletion.service import Deletions
 from loki_py.errors import RequestRejected, ValidationFailed
@@ -22,7 +22,6 @@ from loki_py.logql.literals import print_go_duration
 _NS_PER_MS = 1_000_000
 _SECONDS = re.compile(r"[0-9]{10}")
 _INTERVAL = re.compile(r"(?:(\d{1,9})h)?(?:(\d{1,9})m)?(?:(\d{1,9})s)?", re.ASCII)
-_UNITS_S = (3_600, 60, 1)
 _ID_HEADER = "X-Delete-Request-ID"
 
 
@@ -100,10 +99,7 @@ async def create(
 
 @router.api_route("/loki/api/v1/delete", methods=["DELETE"])
 async def cancel(
-    tenant: Tenant,
-    deletions: Requests,
-    request_id: RequestId = "",
-    force: Force = "",
+    tenant: Tenant, deletions: Requests, request_id: RequestId = "", force: Force = ""
 ) -> Response:
     """Cancel a delete request."""
     with http_errors():
@@ -146,10 +142,7 @@ def _time_of(text: str, name: str) -> int:
 
 def _check_interval(text: str, length_ns: int, longest_ns: int) -> None:
     """Refuse an interval that Loki refuses."""
-    found = _INTERVAL.fullmatch(text)
-    counts: Sequence[Any] = found.groups() if found else ()
-    pairs = zip(counts, _UNITS_S, strict=False)
-    interval_ns = sum(int(count or 0) * unit_s for count, unit_s in pairs) * NS_PER_S
+    interval_ns = parse_duration_ns(text) if _INTERVAL.fullmatch(text) else 0
     if not interval_ns:
         raise ValidationFailed(
             "invalid max_interval: valid time units are 's', 'm', 'h'"
@@ -172,7 +165,7 @@ def _shown(each: ListedRequest) -> dict[str, object]:
         "start_time": _seconds(request.start_ns),
         "end_time": _seconds(request.end_ns - 1),
         "query": request.query,
-        "status": each.status,
+        "status": each.state.name.lower(),
         "created_at": _seconds(request.created_ns),
         "user_id": "",
     }

@@ -65,17 +65,14 @@ def failure_of(error: BaseException) -> Failure:
             return Failure(error.status, TIMEOUT_TEXT)
         case RequestRejected() | Unavailable():
             headers = (*TEXT_HEADERS, *_more_headers_of(error))
-            return Failure(
-                error.status,
-                str(error),
-                is_ours=isinstance(error, Unavailable),
-                headers=headers,
-            )
+            is_ours = isinstance(error, Unavailable)
+            return Failure(error.status, str(error), is_ours, headers)
         case HTTPException():
             more = tuple((error.headers or {}).items())
             return Failure(error.status_code, error.detail, headers=TEXT_HEADERS + more)
         case BaseExceptionGroup():
-            return _failure_of_many([failure_of(one) for one in error.exceptions])
+            # The first that is the caller's fault, otherwise the first of all.
+            return min(map(failure_of, error.exceptions), key=lambda f: f.status >= 500)
         case _:
             return Failure(500, INTERNAL_TEXT, is_ours=True, is_unforeseen=True)
 
@@ -93,11 +90,3 @@ def _more_headers_of(error: LokiError) -> Headers:
             return (("retry-after", str(RETRY_AFTER_S)),)
         case _:
             return ()
-
-
-def _failure_of_many(failures: list[Failure]) -> Failure:
-    """Return the first failure that is the caller's fault, otherwise the first."""
-    for failure in failures:
-        if failure.status < 500:
-            return failure
-    return failures[0]

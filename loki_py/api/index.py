@@ -59,12 +59,7 @@ DRILLDOWN_LIMITS = (
 router = APIRouter(prefix="/loki/api/v1", route_class=LokiRoute)
 
 
-def parse_names(text: str) -> tuple[str, ...]:
-    return tuple(name.strip() for name in text.split(",") if name.strip())
-
-
 def parse_aggregation(text: str) -> str:
-    """Return by what volumes are summed: `series` or `labels`."""
     if text not in {"", "series", "labels"}:
         raise ValidationFailed("invalid aggregation option")
     return text or "series"
@@ -98,7 +93,8 @@ async def volume_request(
     targets: Targets = "",
     by: Aggregation = "series",
 ) -> VolumeRequest:
-    return VolumeRequest(query, *times, limit, parse_names(targets), by == "labels")
+    names = tuple(filter(None, map(str.strip, targets.split(","))))
+    return VolumeRequest(query, *times, limit, names, by == "labels")
 
 
 async def fields_request(
@@ -220,10 +216,6 @@ def _shown_field(name: str, each: Field) -> dict[str, Any]:
 
 
 async def counted_patterns(request: LokiRequest) -> PatternQuerier:
-    """Return what answers queries for patterns.
-
-    Raises: RequestRejected if this process does not count them.
-    """
     patterns: PatternQuerier | None = request.app.state.patterns
     if patterns is None:
         raise RequestRejected("not found", status=404)
@@ -242,11 +234,7 @@ async def select_patterns(
     step_ns = parse_step(step, times.end_ns - times.start_ns)
     [matchers] = matcher_groups((query,))
     found = await patterns.select(
-        tenant,
-        matchers,
-        start_ns=times.start_ns,
-        end_ns=times.end_ns,
-        step_ns=step_ns,
+        tenant, matchers, start_ns=times.start_ns, end_ns=times.end_ns, step_ns=step_ns
     )
     shown = [
         {

@@ -14,7 +14,7 @@ from loki_py.errors import ValidationFailed
 from loki_py.querier.requests import MetadataRequest
 
 SELECTORS_MAX = 200
-"""Of one request for series: each is looked up by itself."""
+"""The most selectors in a request for series; each costs a look-up."""
 
 router = APIRouter(route_class=LokiRoute)
 

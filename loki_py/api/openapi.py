@@ -1,4 +1,4 @@
-"""The API's description: FastAPI's, with what the way in asks for and with pushes."""
+"""The OpenAPI document: FastAPI's, plus tenants, tokens and the push routes."""
 
 import warnings
 from typing import Any
@@ -50,7 +50,7 @@ def _completed(described: dict[str, Any], api: FastAPI) -> dict[str, Any]:
 
 
 def _security_of(access: Access) -> list[dict[str, list[str]]]:
-    """Return who is let in: everybody with security off, else who has the scope."""
+    """Return the alternatives: nothing if security is off, else a token's scope."""
     scopes = [] if access is Access.KNOWN else [access.value]
     return [{}, {"token": scopes}, {"password": scopes}]
 

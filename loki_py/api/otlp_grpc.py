@@ -8,17 +8,15 @@ gRPC is imported after the start, so that the start does not take longer.
 """
 
 import asyncio
-import contextlib
 import importlib
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import quote
 
 from loki_py.api.audit import AdminCall
 from loki_py.api.bodies import Holding
-from loki_py.api.context import ApiContext
 from loki_py.api.errors import RETRY_AFTER_S, Failure, failure_of
 from loki_py.api.push import Acceptor, PushedBody, note_failure
 from loki_py.config.schema import OtlpConfig, ServerConfig
@@ -87,35 +85,28 @@ class OtlpCalls:
     throttle: Throttle = field(default_factory=Throttle)
 
     async def export(
-        self,
-        metadata: Sequence[tuple[str, str | bytes]],
-        read: ReadMessage,
-        *,
-        client: str = "",
+        self, metadata: Sequence[tuple[str, Any]], read: ReadMessage, *, client: str
     ) -> ExportAnswer:
-        """Return the answer to one call. The caller is checked before the body is read.
-
-        Args:
-            client: the address that the call came from.
-        """
+        """Answer a call from this address; the caller is checked before `read`."""
+        headers = [(name, text) for name, text in metadata if isinstance(text, str)]
         context = self.acceptor.context
         started_ns = context.clock.monotonic_ns()
-        status = 200
+        status, answer = 200, ExportAnswer(OK, b"")
         try:
             with context.metrics.in_flight(METHOD, ROUTE):
-                answer = await self._accept(metadata, read)
+                await self._accept(headers, read)
         except Exception as error:  # noqa: BLE001  # every failure has an answer
             failure = failure_of(error)
             answer = answer_of(failure, error)
             if answer.code != OK:
                 status = failure.status
-            _note_refused(metadata, context, client=client, status=status)
+            context.note_refused(
+                AdminCall(client=client, method=METHOD, route=ROUTE, status=status),
+                authorization=dict(headers).get("authorization", ""),
+                org_id=dict(headers).get("x-scope-orgid", ""),
+            )
             note_failure(
-                failure,
-                error,
-                context,
-                event="export failed",
-                throttle=self.throttle,
+                failure, error, context, event="export failed", throttle=self.throttle
             )
         context.metrics.observe(
             method=METHOD,
@@ -125,17 +116,10 @@ class OtlpCalls:
         )
         return answer
 
-    async def _accept(
-        self, metadata: Sequence[tuple[str, str | bytes]], read: ReadMessage
-    ) -> ExportAnswer:
+    async def _accept(self, headers: list[tuple[str, str]], read: ReadMessage) -> None:
         context = self.acceptor.context
         context.check_running()
-        headers = [
-            (name.encode(), value.encode())
-            for name, value in metadata
-            if isinstance(value, str)
-        ]
-        tenant = context.tenant_of_push(headers)
+        tenant = context.tenant_of_push([(n.encode(), v.encode()) for n, v in headers])
 
         async def read_pushed(holding: Holding) -> PushedBody:
             message = await read(tenant)
@@ -143,22 +127,6 @@ class OtlpCalls:
             return PushedBody(message, PROTO_TYPE, encoding_of(message))
 
         await self.acceptor.take(tenant, read_pushed)
-        return ExportAnswer(OK, b"")
-
-
-def _note_refused(
-    metadata: Sequence[tuple[str, str | bytes]],
-    context: ApiContext,
-    *,
-    client: str,
-    status: int,
-) -> None:
-    shown = {name: value for name, value in metadata if isinstance(value, str)}
-    context.note_refused(
-        AdminCall(client=client, method=METHOD, route=ROUTE, query="", status=status),
-        authorization=shown.get("authorization", ""),
-        org_id=shown.get("x-scope-orgid", ""),
-    )
 
 
 def encoding_of(message: bytes) -> str:
@@ -175,7 +143,12 @@ def answer_of(failure: Failure, error: Exception) -> ExportAnswer:
     """Return the answer to a call that raised `error`."""
     if failure.status == NO_RECORDS_STATUS:
         return ExportAnswer(OK, b"")
-    if _is_partial(error):
+    if (
+        isinstance(error, RequestRejected)
+        and error.status == 400
+        and error.entries_refused
+        and error.entries_stored
+    ):
         message = encode_export_response(
             rejected_count=error.entries_refused, text=failure.text
         )
@@ -183,7 +156,11 @@ def answer_of(failure: Failure, error: Exception) -> ExportAnswer:
     code = UNAVAILABLE if failure.status >= 500 else INVALID_ARGUMENT
     code = _CODES.get(failure.status, code)
     text = cut_for_trailers(failure.text)
-    retry_ns = _retry_after_ns(failure, error)
+    retry_ns = None
+    if isinstance(error, IngestionRateExceeded):
+        retry_ns = error.retry_after_ns
+    elif failure.status == 429 or failure.status >= 500:
+        retry_ns = RETRY_AFTER_S * NS_PER_S
     return ExportAnswer(
         code, encode_status(text, code=code, retry_after_ns=retry_ns), text
     )
@@ -206,25 +183,7 @@ def cut_for_trailers(text: str) -> str:
     return text
 
 
-def _is_partial(error: Exception) -> TypeGuard[RequestRejected]:
-    """Return whether only some records are invalid and the others are stored."""
-    return (
-        isinstance(error, RequestRejected)
-        and error.status == 400
-        and error.entries_refused > 0
-        and error.entries_stored > 0
-    )
-
-
-def _retry_after_ns(failure: Failure, error: Exception) -> int | None:
-    """Return when to retry, None if that does not help."""
-    if isinstance(error, IngestionRateExceeded):
-        return error.retry_after_ns
-    if failure.status == 429 or failure.status >= 500:
-        return RETRY_AFTER_S * NS_PER_S
-    return None
-
-
+@dataclass(slots=True)
 class OtlpGrpc:
     """The listener for OTLP over gRPC, as a service that starts last.
 
@@ -232,25 +191,21 @@ class OtlpGrpc:
     later.
 
     Attributes:
-        port: that of the settings, or the free one that was chosen.
+        port: the one that it listens on, once it does.
     """
 
-    def __init__(
-        self,
-        calls: OtlpCalls,
-        settings: OtlpConfig,
-        server: ServerConfig,
-        certificates: ServerCertificates | None,
-    ) -> None:
-        self._calls = calls
-        self._settings = settings
-        self._certificates = certificates
-        self._calls_max = server.grpc_calls_max
-        self._address = settings.grpc_listen_address or server.http_listen_address
-        self.port = settings.grpc_listen_port
-        self._listener: GrpcListener | None = None
-        self._starting: asyncio.Task[None] | None = None
-        self._trouble = ""
+    calls: OtlpCalls
+    settings: OtlpConfig
+    server: ServerConfig
+    certificates: ServerCertificates | None
+    port: int = 0
+    _listener: "GrpcListener | None" = None
+    _starting: asyncio.Task[None] | None = None
+    _trouble: str = ""
+
+    @property
+    def address(self) -> str:
+        return self.settings.grpc_listen_address or self.server.http_listen_address
 
     def reason_not_ready(self) -> str | None:
         """Return why a port in the settings does not accept calls, None if it does."""
@@ -261,19 +216,19 @@ class OtlpGrpc:
 
         Raises: NotReady if a port that the settings name is in use.
         """
+        self.port = self.settings.grpc_listen_port
         try:
-            _check_free(self._address, self.port)
+            _check_free(self.address, self.port)
         except OSError as error:
             self._give_up(error.strerror or str(error))
-            if self._settings.is_port_given:
+            if self.settings.is_port_given:
                 raise NotReady(self._trouble) from None
             self._trouble = ""
             return
         self._starting = asyncio.create_task(self._listen(), name="otlp-grpc")
 
     async def stop(self) -> None:
-        if self._starting is not None:
-            await self._starting
+        await self.listening()
         if self._listener is not None:
             await self._listener.stop()
 
@@ -286,26 +241,21 @@ class OtlpGrpc:
         module: Any = await asyncio.to_thread(
             importlib.import_module, "loki_py.api.otlp_grpc_server"
         )
-        listener: GrpcListener = module.GrpcListener(
-            self._calls,
-            certificates=self._certificates,
-            message_bytes_max=self._settings.message_bytes_max,
-            calls_max=self._calls_max,
-        )
+        listener: GrpcListener = module.GrpcListener(self)
         try:
-            self.port = await listener.start(self._address, self.port)
+            self.port = await listener.start()
         except NotReady as error:
             self._give_up(str(error))
             return
         self._listener = listener
-        _log.info("listening for OTLP over gRPC", address=self._address, port=self.port)
+        _log.info("listening for OTLP over gRPC", address=self.address, port=self.port)
 
     def _give_up(self, why: str) -> None:
         self._trouble = (
-            f"OTLP over gRPC can not listen on {self._address}:{self.port}: "
+            f"OTLP over gRPC can not listen on {self.address}:{self.port}: "
             f"{why}; otlp.grpc_listen_port chooses another port, 0 none"
         )
-        tell = _log.error if self._settings.is_port_given else _log.warning
+        tell = _log.error if self.settings.is_port_given else _log.warning
         tell(self._trouble)
 
 
@@ -315,7 +265,7 @@ def _check_free(address: str, port: int) -> None:
     Raises: OSError if it is in use or the address is not ours.
     """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with contextlib.closing(socket.socket(family, socket.SOCK_STREAM)) as probe:
+    with socket.socket(family) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         probe.bind((address, port))
         probe.listen(1)

@@ -1,12 +1,11 @@
-"""The gRPC server behind `otlp_grpc`; the only module of the API with gRPC in it.
+"""The gRPC server behind `otlp_grpc`; the only module of the API that imports gRPC.
 
-gRPC's own decompression knows no bound on what comes out of a message, so it is
-switched off: messages arrive as they were sent, and are decompressed under the
-caps of every push. A caller is known before its message is read, and only so
-many are being read at once, fairly among tenants.
+gRPC's decompression has no size limit, so it is off: we decompress messages ourselves,
+under the limits of pushes. The caller is checked before its message is read, and a
+limited number of messages is read at once, shared fairly among tenants.
 
-gRPC's own bound on calls answers without saying that the call may be sent again,
-and exporters drop what it refuses. So calls are counted here.
+We also count calls ourselves: beyond gRPC's own limit, the answer does not say that the
+call may be repeated, so exporters would drop their logs.
 """
 
 import asyncio
@@ -17,10 +16,9 @@ from urllib.parse import unquote
 
 import grpc
 
-from loki_py.api.otlp_grpc import OK, SERVICE, OtlpCalls
+from loki_py.api.otlp_grpc import OK, SERVICE, OtlpGrpc
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
 from loki_py.model.tenant_shares import Shares
-from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.tenant_turns import TenantTurns
 
 READS_MAX = 32
@@ -39,27 +37,16 @@ _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 
 class GrpcListener:
-    """Serves OTLP calls on one port.
+    """Serves OTLP calls on the port of a service."""
 
-    Args:
-        certificates: None for plain text; else of every handshake, the newest.
-    """
-
-    def __init__(
-        self,
-        calls: OtlpCalls,
-        *,
-        certificates: ServerCertificates | None,
-        message_bytes_max: int,
-        calls_max: int,
-    ) -> None:
-        self._calls = calls
-        self._certificates = certificates
+    def __init__(self, service: OtlpGrpc) -> None:
+        self._service = service
+        calls_max = service.server.grpc_calls_max
         self._reads = TenantTurns(Shares(READS_MAX))
         self._at_work = Shares(calls_max)
         self._server: Any = grpc.aio.server(
             options=[
-                ("grpc.max_receive_message_length", message_bytes_max),
+                ("grpc.max_receive_message_length", service.settings.message_bytes_max),
                 ("grpc.per_message_decompression", 0),
                 ("grpc.so_reuseport", 0),
                 ("grpc.keepalive_permit_without_calls", 1),
@@ -74,17 +61,18 @@ class GrpcListener:
             (grpc.method_handlers_generic_handler(SERVICE, {"Export": method}),)
         )
 
-    async def start(self, address: str, port: int) -> int:
+    async def start(self) -> int:
         """Listen, and return the port.
 
-        Raises: NotReady where the port is taken.
+        Raises: NotReady if the port is taken.
         """
+        address, port = self._service.address, self._service.port
         where = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
         try:
-            if self._certificates is None:
+            if self._service.certificates is None:
                 bound = self._server.add_insecure_port(where)
             else:
-                credentials = self._certificates.grpc_credentials()
+                credentials = self._service.certificates.grpc_credentials()
                 bound = self._server.add_secure_port(where, credentials)
         except RuntimeError as error:
             raise NotReady(str(error)) from None
@@ -104,17 +92,14 @@ class GrpcListener:
                 ended.callback(self._at_work.give, tenant, 1)
                 return await self._read(tenant, call)
 
-            answer = await self._calls.export(metadata, read, client=client)
+            answer = await self._service.calls.export(metadata, read, client=client)
         if answer.code != OK and not call.done():
             details = ((STATUS_KEY, answer.message),)
             await call.abort(_CODES[answer.code], answer.text, details)
         return answer.message
 
     def _begin(self, tenant: str) -> None:
-        """Count a call of the tenant.
-
-        Raises: Overloaded where it has its share of them at work.
-        """
+        """Count a call; raise Overloaded if the tenant has used up its share."""
         if not self._at_work.take(tenant, 1):
             count, most = self._at_work.taken + 1, self._at_work.total
             if count <= most:
@@ -126,7 +111,7 @@ class GrpcListener:
     async def _read(self, tenant: str, call: Call) -> bytes:
         """Return the message of a call.
 
-        Raises: ValidationFailed where there is none, Overloaded where it does
+        Raises: ValidationFailed if there is none, Overloaded if it does
         not come in time, ClientGone.
         """
         try:

@@ -1,4 +1,4 @@
-"""The frame of the pages that people open in a browser: one look for all. Pure."""
+"""HTML for the status pages. Pure."""
 
 from html import escape
 
@@ -14,11 +14,7 @@ _STYLE = (
 
 
 def page_of(title: str, body: str) -> str:
-    """Return the page.
-
-    Args:
-        body: HTML, in which texts of users are escaped.
-    """
+    """Return the page around `body`, which is HTML with users' texts escaped."""
     return (
         "<!doctype html><html lang=en><head><meta charset=utf-8>"
         f"<title>{escape(title)}</title><style>{_STYLE}</style></head><body>"

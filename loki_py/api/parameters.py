@@ -7,7 +7,8 @@ depends on another, as the start on the end, both are read by a dependency.
 
 import math
 import re
-from datetime import UTC, datetime, timedelta, timezone
+from contextlib import suppress
+from datetime import datetime
 from typing import Annotated, Literal, NamedTuple
 
 from fastapi import Depends, Query
@@ -33,14 +34,12 @@ _FLOAT = re.compile(
     re.IGNORECASE,
 )
 _RFC3339 = re.compile(
-    r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:[.,](\d+))?"
-    r"(?:(Z)|([+-])(\d\d):(\d\d))",
-    re.ASCII,
+    r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 
 
 def parse_tags(header: str) -> dict[str, str]:
-    """Return the tags of `X-Query-Tags: name=value,…`; what is no tag is left out."""
+    """Return the tags of `X-Query-Tags: name=value,…`; other parts are ignored."""
     pairs = (part.partition("=") for part in header.split(","))
     return {
         name.strip().lower(): value.strip()
@@ -67,38 +66,19 @@ def parse_time(text: str, *, default_ns: int) -> int:
     if _INTEGER.fullmatch(text):
         number = _int64_of(text, "strconv.ParseInt")
         return _clamped(number * NS_PER_S) if len(text) <= 10 else number
-    moment_ns = _parse_rfc3339(text)
-    if moment_ns is None:
-        raise ValidationFailed(
-            f"strconv.ParseInt: parsing {quote(text)}: invalid syntax"
-        )
-    return moment_ns
+    if found := _RFC3339.fullmatch(text):
+        with suppress(ValueError):
+            whole_ns = unix_ns_of(datetime.fromisoformat(found[1] + found[3]))
+            return _clamped(whole_ns + int((found[2] or "")[:9].ljust(9, "0")))
+    raise ValidationFailed(f"strconv.ParseInt: parsing {quote(text)}: invalid syntax")
 
 
 def _int64_of(digits: str, parser: str) -> int:
-    # Python refuses to convert thousands of digits, and so does 64 bits.
+    # `int` refuses thousands of digits, which would be out of range anyway.
     number = int(digits) if len(digits) <= 40 else INT64_MAX + 1
     if INT64_MIN <= number <= INT64_MAX:
         return number
     raise ValidationFailed(f"{parser}: parsing {quote(digits)}: value out of range")
-
-
-def _parse_rfc3339(text: str) -> int | None:
-    found = _RFC3339.fullmatch(text)
-    if found is None:
-        return None
-    offset = UTC
-    if found[9]:
-        ahead = timedelta(hours=int(found[10]), minutes=int(found[11]))
-        if ahead >= timedelta(hours=24):
-            return None
-        offset = timezone(ahead if found[9] == "+" else -ahead)
-    try:
-        moment = datetime(*(int(found[i]) for i in range(1, 7)), tzinfo=offset)  # type: ignore[arg-type,misc]
-        moment_ns = unix_ns_of(moment)
-    except (ValueError, OverflowError):
-        return None
-    return _clamped(moment_ns + int((found[7] or "0")[:9].ljust(9, "0")))
 
 
 def _clamped(time_ns: int) -> int:
@@ -133,7 +113,6 @@ def parse_seconds_or_duration(text: str) -> int:
 
 
 def parse_limit(text: str, *, default: int = LIMIT_DEFAULT) -> int:
-    """Return a positive number of entries."""
     if not text:
         return default
     limit = parse_integer(text)
@@ -143,10 +122,20 @@ def parse_limit(text: str, *, default: int = LIMIT_DEFAULT) -> int:
 
 
 def parse_integer(text: str) -> int:
-    """Return a whole number."""
     if not _INTEGER.fullmatch(text):
         raise ValidationFailed(f"strconv.Atoi: parsing {quote(text)}: invalid syntax")
     return _int64_of(text, "strconv.Atoi")
+
+
+def switch(name: str, *, default: bool) -> BeforeValidator:
+    """Return the parser of a parameter that is `true` or `false`."""
+
+    def parse(text: str) -> bool:
+        if text not in {"", "true", "false"}:
+            raise ValidationFailed(f"{name} is {text!r}; it is true or false")
+        return text == "true" if text else default
+
+    return BeforeValidator(parse)
 
 
 def parse_direction(text: str) -> str:

@@ -51,7 +51,7 @@ class LokiRequest(Request):
         caller: who sent it, once that is known.
         right: ends the answer when the caller has no right to it any more.
         holding: the memory that its answer takes.
-        asker: what threads work for.
+        asker: accounts the work of threads to its tenant.
     """
 
     parameters = Parameters()
@@ -102,7 +102,7 @@ class LokiRequest(Request):
 def parameters_of(query: str, form: bytes = b"") -> Parameters:
     """Return the parameters of a form body, and behind them those of a URL's query.
 
-    Raises: ValidationFailed where an escape is broken.
+    Raises: ValidationFailed if an escape is broken.
     """
     pairs: list[tuple[str, str]] = []
     for text in filter(None, (form.decode("utf-8", "replace"), query)):

@@ -1,14 +1,13 @@
 """Routes for a cluster: its rings, and the shutdown of an ingester."""
 
-from functools import partial
 from typing import Annotated, Protocol
 
 from fastapi import APIRouter, Query
-from pydantic import BeforeValidator
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 
 from loki_py.api.answers import Answer
 from loki_py.api.dependencies import component
+from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
 from loki_py.api.ring_pages import Rings, ring_html, ring_json
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
@@ -19,8 +18,7 @@ actions = APIRouter(route_class=ActionRoute)
 
 
 class ShutdownService(Protocol):
-    @property
-    def is_prepared(self) -> bool: ...
+    is_prepared: bool
 
     def prepare(self, *, wanted: bool) -> None: ...
 
@@ -74,30 +72,21 @@ for _name in ("distributor", "compactor", "ruler"):
     _show_ring(_name, f"/{_name}/ring")
 
 
-def parse_flag(name: str, text: str) -> bool:
-    """Return the value of a switch, which is on by default."""
-    if text not in {"", "true", "false"}:
-        raise ValidationFailed(f"{name} is {text!r}; it is true or false")
-    return text != "false"
-
-
 Flush = Annotated[
     bool,
-    BeforeValidator(partial(parse_flag, "flush")),
+    switch("flush", default=True),
     Query(description="Flush everything first. Default: true."),
 ]
 Terminate = Annotated[
     bool,
-    BeforeValidator(partial(parse_flag, "terminate")),
+    switch("terminate", default=True),
     Query(description="End the process afterwards. Default: true."),
 ]
 
 
 @actions.api_route("/ingester/shutdown", methods=GET_POST, status_code=204)
 async def shut_down(
-    service: Leaving,
-    flush: Flush = True,  # noqa: FBT002  # a parameter of the URL
-    terminate: Terminate = True,  # noqa: FBT002  # a parameter of the URL
+    service: Leaving, *, flush: Flush = True, terminate: Terminate = True
 ) -> Response:
     """Stop accepting pushes, flush everything, leave the ring."""
     await service.shut_down(flush=flush, terminate=terminate)

@@ -4,8 +4,9 @@ The JSON has the fields that Loki answers to `Accept: application/json`, and som
 ours. Pure.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from html import escape
+from operator import itemgetter
 from typing import Any, Protocol
 
 import msgspec
@@ -13,27 +14,20 @@ import msgspec
 from loki_py.api.pages import page_of
 from loki_py.config.units import print_duration, print_time
 from loki_py.model.values import dataclass
-from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.ring.desc import InstanceState, RingDesc
 from loki_py.ring.tokens import shares_of
 
 UNHEALTHY = "UNHEALTHY"
-ACTIVE = InstanceState.ACTIVE.value
 _NS_PER_MS = 1_000_000
-_COLUMNS = (
-    "Instance",
-    "Zone",
-    "State",
-    "Address",
-    "Registered",
-    "Heartbeat age",
-    "Tokens",
-    "Share",
-    "",
-)
 _FORGET = (
     "<p><b>Forget</b> removes an instance that is gone for good and has lost its disk."
     " Queries no longer wait for it. One that still runs registers again.</p>"
 )
+
+_AWAY = (
+    "<p><b>The key-value store is out of reach; this is its last known state.</b></p>"
+)
+_BUTTON = '<form method=post><button name=forget value="{}">Forget</button></form>'
 
 
 class RingView(Protocol):
@@ -43,9 +37,7 @@ class RingView(Protocol):
     @property
     def is_away(self) -> bool: ...
 
-    async def forget(self, instance_id: str) -> None:
-        """Remove an instance."""
-        ...
+    async def forget(self, instance_id: str) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,41 +53,39 @@ class Rings:
     heartbeat_ns_max: int
 
 
-class RingMember(msgspec.Struct):
-    """One instance in JSON.
-
-    Attributes:
-        ownership: the share of streams that it owns first.
-    """
-
-    id: str
-    state: str
-    address: str
-    timestamp: str
-    registered_timestamp: str
-    zone: str
-    tokens: Sequence[int]
-    heartbeat_age_ms: int
-    ownership: float
-
-
-class RingAnswer(msgspec.Struct):
-    shards: list[RingMember]
-    now: str
-
-
-def members_of(ring: RingDesc, *, heartbeat_ns_max: int) -> list[RingMember]:
-    """Return the instances by id; UNHEALTHY if the last heartbeat is too old."""
+def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:
+    """Yield the instances by id; `ownership` is the share of streams one owns first."""
     shares = shares_of({n: i.tokens for n, i in ring.instances.items()})
-    return [
-        _member_of(ring, ring.instances[name], shares[name], heartbeat_ns_max)
-        for name in sorted(ring.instances)
-    ]
+    for name, instance in sorted(ring.instances.items()):
+        healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
+        yield {
+            "id": name,
+            "state": instance.state.value if healthy else UNHEALTHY,
+            "address": instance.address,
+            "timestamp": print_time(instance.heartbeat_ns),
+            "registered_timestamp": print_time(instance.registered_ns),
+            "zone": instance.zone,
+            "tokens": instance.tokens,
+            "heartbeat_age_ms": (ring.as_of_ns - instance.seen_ns) // _NS_PER_MS,
+            "ownership": round(shares[name], 6),
+        }
 
 
 def ring_json(ring: RingDesc, *, heartbeat_ns_max: int, now_ns: int) -> bytes:
-    members = members_of(ring, heartbeat_ns_max=heartbeat_ns_max)
-    return msgspec.json.encode(RingAnswer(members, print_time(now_ns)))
+    members = list(_members_of(ring, heartbeat_ns_max))
+    return msgspec.json.encode({"shards": members, "now": print_time(now_ns)})
+
+
+_COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
+    "Instance": itemgetter("id"),
+    "Zone": itemgetter("zone"),
+    "State": itemgetter("state"),
+    "Address": itemgetter("address"),
+    "Registered": itemgetter("registered_timestamp"),
+    "Heartbeat age": lambda each: print_duration(each["heartbeat_age_ms"] * _NS_PER_MS),
+    "Tokens": lambda each: str(len(each["tokens"])),
+    "Share": lambda each: f"{each['ownership']:.2%}",
+}
 
 
 def ring_html(
@@ -110,16 +100,11 @@ def ring_html(
 
     ACTIVE instances have no button, because they would register again.
     """
-    members = members_of(ring, heartbeat_ns_max=heartbeat_ns_max)
+    members = list(_members_of(ring, heartbeat_ns_max))
     count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"
-    heads = "".join(f"<th>{column}</th>" for column in _COLUMNS)
+    heads = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
     rows = "".join(_row_of(member) for member in members)
-    away = (
-        "<p><b>The key-value store is out of reach; this is its last known"
-        " state.</b></p>"
-        if store_is_away
-        else ""
-    )
+    away = _AWAY if store_is_away else ""
     return page_of(
         title,
         f"<p>{count} at {print_time(now_ns)}</p>{away}"
@@ -128,36 +113,8 @@ def ring_html(
     )
 
 
-def _member_of(
-    ring: RingDesc, instance: InstanceDesc, share: float, heartbeat_ns_max: int
-) -> RingMember:
-    healthy = ring.is_healthy(instance.instance_id, heartbeat_ns_max=heartbeat_ns_max)
-    return RingMember(
-        id=instance.instance_id,
-        state=instance.state.value if healthy else UNHEALTHY,
-        address=instance.address,
-        timestamp=print_time(instance.heartbeat_ns),
-        registered_timestamp=print_time(instance.registered_ns),
-        zone=instance.zone,
-        tokens=instance.tokens,
-        heartbeat_age_ms=(ring.as_of_ns - instance.seen_ns) // _NS_PER_MS,
-        ownership=round(share, 6),
-    )
-
-
-def _row_of(member: RingMember) -> str:
-    name = escape(member.id)
-    button = f'<form method=post><button name=forget value="{name}">Forget</button>'
-    cells: tuple[Any, ...] = (
-        name,
-        escape(member.zone),
-        member.state,
-        escape(member.address),
-        member.registered_timestamp,
-        print_duration(member.heartbeat_age_ms * _NS_PER_MS),
-        len(member.tokens),
-        f"{member.ownership:.2%}",
-        "" if member.state == ACTIVE else f"{button}</form>",
-    )
-    told = "".join(f"<td>{cell}</td>" for cell in cells)
-    return f"<tr class={member.state}>{told}</tr>"
+def _row_of(member: dict[str, Any]) -> str:
+    cells = "".join(f"<td>{escape(cell(member))}</td>" for cell in _COLUMNS.values())
+    is_active = member["state"] == InstanceState.ACTIVE.value
+    button = "" if is_active else _BUTTON.format(escape(member["id"]))
+    return f"<tr class={member['state']}>{cells}<td>{button}</td></tr>"

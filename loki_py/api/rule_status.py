@@ -1,10 +1,11 @@
 """The state of rules in the JSON of Prometheus's API, which Grafana reads. Pure."""
 
 from collections.abc import Collection, Iterable, Sequence
-from decimal import Decimal
 from functools import lru_cache
 from math import isfinite
 from typing import Any
+
+import numpy as np
 
 from loki_py.config.units import NS_PER_S, print_time
 from loki_py.errors import QueryInvalid
@@ -12,7 +13,8 @@ from loki_py.logql.literals import print_float
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
 from loki_py.ruler.alerts import Alert
-from loki_py.ruler.catalog import GroupStatus, RuleStatus
+from loki_py.ruler.catalog import GroupStatus
+from loki_py.ruler.group_run import RuleState
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.trial import TriedRule
 
@@ -57,12 +59,8 @@ def groups_shown(
 
 def alerts_shown(groups: Iterable[GroupStatus]) -> Sequence[dict[str, Any]]:
     """Return all alerts that are pending or firing."""
-    return [
-        _alert_shown(alert)
-        for group in sorted(groups, key=lambda each: each.named.place)
-        for rule in group.rules
-        for alert in rule.alerts
-    ]
+    in_order = sorted(groups, key=lambda each: each.named.place)
+    return [a for group in in_order for rule in group.rules for a in _active(rule)]
 
 
 def trial_shown(group: RuleGroup, rules: Sequence[TriedRule]) -> dict[str, Any]:
@@ -120,7 +118,7 @@ def _group_shown(
     }
 
 
-def _rule_shown(group: RuleGroup, rule: Rule, status: RuleStatus) -> dict[str, Any]:
+def _rule_shown(group: RuleGroup, rule: Rule, status: RuleState) -> dict[str, Any]:
     last = {
         "health": status.health,
         "lastError": status.error or "",
@@ -141,9 +139,13 @@ def _rule_shown(group: RuleGroup, rule: Rule, status: RuleStatus) -> dict[str, A
         **({"keepFiringFor": _seconds(keeps)} if keeps else {}),
         "labels": labels,
         "annotations": dict(sorted(rule.annotations.items())),
-        "alerts": [_alert_shown(alert) for alert in status.alerts],
+        "alerts": _active(status),
         **last,
     }
+
+
+def _active(rule: RuleState) -> list[dict[str, Any]]:
+    return [_alert_shown(alert) for alert in rule.alerts.values() if alert.is_active]
 
 
 def _alert_shown(alert: Alert) -> dict[str, Any]:
@@ -168,8 +170,7 @@ def _scientific(value: float) -> str:
     """Return a number as Go's FormatFloat(v, 'e', -1, 64) does."""
     if not isfinite(value):
         return print_float(value)
-    digits, _, power = f"{Decimal(repr(value)).normalize():e}".partition("e")
-    return f"{digits}e{int(power or 0):+03d}"
+    return np.format_float_scientific(value, trim="-")
 
 
 def _seconds(duration_ns: int) -> float:

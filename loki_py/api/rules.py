@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Annotated, Any
 from urllib.parse import unquote
 
@@ -37,7 +38,7 @@ router = APIRouter(route_class=LokiRoute)
 changes = APIRouter(route_class=TextRoute)
 
 trials = APIRouter(route_class=TextRoute)
-"""Nothing is changed by it, but it has a body."""
+"""Routes that read a body, but are there even if the API may not change rules."""
 
 Trials = Annotated[RuleTrials, component("rule_trials")]
 Rules = Annotated[RuleCatalog, component("rules")]
@@ -120,7 +121,7 @@ async def put(
             raise ValidationFailed(UNREADABLE) from None
         request.parameters = Parameters([("group", group.name)])  # for the audit log
         await rules.put(tenant, unquote(namespace), group)
-    return _accepted()
+    return _success(None, 202)
 
 
 @_at_both(changes.delete, "/{namespace}", status_code=202)
@@ -128,7 +129,7 @@ async def delete_namespace(tenant: Tenant, rules: Rules, namespace: str) -> Resp
     """Delete all groups of a namespace."""
     with http_errors():
         await rules.delete_namespace(tenant, unquote(namespace))
-    return _accepted()
+    return _success(None, 202)
 
 
 @_at_both(router.get, "/{namespace}/{group}")
@@ -144,7 +145,7 @@ async def delete(tenant: Tenant, rules: Rules, namespace: str, group: str) -> Re
     """Delete a group, if it is there."""
     with http_errors():
         await rules.delete(tenant, unquote(namespace), unquote(group))
-    return _accepted()
+    return _success(None, 202)
 
 
 @router.get("/prometheus/api/v1/rules")
@@ -160,12 +161,7 @@ async def statuses(
     kind = type.lower()
     if kind not in {"", "alert", "record"}:
         text = f'not supported value "{type}"'
-        told = {
-            "status": "error",
-            "data": None,
-            "errorType": "bad_data",
-            "error": text,
-        }
+        told = {"status": "error", "data": None, "errorType": "bad_data", "error": text}
         return Response(encode_json(told), 400, dict(TEXT_HEADERS))
     found = await asyncio.to_thread(
         groups_shown,
@@ -196,20 +192,12 @@ async def tried(
         raise ValidationFailed("the body is not UTF-8") from None
     groups = await asyncio.to_thread(read_groups, text)
     await asyncio.to_thread(check_groups, groups)
-    found = [
-        trial_shown(
-            group,
-            await trials.run(
-                tenant, group, start_ns=times.start_ns, end_ns=times.end_ns
-            ),
-        )
-        for group in groups
-    ]
+    run = partial(trials.run, tenant, start_ns=times.start_ns, end_ns=times.end_ns)
+    found = [trial_shown(group, await run(group)) for group in groups]
     return _success({"groups": found})
 
 
 async def _text_of(request: LokiRequest) -> str:
-    """Return the body."""
     body = await request.body()
     check_body_bytes(len(body), bytes_max=GROUP_BYTES_MAX)
     return body.decode()
@@ -247,7 +235,3 @@ def _yaml(text: str) -> Response:
 def _success(data: Mapping[str, Any] | None, status: int = 200) -> Response:
     told = {"status": "success", "data": data, "errorType": "", "error": ""}
     return Response(encode_json(told), status, media_type="application/json")
-
-
-def _accepted() -> Response:
-    return _success(None, 202)

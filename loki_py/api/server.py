@@ -11,21 +11,10 @@ from starlette.routing import BaseRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api import docs
-from loki_py.api.access import Access
 from loki_py.api.context import ApiContext
 from loki_py.api.front import not_found
 from loki_py.api.openapi import LokiApi
 from loki_py.api.route import Bounds, LokiRoute
-
-
-def about_logs(route: LokiRoute) -> bool:
-    """Return whether the first listener has a route if there is a second one."""
-    return route.gate.has_tenant or route.gate.access in {Access.OPEN, Access.KNOWN}
-
-
-def about_process(route: LokiRoute) -> bool:
-    """Return whether the second listener has a route."""
-    return not route.gate.has_tenant
 
 
 class Server:

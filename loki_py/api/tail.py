@@ -1,7 +1,7 @@
-"""Tails over a websocket: what is refused before it opens, frames, and its end.
+"""Tails over a websocket.
 
-Errors of the request are HTTP answers instead of the upgrade; what goes wrong
-later closes the socket with code 1011 and a text.
+An invalid request gets an HTTP error instead of the upgrade. A later error closes the
+socket with code 1011 and a text.
 """
 
 import asyncio
@@ -48,8 +48,6 @@ SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
 
 
 class SocketRoute(LokiRoute):
-    """A route that answers over a websocket."""
-
     takes_sockets = True
 
 
@@ -62,7 +60,6 @@ Tails = Annotated[TailQuerier, component("tails")]
 
 
 def parse_delay(text: str) -> int:
-    """Return the seconds that late entries are waited for."""
     delay_s = parse_integer(text or "0")
     if delay_s > DELAY_S_MAX:
         raise ValidationFailed(f"delay_for can't be greater than {DELAY_S_MAX}")
@@ -131,7 +128,6 @@ class Frames(Response):
         self.right = right
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Open the socket and serve it to its end."""
         with contextlib.suppress(OSError):  # the client has gone already
             await send({"type": "websocket.accept"})
             await _serve(self.tail, scope["path"], self.right, receive, send)
@@ -158,7 +154,7 @@ async def _serve(
 
 
 async def _lost(right: StandingRight) -> str:
-    """Return why the reader has no right to the tail any more, once that is so."""
+    """Wait until the reader's token is no longer valid; return the reason."""
     while True:
         await asyncio.sleep(RECHECK_S)
         try:
@@ -187,7 +183,7 @@ async def _send_frames(tail: Tail, path: str, send: Send) -> str:
 async def _send_text(text: str, send: Send) -> None:
     """Send a frame.
 
-    Raises: TailEnded where the reader does not take it, ClientGone.
+    Raises: TailEnded if the reader is too slow; ClientGone.
     """
     try:
         async with asyncio.timeout(SEND_S_MAX):

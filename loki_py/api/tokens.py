@@ -60,10 +60,7 @@ class TokenBook:
         Raises: ConfigInvalid; the tokens stay as they were.
         """
         try:
-            tokens = (
-                *self._fixed,
-                *parse_tokens(text_of(Path(self._path).read_bytes())),
-            )
+            tokens = self._fixed + parse_tokens(text_of(Path(self._path).read_bytes()))
             check_alone(tokens)
         except (OSError, ValueError, ConfigInvalid) as error:
             raise ConfigInvalid(f"{self._path}: {error}") from None
@@ -82,11 +79,7 @@ def principals_of(tokens: Iterable[TokenConfig]) -> Mapping[bytes, Principal]:
 
 @dataclass(frozen=True, slots=True)
 class _Key:
-    """One of the provider's public keys.
-
-    Attributes:
-        key_id: its name in tokens, "" if it has none.
-    """
+    """One of the provider's public keys; `key_id` is "" if it has no name."""
 
     key_id: str
     algorithms: frozenset[str]
@@ -146,26 +139,20 @@ class JwtVerifier:
         try:
             for key in self._keys_for(jwt.get_unverified_header(token)):
                 try:
-                    return self._claims_by(key, token)
+                    return jwt.decode(
+                        token,
+                        key.public,
+                        algorithms=sorted(key.algorithms),
+                        audience=self.config.audience,
+                        issuer=self.config.issuer or None,
+                        leeway=self.config.leeway_ns / NS_PER_S,
+                        options={"require": ["exp", "sub"]},
+                    )
                 except jwt.InvalidSignatureError as error:
                     refused = error  # another key may have signed it
         except jwt.PyJWTError as error:
             refused = error
         raise AccessDenied(f"token refused: {refused}", status=401) from None
-
-    def _claims_by(self, key: _Key, token: str) -> Mapping[str, Any]:
-        import jwt  # noqa: PLC0415  # see `_claims_of`
-
-        claims: Mapping[str, Any] = jwt.decode(
-            token,
-            key.public,
-            algorithms=sorted(key.algorithms),
-            audience=self.config.audience,
-            issuer=self.config.issuer or None,
-            leeway=self.config.leeway_ns / NS_PER_S,
-            options={"require": ["exp", "sub"]},
-        )
-        return claims
 
     def _keys_for(self, header: Mapping[str, Any]) -> Sequence[_Key]:
         """Return the keys that may have signed a token with this header.
@@ -176,7 +163,7 @@ class JwtVerifier:
         key_id = header.get("kid")
         named = [key for key in self._keys if key_id in {None, key.key_id}]
         found = named or [key for key in self._keys if not key.key_id]
-        return [key for key in found if header.get("alg") in key.algorithms]
+        return [key for key in found if str(header.get("alg")) in key.algorithms]
 
     def _principal_of(self, claims: Mapping[str, Any]) -> Principal:
         tenants = _texts_of(claims.get(self.config.tenants_claim), split=False)

@@ -1,14 +1,9 @@
-"""Wire what makes a process a member of a cluster: store of keys, rings, gRPC."""
+"""Construct what makes a process a member of a cluster: etcd, rings and gRPC."""
 
-import os
-import signal
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-from prometheus_client import CollectorRegistry
 
 from loki_py.api.ring_pages import RingView
 from loki_py.app.member_settings import address_of, index_lag_ns
@@ -19,16 +14,15 @@ from loki_py.app.membership import (
     QuerierMembership,
     RulerRing,
 )
-from loki_py.config.schema import Config
+from loki_py.app.parts import Hooks, Parts
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
 from loki_py.ingester.handover import NextOwner, Successors
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.service import Ingester
-from loki_py.kv.abc import KvStore
-from loki_py.model.components import EntrySink, ServedIngester
-from loki_py.model.values import dataclass
+from loki_py.kv.etcd import EtcdKv
+from loki_py.model.components import EntrySink
 from loki_py.querier.merge import distinct_units
 from loki_py.querier.query_shards import QueryShards, ShardCalls
 from loki_py.querier.replicated_feed import ReplicatedFeed
@@ -40,29 +34,14 @@ from loki_py.ring.holders import DataRing
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.lifecycle import ReadinessCheck, Service
-
-if TYPE_CHECKING:
-    from loki_py.transport.grpc_server import GrpcServer
-    from loki_py.transport.pool import IngesterPool
-
-
-@dataclass(frozen=True, slots=True)
-class KvClosing:
-    """Closes the store of keys at the end; it needs no start."""
-
-    kv: KvStore
-
-    async def start(self) -> None:
-        """Do nothing: the first call connects."""
-
-    async def stop(self) -> None:
-        await self.kv.close()
+from loki_py.transport.grpc_server import GrpcServer
+from loki_py.transport.ingester_calls import IngesterCalls
+from loki_py.transport.pool import IngesterPool
 
 
 class Cluster:
-    """The members of a cluster, as one process constructs its part of them.
+    """This process's view of the cluster, and its own places in the rings.
 
     Attributes:
         sink: all ingesters, for pushes.
@@ -70,77 +49,48 @@ class Cluster:
         feed: all ingesters, for tails.
         rings: by name, for their pages.
         membership: of our ingester, None where there is none.
-        compactors: the ring of compactors.
-        rulers: the ring of rulers.
     """
 
-    def __init__(
-        self,
-        config: Config,
-        instance_id: str,
-        clock: Clock,
-        registry: CollectorRegistry,
-        ingester: Ingester | None,
-    ) -> None:
-        self._config = config
-        self._clock = clock
-        self._own = OwnInstance(
-            instance_id, address_of(config), zone=config.common.ring.zone
-        )
-        self._kv = kv_of(config)
-        self._ring = DataRing(self._kv, self._settings("ingester"), clock=clock)
-        factor = config.common.replication_factor
-        local: dict[str, ServedIngester] = {}
-        if ingester is not None:
-            local[instance_id] = ingester
-        self._pool = _pool_of(config, clock, local)
-        self._sent = TransferCounters(registry, "sent")
-        self._replication = ReplicationMetrics(registry)
-        self.sink = self._sink(self._pool.client_of)
-        self.source = ReplicatedSource(
-            self._ring,
-            self._pool.client_of,
-            clock,
-            replication_factor=factor,
-            zone_aware=config.common.ring.zone_awareness_enabled,
-        )
-        self.feed = ReplicatedFeed(
-            self._ring,
-            self._pool.client_of,
-            replication_factor=factor,
-            zone_aware=config.common.ring.zone_awareness_enabled,
-        )
-        self.membership = None if ingester is None else self._member(ingester)
-        self._ingester = ingester
-        self._queriers = Member.of(config, "querier", instance_id, self._kv, clock)
-        self.compactors = CompactorRing.of(
-            config, "compactor", instance_id, self._kv, clock
-        )
-        self.rulers = RulerRing.of(config, "ruler", instance_id, self._kv, clock)
-        self._queriers_pool = _pool_of(config, clock, {})
+    def __init__(self, parts: Parts) -> None:
+        config, clock, own_id = parts.config, parts.clock, parts.instance_id
+        ring, factor = config.common.ring, config.common.replication_factor
+        self._config, self._clock, self._ingester = config, clock, parts.ingester
+        self._own = OwnInstance(own_id, address_of(config), zone=ring.zone)
+        self._settings = partial(RingSettings.of, ring, replication_factor=factor)
+        self.kv = kv = EtcdKv(ring.kvstore.etcd)
+        self._ring = DataRing(kv, self._settings(name="ingester"), clock=clock)
         self._distributors = RingWatcher(
-            self._kv, self._settings("distributor"), clock=clock
+            kv, self._settings(name="distributor"), clock=clock
         )
-
-    @property
-    def kv(self) -> KvStore:
-        return self._kv
-
-    @property
-    def rings(self) -> Mapping[str, RingView]:
-        return {
-            "ingester": self._ring,
+        self._queriers = Member.of(config, "querier", own_id, kv, clock)
+        self.compactors = CompactorRing.of(config, "compactor", own_id, kv, clock)
+        self.rulers = RulerRing.of(config, "ruler", own_id, kv, clock)
+        self._watchers = {
             "distributor": self._distributors,
             "compactor": self.compactors.watcher,
             "ruler": self.rulers.watcher,
         }
+        self.rings: Mapping[str, RingView] = {"ingester": self._ring, **self._watchers}
 
-    @property
-    def checks(self) -> list[ReadinessCheck]:
-        checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
+        pool = partial(
+            IngesterPool, config.ingester_client, clock=clock, compares=factor > 1
+        )
+        self._pool = pool(local={own_id: parts.ingester} if parts.ingester else {})
+        self._queriers_pool = pool(local={})
+        self._sent = TransferCounters(parts.registry, "sent")
+        self._replication = ReplicationMetrics(parts.registry)
+        client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
+        self.sink = self._sink(client_of)
+        self.source = ReplicatedSource(
+            self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
+        )
+        self.feed = ReplicatedFeed(
+            self._ring, client_of, replication_factor=factor, zone_aware=zones
+        )
+        self.membership = self._member(parts.ingester) if parts.ingester else None
+        self.checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
         if self.membership is not None:
-            checks.append(self.membership.reason_not_ready)
-        return checks
+            self.checks.append(self.membership.reason_not_ready)
 
     def services(self, roles: Collection[str]) -> dict[str, Service]:
         """Return what starts before any component does.
@@ -149,26 +99,19 @@ class Cluster:
             roles: the components; they join their rings themselves.
         """
         services: dict[str, Service] = {
-            "kv": KvClosing(self._kv),
+            "kv": Hooks(stop=self.kv.close),
             "ring": self._ring,
             "ingester-clients": self._pool,
         }
-        if "distributor" not in roles:
-            services["distributor-ring"] = self._distributors
-        if "compactor" not in roles:
-            services["compactor-ring"] = self.compactors.watcher
-        if "ruler" not in roles:
-            services["ruler-ring"] = self.rulers.watcher
+        for name, watcher in self._watchers.items():
+            if name not in roles:
+                services[f"{name}-ring"] = watcher
         if self.membership is not None:
             services["ring-lifecycler"] = self.membership.lifecycler
         return services
 
     def ingester_services(self) -> dict[str, Service]:
         """Return what starts after our ingester, and lets others reach it."""
-        from loki_py.transport.ingester_calls import (  # noqa: PLC0415  # see kv_of
-            IngesterCalls,
-        )
-
         assert self.membership is not None
         assert self._ingester is not None
         self._grpc.calls.append(
@@ -187,15 +130,9 @@ class Cluster:
         own: Service = self._queriers
         if self._ingester is None:
             # An ingester of the same machine may need the port that is the default.
-            port = self._config.server.grpc_listen_port
-            is_given = (
-                port and "grpc_listen_port" in self._config.server.model_fields_set
-            )
-            own = (
-                QuerierMembership(self._queriers, self._grpc)
-                if is_given
-                else self._queriers.watcher
-            )
+            own = self._queriers.watcher
+            if "grpc_listen_port" in self._config.server.model_fields_set:
+                own = QuerierMembership(self._queriers, self._grpc)
         return {"querier-clients": self._queriers_pool, "querier-ring": own}
 
     def query_shards(self) -> QueryShards:
@@ -215,7 +152,7 @@ class Cluster:
         """Return what sends pushes on, and shares rate limits with others."""
         own = replace(self._own, tokens_count=0)
         lifecycler = Lifecycler(
-            self._kv, self._settings("distributor"), own, clock=self._clock
+            self.kv, self._settings(name="distributor"), own, clock=self._clock
         )
         limiter.distributors_count = lambda: len(self._distributors.writable())
         return {
@@ -225,19 +162,18 @@ class Cluster:
 
     def _member(self, ingester: Ingester) -> IngesterMembership:
         lifecycler = Lifecycler(
-            self._kv,
-            self._settings("ingester"),
+            self.kv,
+            self._settings(name="ingester"),
             self._own,
             clock=self._clock,
             tokens_path=Path(self._config.common.path_prefix) / "tokens",
         )
-        return IngesterMembership(
-            self._ring,
-            lifecycler,
-            ingester,
-            index_s=index_lag_ns(self._config) / NS_PER_S,
-            successors=self._successors(),
-        )
+        successors = None
+        if size_bytes := self._config.ingester.handover_bytes_max:
+            sink = self._sink(lambda each: NextOwner(self._pool.client_of(each)))
+            successors = Successors(sink, self._sent, size_bytes)
+        index_s = index_lag_ns(self._config) / NS_PER_S
+        return IngesterMembership(self._ring, lifecycler, ingester, index_s, successors)
 
     def _sink(self, client_of: Callable[[InstanceDesc], EntrySink]) -> ReplicatedSink:
         return ReplicatedSink(
@@ -248,58 +184,8 @@ class Cluster:
             inflight_bytes_max=self._config.ingester_client.inflight_bytes_max,
         )
 
-    def _successors(self) -> Successors | None:
-        size_bytes = self._config.ingester.handover_bytes_max
-        if not size_bytes:
-            return None
-        return Successors(
-            self._sink(lambda instance: NextOwner(self._pool.client_of(instance))),
-            self._sent,
-            size_bytes,
-        )
-
-    def _settings(self, name: str) -> RingSettings:
-        return RingSettings.of(
-            self._config.common.ring,
-            name=name,
-            replication_factor=self._config.common.replication_factor,
-        )
-
     @cached_property
-    def _grpc(self) -> "GrpcServer":
-        """What lets others call this process."""
-        from loki_py.transport.grpc_server import GrpcServer  # noqa: PLC0415  # see kv_of
-
+    def _grpc(self) -> GrpcServer:
         ingester = self._ingester
-        why_not = ingester.reason_not_ready if ingester else _serves
+        why_not = ingester.reason_not_ready if ingester else lambda: None
         return GrpcServer(self._config.server, why_not)
-
-
-def _serves() -> None:
-    """Say that nothing is wrong."""
-
-
-def terminate() -> None:
-    """End this process as SIGTERM does."""
-    os.kill(os.getpid(), signal.SIGTERM)
-
-
-def _pool_of(
-    config: Config, clock: Clock, local: dict[str, ServedIngester]
-) -> "IngesterPool":
-    from loki_py.transport.pool import IngesterPool  # noqa: PLC0415  # see kv_of
-
-    return IngesterPool(
-        config.ingester_client,
-        clock=clock,
-        local=local,
-        compares=config.common.replication_factor > 1,
-    )
-
-
-def kv_of(config: Config) -> KvStore:
-    """Return the store of keys that the members of a cluster share."""
-    # Only a cluster needs gRPC, and a start without it is shorter.
-    from loki_py.kv.etcd import EtcdKv  # noqa: PLC0415
-
-    return EtcdKv(config.common.ring.kvstore.etcd)

@@ -6,6 +6,7 @@ follow from the row. Nothing is started here.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from starlette.types import ASGIApp
 
@@ -13,10 +14,9 @@ from loki_py.api.bodies import BytesInFlight
 from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
 from loki_py.api.otlp_grpc import OtlpCalls, OtlpGrpc
 from loki_py.api.push import PUSH_ROUTES, PushCaps, PushRoute, loki_route
-from loki_py.app.cluster import terminate
 from loki_py.app.member_settings import check_cluster, is_clustered
 from loki_py.app.membership import Shutdown
-from loki_py.app.parts import Brought, Parts, pattern_querier_of
+from loki_py.app.parts import Brought, Parts
 from loki_py.app.ruler import ruler_brings
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.days import Days
@@ -26,13 +26,14 @@ from loki_py.compaction.process import MergeProcess
 from loki_py.compaction.service import CompactionSettings, Compactor
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
-from loki_py.deletion.due import DueRemovals
+from loki_py.deletion.due import Due, DueRemovals
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, DataUnreadable, RequestRejected
 from loki_py.logql.parser import parse_form
 from loki_py.logql.pretty import pretty
 from loki_py.model.values import dataclass
+from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.index_service import IndexQuerier
 from loki_py.querier.query_shards import ShardCalls
 from loki_py.querier.served_leaves import ServedLeaves
@@ -41,55 +42,34 @@ from loki_py.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.runtime.logs import logger_of
 
 LISTING_NS = 60 * NS_PER_S
-"""Requests that are so young may be missing in a listing."""
+"""A listing of the object store may miss delete requests that are this recent."""
 
 
-@dataclass(frozen=True, slots=True)
-class ToRemove:
-    """Tells what is to be removed of each tenant.
-
-    Attributes:
-        due: None if nothing ever goes.
-    """
-
-    due: DueRemovals | None
-
-    def of(self, tenant: str, expired_ns: int) -> Removing:
-        """Return what is to go, and expires at this time. Blocking.
-
-        Nothing goes while that is not known.
-
-        Raises: Unavailable.
-        """
-        if self.due is None:
-            return Removing()
-        try:
-            due = self.due.of(tenant, expired_ns)
-        except (DataUnreadable, RequestRejected) as error:
-            logger_of("compactor").warning(
-                "nothing is removed", tenant=tenant, reason=str(error)
-            )
-            return Removing()
-        through_ns = max(due.through_ns - LISTING_NS, 0)
-        return Removing(due.requests, through_ns, due.retention, due.now_ns)
-
-    def removed(self, tenant: str, removing: Removing, through_ns: int) -> None:
-        """Note which requests are done, as no pack has anything of what they name.
-
-        They stay in force: what is still in memory, or comes late, goes like the rest.
-
-        Raises: Unavailable.
-        """
-        assert self.due is not None
-        done = [each.id for each in removing.requests if each.created_ns <= through_ns]
-        self.due.carried_out(tenant, done)
+def _removing_of(
+    removals: DueRemovals | None, tenant: str, expired_ns: int
+) -> Removing:
+    """Return what the compactor removes; nothing if the requests cannot be read."""
+    try:
+        due = removals.of(tenant, expired_ns) if removals else Due()
+    except (DataUnreadable, RequestRejected) as error:
+        log = logger_of("compactor")
+        log.warning("nothing is removed", tenant=tenant, reason=str(error))
+        return Removing()
+    through_ns = max(due.through_ns - LISTING_NS, 0)
+    return Removing(due.requests, through_ns, due.retention, due.now_ns)
 
 
-def compactor_brings(parts: Parts) -> Brought:
-    """Return the compactor, and what runs with it."""
+def _compactor_brings(parts: Parts) -> Brought:
     ring = parts.cluster.compactors if parts.cluster else None
     store, own = parts.store.store, parts.config.compactor
-    to_remove = ToRemove(parts.deletion.due if parts.deletion else None)
+    due = parts.deletion.due if parts.deletion else None
+
+    def removed(tenant: str, removing: Removing, through_ns: int) -> None:
+        """Mark requests as processed; they still apply to entries that come later."""
+        assert due is not None
+        done = [each.id for each in removing.requests if each.created_ns <= through_ns]
+        due.carried_out(tenant, done)
+
     merging = MergeProcess((parts.config, parts.instance_id))
     on_merged = parts.reader.index_added if "querier" in parts.roles else None
     compactor = Compactor(
@@ -100,9 +80,9 @@ def compactor_brings(parts: Parts) -> Brought:
         parts.clock,
         CompactorMetrics(parts.registry),
         owns=(lambda _: True) if ring is None else ring.owns,
-        removing_of=to_remove.of,
+        removing_of=partial(_removing_of, due),
         on_replaced=parts.ingester.let_go if parts.ingester else None,
-        on_removed=to_remove.removed,
+        on_removed=removed,
     )
     members: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
     services = {**members, "compactor": compactor}
@@ -119,7 +99,7 @@ def _ingester_brings(parts: Parts) -> Brought:
     if parts.cluster is not None:
         services |= parts.cluster.ingester_services()
         membership = parts.cluster.membership
-    shutdown = Shutdown(membership, parts.ingester, terminate)
+    shutdown = Shutdown(membership, parts.ingester)
     return Brought(services, [parts.ingester.reason_not_ready], {"shutdown": shutdown})
 
 
@@ -130,12 +110,11 @@ def _querier_brings(parts: Parts) -> Brought:
         parts.query_limits, results=parts.results, shards=shards
     )
     clock, overrides = parts.clock, parts.overrides
-    feed = parts.cluster.feed if parts.cluster else parts.ingester
-    assert feed is not None
+    feed = parts.cluster.feed if parts.cluster else parts.own_ingester
     asked: dict[str, object] = {
         "queries": querier,
         "index": IndexQuerier(querier, sources, executor, parts.query_limits, clock),
-        "patterns": pattern_querier_of(parts),
+        "patterns": None,
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(
             feed,
@@ -147,6 +126,12 @@ def _querier_brings(parts: Parts) -> Brought:
             parts.config.querier.tail_ns_max,
         ),
     }
+    if parts.config.pattern_ingester.enabled:
+        held = (
+            parts.cluster.source if parts.cluster else OneInstance(parts.own_ingester)
+        )
+        removals = parts.deletion.in_force if parts.deletion else None
+        asked["patterns"] = PatternQuerier(held, parts.pattern_store, removals)
     if parts.deletion is not None:
         asked["deletions"] = parts.deletion.deletions
     services = dict(parts.query_services)
@@ -157,10 +142,9 @@ def _querier_brings(parts: Parts) -> Brought:
 
 
 def _distributor_brings(parts: Parts) -> Brought:
-    config, sink = parts.config, parts.cluster.sink if parts.cluster else parts.ingester
-    assert sink is not None
+    config = parts.config
     distributor = Distributor(
-        sink,
+        parts.cluster.sink if parts.cluster else parts.own_ingester,
         overrides=parts.overrides,
         clock=parts.clock,
         metrics=DistributorMetrics(parts.registry),
@@ -207,7 +191,7 @@ COMPONENTS: Mapping[str, Component] = {
     # Loki's query frontend is asked in the place of queriers.
     "querier": Component(frozenset({"read", "query-frontend"}), _querier_brings),
     "distributor": Component(frozenset({"write"}), _distributor_brings),
-    "compactor": Component(frozenset({"backend"}), compactor_brings),
+    "compactor": Component(frozenset({"backend"}), _compactor_brings),
     "ruler": Component(frozenset({"backend"}), ruler_brings),
 }
 """In the order in which they start."""
@@ -235,8 +219,7 @@ TARGETS: Mapping[str, frozenset[str]] = {
 def roles_of(config: Config) -> frozenset[str]:
     """Return what this process runs.
 
-    Raises: ConfigInvalid where the target is unknown, or the settings can not
-    be those of a working process.
+    Raises: ConfigInvalid if the target is unknown or the settings do not fit it.
     """
     names = [name.strip() for name in config.target.split(",")]
     if not TARGETS.keys() >= set(names):

@@ -6,12 +6,12 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from loki_py.app.cluster import kv_of
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import store_of
 from loki_py.config.schema import Config
 from loki_py.errors import NotReady
+from loki_py.kv.etcd import EtcdKv
 from loki_py.model.object_keys import parts_of_key
 from loki_py.querier.index_repair import replace_index
 from loki_py.ring.settings import RingSettings
@@ -24,11 +24,10 @@ def rebuild_all(
 ) -> Iterator[tuple[str, str, int, Sequence[str]]]:
     """Write an index file for each day of these tenants, or of all if none is named.
 
-    Yields tenant, day, how many packs it has, and what is wrong with others: then
-    nothing is written for that day.
+    Yields tenant, day, the number of packs, and the errors of unreadable packs. If
+    there are errors, nothing is written for that day.
 
-    Raises: NotReady where a server uses the data directory, or a member of the cluster
-        the store; Unavailable.
+    Raises: NotReady if a server uses the data directory or the store; Unavailable.
     """
     clock = SystemClock()
     if is_clustered(config):
@@ -54,11 +53,8 @@ def rebuild_all(
 
 
 async def _check_unused(config: Config, clock: Clock) -> None:
-    """Look for members of the cluster that write to the store.
-
-    Raises: NotReady, naming them; Unavailable.
-    """
-    kv = kv_of(config)
+    """Raise NotReady if members of the cluster write to the store."""
+    kv = EtcdKv(config.common.ring.kvstore.etcd)
     try:
         for name in ("ingester", "compactor"):
             settings = RingSettings.of(

@@ -3,7 +3,6 @@
 One process at a time uses the directory, and other users cannot read it.
 """
 
-import contextlib
 import fcntl
 import os
 import resource
@@ -42,40 +41,33 @@ def memory_bytes(root: Path = Path("/")) -> int:
     The limits of all cgroups around ours hold too. A container may see its own cgroup
     as the outermost.
     """
-    machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    limits = [machine]
-    for controllers, group in _cgroups(root):
-        folder, name = _LIMIT_FILES.get(controllers, ("", ""))
-        if not name:
-            continue
-        inner = PurePosixPath(group.strip("/"))
-        limits += [
-            _limit_in(root / folder / each / name) or machine
-            for each in (inner, *inner.parents)
-        ]
-    return min(limits)
+    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))
+    for controllers, (folder, name) in _LIMIT_FILES.items():
+        inner = PurePosixPath(groups.get(controllers, "").strip("/"))
+        for each in (inner, *inner.parents):
+            found = _lines(root / folder / each / name)
+            limits += [int(text) for text in found if text.isdecimal()]
+    return min(filter(None, limits))
 
 
-def _cgroups(root: Path) -> list[tuple[str, str]]:
-    """Return (controllers, path) of this process's cgroups, the outermost at least."""
-    found = [(each, "") for each in _LIMIT_FILES]
-    with contextlib.suppress(OSError):
-        for line in (root / "proc/self/cgroup").read_text().splitlines():
-            _, controllers, group = line.split(":", 2)
-            found.append((controllers, group))
-    return found
+def _lines(path: Path) -> list[str]:
+    """Return the lines of a system file; none if it cannot be read."""
+    try:
+        return path.read_text().splitlines()
+    except OSError:
+        return []
 
 
 def is_local_folder(folder: Path, root: Path = Path("/")) -> bool:
     """Return whether a folder is known to lie on a disk of this machine."""
     target = Path(os.path.realpath(folder))
     kinds = {}
-    with contextlib.suppress(OSError):
-        for line in (root / "proc/self/mountinfo").read_text().splitlines():
-            mount, _, source = line.partition(" - ")
-            point = Path(mount.split()[4].replace("\\040", " "))
-            if target.is_relative_to(point):
-                kinds[len(point.parts)] = source.split()[0]
+    for line in _lines(root / "proc/self/mountinfo"):
+        mount, _, source = line.partition(" - ")
+        point = Path(mount.split()[4].replace("\\040", " "))
+        if target.is_relative_to(point):
+            kinds[len(point.parts)] = source.split()[0]
     return bool(kinds) and kinds[max(kinds)] in _LOCAL_FILESYSTEMS
 
 
@@ -102,15 +94,6 @@ def with_bounded_heads(config: IngesterConfig, memory_bytes: int) -> IngesterCon
     if config.head_bytes_max <= each:
         return config
     return config.model_copy(update={"head_bytes_max": each})
-
-
-def _limit_in(path: Path) -> int:
-    """Return the number in a file of the system, 0 if it has none."""
-    try:
-        text = path.read_text().strip()
-    except OSError:
-        return 0
-    return int(text) if text.isdecimal() else 0
 
 
 LOCK_NAME = "lock"
@@ -161,11 +144,7 @@ def keep_private(config: Config) -> None:
     for_group = config.security.group_may_read
     denied = 0o027 if for_group else 0o077
     os.umask(os.umask(denied) | denied)
-    for name in (
-        config.wal_directory,
-        config.block_directory,
-        config.chunks_directory,
-    ):
+    for name in (config.wal_directory, config.block_directory, config.chunks_directory):
         _close(Path(name), 0o007 if for_group else 0o077)
 
 

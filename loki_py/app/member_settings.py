@@ -62,8 +62,7 @@ def retained(config: Config) -> Config:
     least_ns = index_lag_ns(config)
     if config.ingester.chunk_retain_ns >= least_ns:
         return config
-    ingester = config.ingester.model_copy(update={"chunk_retain_ns": least_ns})
-    return config.model_copy(update={"ingester": ingester})
+    return _with_ingester(config, chunk_retain_ns=least_ns)
 
 
 def index_lag_ns(config: Config) -> int:
@@ -83,10 +82,13 @@ def staggered(config: Config, instance_id: str) -> Config:
     sealed sooner, by a part that depends on its name.
     """
     share = 1 - HEAD_STAGGER_MAX * (zlib.crc32(instance_id.encode()) % 1_000) / 1_000
-    settings = config.ingester
-    changes = {
-        "head_bytes_max": int(settings.head_bytes_max * share),
-        "head_age_ns_max": int(settings.head_age_ns_max * share),
-    }
-    ingester = settings.model_copy(update=changes)
+    return _with_ingester(
+        config,
+        head_bytes_max=int(config.ingester.head_bytes_max * share),
+        head_age_ns_max=int(config.ingester.head_age_ns_max * share),
+    )
+
+
+def _with_ingester(config: Config, **changes: int) -> Config:
+    ingester = config.ingester.model_copy(update=changes)
     return config.model_copy(update={"ingester": ingester})

@@ -6,7 +6,8 @@ more pushes arrive, and remove our entry at the very end.
 """
 
 import asyncio
-from collections.abc import Callable
+import os
+import signal
 from dataclasses import dataclass, field
 from typing import Self
 
@@ -79,7 +80,8 @@ class IngesterMembership:
         caller may try again.
         """
         if not self._left:
-            await self._end_task()
+            task, self._task = self._task, None
+            await end_task(task)
             self.lifecycler.leave()
             await asyncio.sleep(LEAVING_S)
             self._left = True
@@ -108,10 +110,6 @@ class IngesterMembership:
         ):
             return "ingester ring: this instance is not seen as ACTIVE yet"
         return reason
-
-    async def _end_task(self) -> None:
-        task, self._task = self._task, None
-        await end_task(task)
 
     async def _run(self) -> None:
         failures = 0
@@ -154,12 +152,7 @@ class Member:
 
     @classmethod
     def of(
-        cls,
-        config: Config,
-        name: str,
-        instance_id: str,
-        kv: KvStore,
-        clock: Clock,
+        cls, config: Config, name: str, instance_id: str, kv: KvStore, clock: Clock
     ) -> Self:
         ring = config.common.ring
         settings = RingSettings.of(ring, name=name, replication_factor=1)
@@ -174,7 +167,7 @@ class Member:
         return self.lifecycler.desc.instance_id
 
     def has(self, key: str) -> bool:
-        """Return whether a key is ours; nobody's while the ring is not known."""
+        """Return whether we own a key; False while the ring is not known."""
         token = mmh3.hash(key.encode(), signed=False)
         owners = self.watcher.write_table().owners_of(token)
         return [owner.instance_id for owner in owners] == [self.own_id]
@@ -241,23 +234,17 @@ class Shutdown:
     """Shuts an ingester down when an operator asks for it over HTTP.
 
     Attributes:
-        terminate: ends the process in good order; returns at once.
+        is_prepared: whether the next stop leaves for good.
     """
 
     membership: IngesterMembership | None
     ingester: Ingester
-    terminate: Callable[[], None]
     _busy: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _is_prepared: bool = False
-
-    @property
-    def is_prepared(self) -> bool:
-        """Whether the next stop leaves for good."""
-        return self._is_prepared
+    is_prepared: bool = False
 
     def prepare(self, *, wanted: bool) -> None:
         """Choose whether the next stop flushes everything and leaves for good."""
-        self._is_prepared = wanted
+        self.is_prepared = wanted
         self.ingester.flush_on_stop = wanted or self.ingester.flushes_by_default
         if self.membership is not None:
             self.membership.leaves_for_good = wanted
@@ -274,4 +261,4 @@ class Shutdown:
             if flush and self.membership is None:
                 await self.ingester.flush()
         if terminate:
-            self.terminate()
+            os.kill(os.getpid(), signal.SIGTERM)

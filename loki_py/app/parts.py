@@ -7,13 +7,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import field
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from prometheus_client import CollectorRegistry, Counter
 from starlette.types import ASGIApp
 
 from loki_py.api.context import ApiContext
-from loki_py.app.cluster import Cluster
 from loki_py.app.machine import memory_bytes, with_bounded_heads
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import WiredStore, store_of
@@ -27,9 +26,7 @@ from loki_py.errors import ConfigInvalid
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.kv.news import TenantNews
-from loki_py.model.components import PatternSources
 from loki_py.model.values import dataclass
-from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.patterns.service import PatternService
 from loki_py.patterns.store import PatternStore, UnstoredCounts
 from loki_py.querier.executor import QueryExecutor
@@ -45,63 +42,20 @@ from loki_py.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.runtime.overrides import FileOverrides
 from loki_py.storage.filesystem import FilesystemStore
 
+if TYPE_CHECKING:
+    from loki_py.app.cluster import Cluster
+
+
+async def _nothing() -> None:
+    pass
+
 
 @dataclass(frozen=True, slots=True)
-class PatternParts:
-    """The services of this process for patterns.
+class Hooks:
+    """A service that consists of a function for the start, the stop, or both."""
 
-    Attributes:
-        service: finds patterns; None if this process has no ingester.
-        disk: has counts that are not in the object store yet.
-    """
-
-    store: PatternStore
-    service: PatternService | None = None
-    disk: FilesystemStore | None = None
-
-    async def start(self) -> None:
-        if self.service is not None and self.disk is not None:
-            await asyncio.to_thread(self.disk.start)
-            await self.service.start()
-
-    async def stop(self) -> None:
-        if self.service is not None:
-            await self.service.stop()
-        self.store.close()
-
-
-def pattern_parts_of(parts: "Parts") -> PatternParts:
-    files = PatternStore(parts.store.reads)
-    if "ingester" not in parts.roles:
-        return PatternParts(files)
-    disk = FilesystemStore(Path(parts.config.common.path_prefix) / "patterns")
-    left_out = Counter(
-        "loki_py_pattern_lines_left_out",
-        "Lines that were not looked at for patterns, nor others in their place.",
-        registry=parts.registry,
-    )
-    service = PatternService(
-        parts.clock,
-        files,
-        UnstoredCounts(disk),
-        writer=parts.instance_id,
-        left_out=left_out.inc,
-    )
-    return PatternParts(files, service, disk)
-
-
-def pattern_querier_of(parts: "Parts") -> PatternQuerier | None:
-    """Return what answers queries, from all ingesters or from our own."""
-    if parts.patterns is None:
-        return None
-    sources: PatternSources
-    if parts.cluster is not None:
-        sources = parts.cluster.source
-    else:
-        assert parts.ingester is not None
-        sources = OneInstance(parts.ingester)
-    removals = parts.deletion.in_force if parts.deletion else None
-    return PatternQuerier(sources, parts.patterns.store, removals)
+    start: Callable[[], Any] = _nothing
+    stop: Callable[[], Any] = _nothing
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,10 +75,7 @@ class DeletionParts:
 
 
 def deletion_parts_of(parts: "Parts") -> DeletionParts:
-    """Construct it.
-
-    Raises: ConfigInvalid where the store's disk can not be limited.
-    """
+    """Raise ConfigInvalid if `disk_share_max` is set but the disk is not ours alone."""
     store, overrides, clock = parts.store.store, parts.overrides, parts.clock
     requests, own = DeleteStore(store), parts.config.compactor
     in_force = RemovalsInForce(requests, overrides, clock)
@@ -139,13 +90,9 @@ def deletion_parts_of(parts: "Parts") -> DeletionParts:
         ["limit"],
         registry=parts.registry,
     )
+    share = _share_of(parts.config, is_alone=parts.cluster is None)
     quotas = Quotas(
-        store,
-        again,
-        overrides,
-        clock,
-        _share_of(parts.config, is_alone=parts.cluster is None),
-        lambda limit: removed.labels(limit).inc(),
+        store, again, overrides, clock, share, lambda limit: removed.labels(limit).inc()
     )
     due = DueRemovals(again, overrides, clock, own.cancel_ns, quotas)
     return DeletionParts(in_force, deletions, due, services)
@@ -166,23 +113,6 @@ def _share_of(config: Config, *, is_alone: bool) -> DiskShare | None:
 
 
 _NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
-
-
-@dataclass(frozen=True, slots=True)
-class QueryThreads:
-    """The threads that queries run on, and those that fetch what they read."""
-
-    executor: QueryExecutor
-    reader: StoreReader
-
-    async def start(self) -> None:
-        """Have all that is done for a request run on the threads of its tenant."""
-        self.executor.serve_loop()
-
-    async def stop(self) -> None:
-        """Close both; what is closed may wait for the event loop."""
-        for close in (self.executor.close, self.reader.close):
-            await asyncio.to_thread(close)
 
 
 @dataclass(frozen=True)
@@ -211,10 +141,13 @@ class Parts:
     def store(self) -> WiredStore:
         return store_of(self.config, self.clock, self.registry)
 
-    @cached_property
+    @property
     def ingester(self) -> Ingester | None:
-        if "ingester" not in self.roles:
-            return None
+        return self.own_ingester if "ingester" in self.roles else None
+
+    @cached_property
+    def own_ingester(self) -> Ingester:
+        assert "ingester" in self.roles
         config = self.config
         settings = IngesterSettings(
             instance_id=self.instance_id,
@@ -229,25 +162,50 @@ class Parts:
             overrides=self.overrides,
             clock=self.clock,
             metrics=IngesterMetrics(self.registry),
-            patterns=self.patterns.service if self.patterns else None,
+            patterns=self._patterns if config.pattern_ingester.enabled else None,
         )
 
     @cached_property
-    def patterns(self) -> PatternParts | None:
-        """What counts and stores patterns, None if the settings turn it off."""
-        return pattern_parts_of(self) if self.config.pattern_ingester.enabled else None
+    def pattern_store(self) -> PatternStore:
+        return PatternStore(self.store.reads)
 
     @cached_property
-    def cluster(self) -> Cluster | None:
+    def _pattern_disk(self) -> FilesystemStore:
+        return FilesystemStore(Path(self.config.common.path_prefix) / "patterns")
+
+    @cached_property
+    def _patterns(self) -> PatternService:
+        left_out = Counter(
+            "loki_py_pattern_lines_left_out",
+            "Lines that were not looked at for patterns, nor others in their place.",
+            registry=self.registry,
+        )
+        return PatternService(
+            self.clock,
+            self.pattern_store,
+            UnstoredCounts(self._pattern_disk),
+            writer=self.instance_id,
+            left_out=left_out.inc,
+        )
+
+    async def start_patterns(self) -> None:
+        if self.ingester is not None:
+            await asyncio.to_thread(self._pattern_disk.start)
+            await self._patterns.start()
+
+    async def stop_patterns(self) -> None:
+        if self.ingester is not None:
+            await self._patterns.stop()
+        self.pattern_store.close()
+
+    @cached_property
+    def cluster(self) -> "Cluster | None":
         if not is_clustered(self.config):
             return None
-        return Cluster(
-            self.config,
-            self.instance_id,
-            self.clock,
-            self.registry,
-            self.ingester,
-        )
+        # Only a cluster needs gRPC, and a start without it is shorter.
+        from loki_py.app.cluster import Cluster  # noqa: PLC0415
+
+        return Cluster(self)
 
     @cached_property
     def reader(self) -> StoreReader:
@@ -291,8 +249,7 @@ class Parts:
         if self.cluster is not None:
             source = self.cluster.source
             return kind([source], self.reader, source.suspect, removals)
-        assert self.ingester is not None
-        return kind([self.ingester], self.reader, removals=removals)
+        return kind([self.own_ingester], self.reader, removals=removals)
 
     @property
     def query_limits(self) -> Overrides:
@@ -329,13 +286,20 @@ class Parts:
     @property
     def query_services(self) -> Mapping[str, Service]:
         """The services that every component with a querier needs."""
+        executor, reader = self.executor, self.reader
+
+        async def start() -> None:
+            executor.serve_loop()  # `to_thread` then uses the threads of the tenant
+
+        async def stop() -> None:
+            for close in (executor.close, reader.close):
+                await asyncio.to_thread(close)  # it may wait for the event loop
+
         deletion = self.deletion.services if self.deletion else {}
-        closing = QueryThreads(self.executor, self.reader)
-        return {**deletion, "querier": closing}
+        return {**deletion, "querier": Hooks(start, stop)}
 
     async def flush(self) -> None:
-        assert self.ingester is not None
-        await self.ingester.flush()
+        await self.own_ingester.flush()
 
 
 def instance_id_of(configured: str) -> str:

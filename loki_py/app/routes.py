@@ -3,7 +3,7 @@
 Imports FastAPI, and is therefore imported after the start.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from fastapi import APIRouter
 from starlette.types import ASGIApp
@@ -20,18 +20,14 @@ from loki_py.api import (
     tail,
     web_page,
 )
+from loki_py.api.access import Access
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.route import LokiRoute
-from loki_py.api.server import Server, about_logs, about_process
+from loki_py.api.server import Server
 
 ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ingester": [admin.actions, ring.actions],
-    "querier": [
-        query.router,
-        labels.router,
-        index.router,
-        tail.router,
-    ],
+    "querier": [query.router, labels.router, index.router, tail.router],
     "deletion": [deletes.router],
     "compactor": [compactor.router, compactor.actions],
     "ruler": [rules.router, rules.trials],
@@ -56,16 +52,17 @@ def server_of(
     Args:
         has: names of `ROUTERS`.
         asked: what the routes get from `api.dependencies.component`, by name.
-        is_first: whether it is not the one for administrators.
+        is_first: False for the listener of administrators.
     """
-    has_route: Callable[[LokiRoute], bool] = about_logs if is_first else about_process
-    if not process.config.server.admin_listen_address:
-        has_route = lambda _: True  # noqa: E731
+
+    def has_route(route: LokiRoute) -> bool:
+        if not process.config.server.admin_listen_address:
+            return True
+        # With two listeners, the first has the logs and the second the process.
+        is_on_both = route.gate.access in {Access.OPEN, Access.KNOWN}
+        return is_on_both or route.gate.has_tenant == is_first
+
+    routers = [each for name, row in ROUTERS.items() if name in has for each in row]
     return Server(
-        [each for name, row in ROUTERS.items() if name in has for each in row],
-        asked,
-        pushes,
-        context,
-        version=process.version,
-        has_route=has_route,
+        routers, asked, pushes, context, version=process.version, has_route=has_route
     )

@@ -110,13 +110,8 @@ def security_of(
         services["security"] = Reloader(
             loads, period_ns=settings.reload_ns, registry=registry
         )
-    return Security(
-        guard,
-        AuditLog(settings.audit_file, clock),
-        headers,
-        certificates,
-        services,
-    )
+    audit = AuditLog(settings.audit_file, clock)
+    return Security(guard, audit, headers, certificates, services)
 
 
 def open_doors(config: Config) -> Iterator[tuple[str, str]]:

@@ -1,13 +1,12 @@
 """Construct a process: its components, HTTP listeners, and the order of the start."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from importlib.metadata import version as version_of
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry, Gauge
-from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api.context import ApiContext, Process, Tenancy
@@ -16,7 +15,7 @@ from loki_py.api.ring_pages import Rings, RingView
 from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import clustered, is_clustered
-from loki_py.app.parts import Brought, Parts, instance_id_of
+from loki_py.app.parts import Brought, Hooks, Parts, instance_id_of
 from loki_py.app.security import security_of, sites_of
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
@@ -28,6 +27,9 @@ from loki_py.runtime.lifecycle import Lifecycle, ReadinessCheck, Service
 from loki_py.runtime.logs import LogLevel
 from loki_py.runtime.metrics import RequestMetrics, log_events_counter, new_registry
 from loki_py.runtime.overrides import FileOverrides
+
+if TYPE_CHECKING:
+    from loki_py.api.server import Server
 
 UNHEALTHY = "Unhealthy"
 """Counted in place of the state if the last heartbeat is too old, as Loki does."""
@@ -55,35 +57,19 @@ def count_members(
         ("name", "state"),
         registry=registry,
     )
-    for name, view in rings.items():
-        for state in (*InstanceState, None):
-            label = UNHEALTHY if state is None else state.value
-            members.labels(name, label).set_function(
-                _counting(view, state, heartbeat_ns_max)
-            )
 
-
-def _counting(
-    view: RingView, state: InstanceState | None, heartbeat_ns_max: int
-) -> Callable[[], float]:
-    def count() -> float:
+    def count(view: RingView, state: str) -> int:
         ring = view.shown
-        unhealthy = {
-            each.instance_id
-            for each in ring.unhealthy(heartbeat_ns_max=heartbeat_ns_max)
-        }
-        if state is None:
-            return len(unhealthy)
-        return sum(
-            each.state is state and name not in unhealthy
-            for name, each in ring.instances.items()
+        healthy = partial(ring.is_healthy, heartbeat_ns_max=heartbeat_ns_max)
+        found = ring.instances.items()
+        return [i.state.value if healthy(n) else UNHEALTHY for n, i in found].count(
+            state
         )
 
-    return count
+    for name, view in rings.items():
+        for state in (*(each.value for each in InstanceState), UNHEALTHY):
+            members.labels(name, state).set_function(partial(count, view, state))
 
-
-if TYPE_CHECKING:
-    from loki_py.api.server import Server
 
 _WHOLE_RING = (0,)
 """The ring token of a single process, which owns every stream."""
@@ -200,9 +186,7 @@ def _listener_of(
         return server_of(has, asked, pushes, context, process, is_first=is_first)
 
     async def ready(scope: Scope, receive: Receive, send: Send) -> None:
-        reason = process.lifecycle.reason_not_ready()
-        answer = PlainTextResponse(reason or "ready\n", 503 if reason else 200)
-        await answer(scope, receive, send)
+        await process.readiness()(scope, receive, send)
 
     address = server.http_listen_address if is_first else server.admin_listen_address
     sites = sites_of(process.config, address)
@@ -216,8 +200,8 @@ def _shared_services(parts: Parts) -> dict[str, Service]:
         services["data-directory"] = DataLock(Path(parts.config.common.path_prefix))
     services["runtime-config"] = parts.overrides
     services["store"] = parts.store
-    if parts.patterns is not None:
-        services["patterns"] = parts.patterns
+    if parts.config.pattern_ingester.enabled:
+        services["patterns"] = Hooks(parts.start_patterns, parts.stop_patterns)
     if parts.cluster is not None:
         services |= parts.cluster.services(parts.roles)
     return services

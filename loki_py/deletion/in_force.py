@@ -1,18 +1,19 @@
-"""What is deleted or expired of each tenant now, as the queries of this process ask it.
+"""The deletions and retention that queries of this process have to apply.
 
-Owns nothing. The requests of a tenant are listed when it is first asked about, after
-`changed`, and otherwise once in a while.
+A tenant's requests are listed at its first query, after `changed`, and every
+REFRESH_NS.
 """
 
 import asyncio
 from collections import OrderedDict
 from dataclasses import field
+from functools import lru_cache
 
-from loki_py.config.limits import Limits, Overrides
+from loki_py.config.limits import Overrides
 from loki_py.deletion.requests import removal_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.model.removals import FOR_EVER, NO_REMOVALS, Removal, Removals, Retention
+from loki_py.model.removals import FOR_EVER, NO_REMOVALS, Removal, Removals
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 
@@ -33,7 +34,7 @@ class _Known:
 
     Attributes:
         by_limits: those that no deletion mode turns off.
-        listed_ns: when, monotonic; None if they are others by now.
+        listed_ns: when, monotonic; None if they have changed since.
         changes: how often they changed.
     """
 
@@ -56,10 +57,10 @@ class RemovalsInForce:
         self._overrides = overrides
         self._clock = clock
         self._tenants: OrderedDict[str, _Known] = OrderedDict()
-        self._retentions: dict[int, tuple[Limits, Retention]] = {}
+        self._retention_of = lru_cache(TENANTS_MAX)(retention_of)
 
     def of(self, tenant: str) -> Removals:
-        """Return what is gone of the tenant now; it `is_prepared`."""
+        """Return what queries of the tenant must omit; call `prepare` first."""
         limits = self._overrides.limits_of(tenant)
         known = self._tenants.get(tenant)
         requests = known.removals if known is not None else ()
@@ -98,20 +99,10 @@ class RemovalsInForce:
                 known.listed_ns = now_ns
 
     def changed(self, tenant: str) -> None:
-        """Take note that the tenant's requests are others now."""
+        """List the tenant's requests again before its next query."""
         if tenant in self._tenants:
             self._tenants[tenant].change()
 
     def all_changed(self) -> None:
-        """Take note that requests of any tenant may be others now."""
         for known in self._tenants.values():
             known.change()
-
-    def _retention_of(self, limits: Limits) -> Retention:
-        """Return their retention; limits are the same object until they change."""
-        found = self._retentions.get(id(limits))
-        if found is None or found[0] is not limits:
-            if len(self._retentions) >= TENANTS_MAX:
-                self._retentions.clear()
-            found = self._retentions[id(limits)] = limits, retention_of(limits)
-        return found[1]

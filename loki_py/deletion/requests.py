@@ -1,7 +1,4 @@
-"""Delete requests: what a tenant asked to delete, as text, as a file, as a removal.
-
-Pure.
-"""
+"""Delete requests: their queries, their files, and the entries they remove. Pure."""
 
 from enum import Enum
 
@@ -19,7 +16,7 @@ VERSION = 1
 
 
 class RequestState(Enum):
-    """What became of a request; the value ends its marker's key."""
+    """The state of a request; the value is the suffix of its marker's key."""
 
     RECEIVED = "request"
     CANCELLED = "cancelled"
@@ -48,14 +45,8 @@ class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class ListedRequest:
-    """A request and what became of it."""
-
     request: DeleteRequest
     state: RequestState
-
-    @property
-    def status(self) -> str:
-        return "processed" if self.state is RequestState.PROCESSED else "received"
 
 
 def encode_request(request: DeleteRequest) -> bytes:
@@ -96,10 +87,6 @@ def has_filter(query: ast.LogQuery) -> bool:
 
 
 def removal_of(request: DeleteRequest) -> Removal:
-    """Return what a request removes.
-
-    Raises: ValidationFailed.
-    """
     query = deleting_query(request.query)
     passes = row_test_of(query.stages)
     return Removal(

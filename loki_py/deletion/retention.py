@@ -1,7 +1,6 @@
-"""How long a tenant's limits keep its entries.
+"""How long a tenant's limits keep its entries. Pure."""
 
-Pure.
-"""
+from functools import partial
 
 from loki_py.config.limits import Limits
 from loki_py.errors import ConfigInvalid, QueryInvalid
@@ -26,20 +25,12 @@ def check_retention(limits: Limits) -> None:
 
 
 def retention_of(limits: Limits) -> Retention:
-    """Return the retention that the limits say.
-
-    Raises: QueryInvalid where a selector is none.
-    """
+    """Return the retention of limits that have passed `check_retention`."""
     if not limits.retention_period_ns and not limits.retention_stream:
         return FOR_EVER
-    return Retention(
-        limits.retention_period_ns,
-        tuple(
-            StreamRetention(
-                parse_selector(rule.selector, allows_any=True),
-                rule.period,
-                rule.priority,
-            )
-            for rule in limits.retention_stream
-        ),
+    matchers_of = partial(parse_selector, allows_any=True)
+    streams = tuple(
+        StreamRetention(matchers_of(rule.selector), rule.period, rule.priority)
+        for rule in limits.retention_stream
     )
+    return Retention(limits.retention_period_ns, streams)

@@ -47,7 +47,7 @@ class Deletions:
     async def create(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int
     ) -> DeleteRequest:
-        """Delete what a query returns of [start, end), for all who ask from now on."""
+        """Delete what a query returns in [start, end); queries omit it at once."""
         self._check_available(tenant)
         deleting_query(query)
         request = await asyncio.to_thread(
@@ -67,7 +67,7 @@ class Deletions:
         return await asyncio.to_thread(self.store.list, tenant)
 
     async def cancel(self, tenant: str, request_id: str, *, force: bool) -> None:
-        """Let a request have no effect any more; what is gone does not come back.
+        """Cancel a request; entries that the compactor has removed do not return.
 
         Args:
             force: cancel it although its data may be partly removed.

@@ -1,4 +1,4 @@
-"""Delete requests as objects: written once each, and marked by others.
+"""Delete requests in the object store; empty marker objects record their state.
 
     <tenant>/deletes/<ulid>-<id>.request      what is to be deleted
     <tenant>/deletes/<ulid>-<id>.cancelled    it is not, after all
@@ -11,7 +11,7 @@ Blocking; called on worker threads.
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 
 from loki_py.deletion.requests import (
     DeleteRequest,
@@ -29,8 +29,7 @@ REQUESTS_MAX = 10_000
 """Requests of a tenant that are not cancelled: every query looks at them."""
 
 _ID_BYTES = 4
-_NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.([a-z]+)")
-_STATES = {state.value: state for state in RequestState}
+_NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed)")
 
 
 def marker_of(key: str, state: RequestState) -> str:
@@ -40,29 +39,6 @@ def marker_of(key: str, state: RequestState) -> str:
 
 def id_of(key: str) -> str:
     return key.rpartition("-")[2].partition(".")[0]
-
-
-def created_ns_of(key: str) -> int:
-    """Return the millisecond in which the request with this key was made."""
-    return made_ns_of(key.rpartition("/")[2])
-
-
-def states_of(keys: Iterable[str]) -> Mapping[str, RequestState]:
-    """Return the state of each request by its key, the oldest first.
-
-    A request that is cancelled stays so, whatever else is said of it.
-
-    Args:
-        keys: all that a tenant has; what is none of ours is ignored.
-    """
-    found: dict[str, RequestState] = {}
-    for key in sorted(keys):
-        name = _NAME.fullmatch(key.rpartition("/")[2])
-        if name is not None and name[1] in _STATES:
-            # The states ascend as the strongest comes first: cancelled, processed.
-            request = marker_of(key, RequestState.RECEIVED)
-            found.setdefault(request, _STATES[name[1]])
-    return found
 
 
 class DeleteStore:
@@ -116,7 +92,7 @@ class DeleteStore:
     def list(self, tenant: str) -> Sequence[ListedRequest]:
         """Return all requests that are not cancelled, the oldest first.
 
-        Raises: DataUnreadable where a file is damaged, Unavailable.
+        Raises: DataUnreadable if a file is damaged; Unavailable.
         """
         live = self._live(tenant)
         known = self._read.get(tenant, {})
@@ -127,7 +103,7 @@ class DeleteStore:
         return [ListedRequest(read[key], state) for key, state in live.items()]
 
     def find(self, tenant: str, request_id: str) -> tuple[RequestState, int] | None:
-        """Return what became of a request, and when it was made; None if cancelled.
+        """Return a request's state and creation time; None if cancelled or unknown.
 
         Its file is not read, so that damaged ones can be cancelled.
 
@@ -135,7 +111,7 @@ class DeleteStore:
         """
         for key, state in self._live(tenant).items():
             if id_of(key) == request_id:
-                return state, created_ns_of(key)
+                return state, made_ns_of(key.rpartition("/")[2])
         return None
 
     def mark(self, tenant: str, request_id: str, state: RequestState) -> None:
@@ -145,7 +121,13 @@ class DeleteStore:
                 self._store.put(marker_of(key, state), b"")
 
     def _live(self, tenant: str) -> dict[str, RequestState]:
-        states = states_of(self._store.list(prefix_of(tenant, "deletes")))
+        """Return the state of requests that are not cancelled by key, oldest first."""
+        states: dict[str, RequestState] = {}
+        # In sorted keys `.cancelled` comes before `.processed`, and the first one wins.
+        for key in sorted(self._store.list(prefix_of(tenant, "deletes"))):
+            if name := _NAME.fullmatch(key.rpartition("/")[2]):
+                request = marker_of(key, RequestState.RECEIVED)
+                states.setdefault(request, RequestState(name[1]))
         return {k: s for k, s in states.items() if s is not RequestState.CANCELLED}
 
     def _get(self, key: str) -> DeleteRequest:

@@ -39,6 +39,9 @@ class StoredRule(msgspec.Struct, frozen=True, omit_defaults=True):
     alerts: tuple[Alert, ...] = ()
     error: str = ""
 
+    def by_labels(self) -> Alerts:
+        return {alert.labels: alert for alert in self.alerts}
+
 
 class GroupAlerts(msgspec.Struct, frozen=True, omit_defaults=True):
     """The rules of a group that had alerts or errors at an evaluation, in order."""

@@ -4,7 +4,8 @@ Owns nothing. The state of groups that other rulers evaluate comes from the stor
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from copy import copy
 
 from loki_py.config.limits import Overrides
 from loki_py.errors import RequestRejected
@@ -16,8 +17,7 @@ from loki_py.ruler.alert_store import (
     matched,
     stored_rules,
 )
-from loki_py.ruler.alerts import Alert
-from loki_py.ruler.group_run import GroupRun
+from loki_py.ruler.group_run import GroupRun, RuleState
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import NamedGroup, RuleGroup
 from loki_py.ruler.service import Ruler
@@ -25,40 +25,13 @@ from loki_py.ruler.store import RuleStore
 from loki_py.ruler.validation import check_counts, check_groups
 from loki_py.runtime.clock import Clock
 
-UNKNOWN = "unknown"
-
-
-@dataclass(frozen=True, slots=True)
-class RuleStatus:
-    """A `RuleState` as the API shows it: only with pending and firing alerts."""
-
-    alerts: tuple[Alert, ...] = ()
-    error: str | None = None
-    evaluated_ns: int = 0
-    duration_ns: int = 0
-
-    @property
-    def health(self) -> str:
-        if self.error is None:
-            return UNKNOWN
-        return "err" if self.error else "ok"
-
-    @property
-    def state(self) -> str:
-        """The state of its most urgent alert."""
-        states = {alert.state.value for alert in self.alerts}
-        for state in ("firing", "pending"):
-            if state in states:
-                return state
-        return UNKNOWN if self.error is None else "inactive"
-
 
 @dataclass(frozen=True, slots=True)
 class GroupStatus:
     """A group, and the last evaluation of its rules; `evaluated_ns` is 0 if none."""
 
     named: NamedGroup
-    rules: tuple[RuleStatus, ...]
+    rules: Sequence[RuleState]
     evaluated_ns: int = 0
     duration_ns: int = 0
 
@@ -137,42 +110,29 @@ class RuleCatalog:
         return [
             _status_of(named, runs[named.place])
             if named.place in runs
-            else self._stored_status(
-                tenant, named, stored.get(alerts_prefix(tenant, *named.place))
-            )
+            else self._stored_status(tenant, named, stored)
             for named in groups
         ]
 
     def _stored_status(
-        self, tenant: str, named: NamedGroup, stored: GroupAlerts | None
+        self, tenant: str, named: NamedGroup, alerts: Mapping[str, GroupAlerts | None]
     ) -> GroupStatus:
         """Return what the ruler of another process last stored."""
+        group, stored = named.group, alerts.get(alerts_prefix(tenant, *named.place))
         if stored is None:
-            return GroupStatus(named, (RuleStatus(),) * len(named.group.rules))
-        interval_ns = named.group.interval_ns or self.interval_ns
-        offset_ns = offset_ns_of(tenant, *named.place, interval_ns=interval_ns)
+            return GroupStatus(named, [RuleState(rule) for rule in group.rules])
         # Only changes are stored, but the group is evaluated all the time.
-        at_ns = last_due_ns(
-            self.clock.now_ns(), interval_ns=interval_ns, offset_ns=offset_ns
-        )
-        rules = [
-            RuleStatus(_active(each.alerts), each.error, at_ns)
-            for each in stored_rules(stored, named.group.rule_ids())
-        ]
-        return GroupStatus(named, tuple(rules), at_ns)
+        interval_ns, now_ns = group.interval_ns or self.interval_ns, self.clock.now_ns()
+        offset_ns = offset_ns_of(tenant, *named.place, interval_ns=interval_ns)
+        at_ns = last_due_ns(now_ns, interval_ns=interval_ns, offset_ns=offset_ns)
+        found = zip(group.rules, stored_rules(stored, group.rule_ids()), strict=True)
+        rules = [RuleState(rule, s.by_labels(), s.error, at_ns) for rule, s in found]
+        return GroupStatus(named, rules, at_ns)
 
 
 def _status_of(named: NamedGroup, run: GroupRun) -> GroupStatus:
     """Return the status of a group that may have changed since its last evaluation."""
     found = matched(named.group.rule_ids(), run.by_id())
-    rules = tuple(
-        RuleStatus(_active(e.alerts.values()), e.error, e.evaluated_ns, e.duration_ns)
-        if e
-        else RuleStatus()
-        for e in found
-    )
+    pairs = zip(found, named.group.rules, strict=True)
+    rules = [copy(state) if state else RuleState(rule) for state, rule in pairs]
     return GroupStatus(named, rules, run.evaluated_ns, run.duration_ns)
-
-
-def _active(alerts: Iterable[Alert]) -> tuple[Alert, ...]:
-    return tuple(alert for alert in alerts if alert.is_active)

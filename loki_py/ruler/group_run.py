@@ -82,6 +82,17 @@ class RuleState:
     series: frozenset[Labels] = frozenset()
     good_ns: int = 0
 
+    @property
+    def health(self) -> str:
+        return {None: "unknown", "": "ok"}.get(self.error, "err")
+
+    @property
+    def state(self) -> str:
+        """The state of its most urgent alert."""
+        states = {alert.state.value for alert in self.alerts.values()}
+        idle = "unknown" if self.error is None else "inactive"
+        return next((each for each in ("firing", "pending") if each in states), idle)
+
 
 class GroupRun:
     """A tenant's group and the result of its last evaluation.
@@ -113,9 +124,8 @@ class GroupRun:
         for state, known in zip(self.rules, found, strict=True):
             if state.rule.alert:
                 policy = AlertRule.of(self.group, state.rule).policy
-                alerts = {alert.labels: alert for alert in known.alerts}
                 state.alerts = after_outage(
-                    under_policy(alerts, policy, as_of_ns=stored.at_ns),
+                    under_policy(known.by_labels(), policy, as_of_ns=stored.at_ns),
                     policy,
                     range(stored.at_ns, now_ns),
                     grace_ns=self._config.grace_ns,

@@ -193,3 +193,8 @@ def test_who_changes_rules_needs_another_right_than_who_reads_them():
 
     assert access_of(path, has_tenant=True) is Access.READ
     assert access_of(path, has_tenant=True, is_change=True) is Access.ADMIN
+
+
+def test_basic_authentication_that_is_not_ascii_is_refused():
+    with pytest.raises(AccessDenied, match="broken basic authentication"):
+        Guard(Tenancy(enabled=True), lambda _: None).principal_of("Basic é")

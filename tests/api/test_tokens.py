@@ -1,5 +1,6 @@
 """Signed tokens: which are taken, which are not, and when keys change."""
 
+import base64
 import json
 
 import jwt
@@ -121,6 +122,13 @@ def test_unsigned_token_is_refused(provider):
 
     with pytest.raises(AccessDenied, match="token refused"):
         provider.verifier().verify(token)
+
+
+def test_token_whose_algorithm_is_no_text_is_refused(provider):
+    header = base64.urlsafe_b64encode(b'{"alg": ["RS256"]}').decode()
+
+    with pytest.raises(AccessDenied, match="token refused"):
+        provider.verifier().verify(f"{header}.e30.AAAA")
 
 
 def test_shared_secret_signs_nothing(provider):

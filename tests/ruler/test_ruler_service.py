@@ -360,7 +360,9 @@ async def test_other_rulers_tell_how_rules_are(rulers, world):
     [status] = statuses
     assert [rule.health for rule in status.rules] == ["ok", "err", "ok"]
     assert status.rules[1].error == "rule evaluation failed: too much"
-    assert [alert.state for alert in status.rules[0].alerts] == [AlertState.FIRING]
+    assert [alert.state for alert in status.rules[0].alerts.values()] == [
+        AlertState.FIRING
+    ]
 
 
 def test_alerts_that_others_stored_are_read_once(monkeypatch):
