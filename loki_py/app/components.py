@@ -31,7 +31,7 @@ from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, DataUnreadable, RequestRejected
 from loki_py.logql.parser import parse_form
-from loki_py.logql.pretty import pretty
+from loki_py.logql.printer import pretty
 from loki_py.model.values import dataclass
 from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.index_service import IndexQuerier

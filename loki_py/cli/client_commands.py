@@ -241,10 +241,10 @@ def fmt(
     ] = "-",
 ) -> None:
     """Format a LogQL query."""
-    from loki_py.logql import parser, pretty  # noqa: PLC0415  # slow to import
+    from loki_py.logql import parser, printer  # noqa: PLC0415  # slow to import
 
     text = read_text(None) if logql == "-" else logql
-    print(pretty.pretty(parser.parse_form(text.strip())))
+    print(printer.pretty(parser.parse_form(text.strip())))
 
 
 COMMANDS: Mapping[str, Callable[..., None]] = {

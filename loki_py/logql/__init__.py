@@ -2,6 +2,6 @@
 
 Reading order: `ast`; `literals`, `lexer`, `cursor`, `parser` with its
 parts `parser_metric` and `parser_log`; `regexps`, `patterns` (what else
-stands in strings), `checks`, `needles`; `printer`, `pretty`; `template`;
+stands in strings), `checks`, `needles`; `printer`; `template`;
 then `plan`, `question`, `row_test`, `stages` and `exec`.
 """

@@ -1,4 +1,7 @@
-"""What the language forbids beyond its grammar, and what stands in its strings."""
+"""Semantic checks: aggregations, and the patterns and templates of stages.
+
+`check_stages` raises QueryInvalid; the checks for the parser raise TextInvalid.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
@@ -18,7 +21,7 @@ from loki_py.logql.patterns import (
     parse_line_pattern,
     parse_path,
 )
-from loki_py.logql.printer import print_label_filter, print_stage
+from loki_py.logql.printer import print_stage
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.template.errors import TemplateInvalid
 from loki_py.logql.template.template import compile_template
@@ -29,22 +32,16 @@ SELECTOR_TOO_WIDE = (
     'empty-compatible value. For instance, app=~".*" does not meet this requirement, '
     'but app=~".+" will'
 )
-_GROUPED = {
-    RangeFunction.AVG_OVER_TIME,
-    RangeFunction.STDDEV_OVER_TIME,
-    RangeFunction.STDVAR_OVER_TIME,
-    RangeFunction.QUANTILE_OVER_TIME,
-    RangeFunction.MAX_OVER_TIME,
-    RangeFunction.MIN_OVER_TIME,
-    RangeFunction.FIRST_OVER_TIME,
-    RangeFunction.LAST_OVER_TIME,
-}
 _ONLY_WITHOUT_UNWRAP = {
     RangeFunction.COUNT_OVER_TIME,
     RangeFunction.BYTES_OVER_TIME,
     RangeFunction.BYTES_RATE,
 }
-_ALSO_WITHOUT_UNWRAP = {RangeFunction.RATE, RangeFunction.ABSENT_OVER_TIME}
+_WITHOUT_UNWRAP = _ONLY_WITHOUT_UNWRAP | {
+    RangeFunction.RATE,
+    RangeFunction.ABSENT_OVER_TIME,
+}
+_UNGROUPED = _WITHOUT_UNWRAP | {RangeFunction.RATE_COUNTER, RangeFunction.SUM_OVER_TIME}
 _WITH_K = {VectorFunction.TOPK, VectorFunction.BOTTOMK, VectorFunction.APPROX_TOPK}
 
 
@@ -54,10 +51,6 @@ def is_selective(matchers: Iterable[Matcher]) -> bool:
 
 
 def range_parameter(function: RangeFunction, text: str | None) -> float | None:
-    """Return the parameter of a range aggregation.
-
-    Raises: TextInvalid.
-    """
     name = function.value
     if function is not RangeFunction.QUANTILE_OVER_TIME:
         if text is not None:
@@ -74,17 +67,14 @@ def range_parameter(function: RangeFunction, text: str | None) -> float | None:
 def check_range(
     function: RangeFunction, log_range: LogRange, grouping: Grouping | None
 ) -> None:
-    """Check that a function goes with its range and grouping.
-
-    Raises: TextInvalid.
-    """
+    """Check that a function goes with its range and grouping."""
     name = function.value
-    if grouping is not None and function not in _GROUPED:
+    if grouping is not None and function in _UNGROUPED:
         raise TextInvalid(f"grouping not allowed for {name} aggregation")
     if log_range.unwrap is not None:
         if function in _ONLY_WITHOUT_UNWRAP:
             raise TextInvalid(f"invalid aggregation {name} with unwrap")
-    elif function not in _ONLY_WITHOUT_UNWRAP | _ALSO_WITHOUT_UNWRAP:
+    elif function not in _WITHOUT_UNWRAP:
         raise TextInvalid(f"invalid aggregation {name} without unwrap")
     if not is_selective(log_range.query.matchers):
         raise TextInvalid(SELECTOR_TOO_WIDE)
@@ -93,10 +83,7 @@ def check_range(
 def vector_parameter(
     function: VectorFunction, text: str | None, grouping: Grouping | None
 ) -> int | None:
-    """Return the k of a vector aggregation, which goes with its grouping.
-
-    Raises: TextInvalid.
-    """
+    """Return the k of a vector aggregation, which goes with its grouping."""
     name = function.value
     if function not in _WITH_K:
         if text is not None:
@@ -124,100 +111,69 @@ _BARRIERS = (ast.LineFormat, ast.UnpackParser, ast.Decolorize)
 
 
 def check_stages(expr: ast.Expr) -> None:
-    """Check every stage of the query.
-
-    Raises: QueryInvalid naming the first bad stage.
-    """
-    for query, unwrap in _pipelines(expr):
-        for text, run in _runs(query.stages):
-            _check_run(run, text)
-        for tree in unwrap.filters if unwrap else ():
-            _check_run([ast.LabelFilterStage(tree)], f"| {print_label_filter(tree)}")
-
-
-def _pipelines(
-    expr: ast.Expr,
-) -> Iterator[tuple[ast.LogQuery, ast.Unwrap | None]]:
-    waiting = [expr]
-    while waiting:
-        node = waiting.pop()
-        match node:
-            case ast.LogQuery():
-                yield node, None
-            case ast.RangeAggregation():
-                yield node.range.query, node.range.unwrap
-            case ast.VectorAggregation() | ast.LabelReplace():
-                waiting.append(node.operand)
-            case ast.BinaryOperation():
-                waiting += [node.right, node.left]
-            case _:
-                pass
-
-
-def _runs(stages: Sequence[ast.Stage]) -> Iterator[tuple[str, list[ast.Stage]]]:
-    """Yield the stages that Loki checks together: line filters first, as one stage."""
-    for is_barrier, group in groupby(stages, lambda s: isinstance(s, _BARRIERS)):
-        segment = list(group)
-        filters = [stage for stage in segment if isinstance(stage, ast.LineFilter)]
-        if filters and not is_barrier:
-            yield " ".join(map(print_stage, filters)), list(filters)
-        for stage in segment:
-            if not isinstance(stage, ast.LineFilter):
-                yield print_stage(stage), [stage]
-
-
-def _check_run(stages: Sequence[ast.Stage], text: str) -> None:
-    for stage in stages:
+    """Check every stage of the query; the error names the first invalid one."""
+    for run in _runs(expr):
         try:
-            _check_stage(stage)
+            for stage in run:
+                _check_stage(stage)
         except TextInvalid as error:
+            text = " ".join(map(print_stage, run))
             raise QueryInvalid(f"parse error : stage '{text}' : {error}") from None
+
+
+def _runs(expr: ast.Expr) -> Iterator[Sequence[ast.Stage]]:
+    """Yield the stages that Loki checks together: line filters first, as one stage."""
+    match expr:
+        case ast.LogQuery():
+            for _, group in groupby(expr.stages, lambda s: isinstance(s, _BARRIERS)):
+                stages = list(group)
+                yield [s for s in stages if isinstance(s, ast.LineFilter)]
+                yield from ([s] for s in stages if not isinstance(s, ast.LineFilter))
+        case ast.RangeAggregation():
+            yield from _runs(expr.range.query)
+            for tree in expr.range.unwrap.filters if expr.range.unwrap else ():
+                yield [ast.LabelFilterStage(tree)]
+        case ast.VectorAggregation() | ast.LabelReplace():
+            yield from _runs(expr.operand)
+        case ast.BinaryOperation():
+            yield from _runs(expr.left)
+            yield from _runs(expr.right)
 
 
 def _check_stage(stage: ast.Stage) -> None:
     match stage:
         case ast.LineFilter():
-            _check_line_filter(stage)
-        case ast.JsonParser():
+            for term in stage.terms:
+                _check_line_term(stage.op.value, term)
+        case ast.JsonParser() | ast.LogfmtParser():
+            parse = parse_path if isinstance(stage, ast.JsonParser) else parse_key
             for extraction in stage.extractions:
-                parse_path(extraction.expression)
-        case ast.LogfmtParser():
-            for one in stage.extractions:
-                parse_key(one.expression)
+                parse(extraction.expression)
         case ast.LabelFilterStage():
             _check_label_filter(stage.filter)
         case ast.LineFormat():
             _check_template(stage.template, name="line", what="line template")
         case ast.LabelFormat():
             _check_label_format(stage)
-        case _:
-            pass
 
 
-def _check_line_filter(stage: ast.LineFilter) -> None:
-    for term in stage.terms:
-        if term.is_ip:
-            if stage.op not in {
-                ast.LineFilterOp.CONTAINS,
-                ast.LineFilterOp.NOT_CONTAINS,
-            }:
-                raise TextInvalid("ip: invalid operation")
-            parse_ip_pattern(term.value)
-        elif stage.op in {ast.LineFilterOp.REGEXP, ast.LineFilterOp.NOT_REGEXP}:
-            compile_regexp(term.value)
-        elif stage.op in {ast.LineFilterOp.PATTERN, ast.LineFilterOp.NOT_PATTERN}:
-            parse_line_pattern(term.value)
+def _check_line_term(op: str, term: ast.LineTerm) -> None:
+    if term.is_ip:
+        if op not in {"|=", "!="}:
+            raise TextInvalid("ip: invalid operation")
+        parse_ip_pattern(term.value)
+    elif op in {"|~", "!~"}:
+        compile_regexp(term.value)
+    elif op in {"|>", "!>"}:
+        parse_line_pattern(term.value)
 
 
 def _check_label_filter(tree: ast.LabelFilter) -> None:
-    match tree:
-        case ast.IpFilter():
-            parse_ip_pattern(tree.pattern)
-        case ast.AndFilter() | ast.OrFilter():
-            _check_label_filter(tree.left)
-            _check_label_filter(tree.right)
-        case _:
-            pass
+    if isinstance(tree, ast.IpFilter):
+        parse_ip_pattern(tree.pattern)
+    elif isinstance(tree, ast.AndFilter | ast.OrFilter):
+        _check_label_filter(tree.left)
+        _check_label_filter(tree.right)
 
 
 def _check_label_format(stage: ast.LabelFormat) -> None:
@@ -234,11 +190,8 @@ def _check_label_format(stage: ast.LabelFormat) -> None:
         targets.add(target)
     for assignment in stage.assignments:
         if isinstance(assignment, ast.LabelTemplate):
-            _check_template(
-                assignment.template,
-                name="label",
-                what=f"template for label '{assignment.target}'",
-            )
+            what = f"template for label '{assignment.target}'"
+            _check_template(assignment.template, name="label", what=what)
 
 
 def _check_template(source: str, *, name: str, what: str) -> None:

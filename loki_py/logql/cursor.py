@@ -1,7 +1,8 @@
-"""One token of look-ahead over a query, and the errors of unwelcome tokens."""
+"""A cursor over the tokens of a query, with Loki's errors for unexpected ones."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.lexer import IDENTIFIER, STRING, Lexer, Token, error_at
@@ -19,28 +20,24 @@ _CHILDREN = ("left", "right", "operand")
 _BEFORE_REGEXPS = frozenset({"=~", "!~", "|~", "regexp", "or", ","})
 """After these a text is, or may be, a regular expression."""
 
+_TOO_DEEP = f"parse error : query nests deeper than {DEPTH_MAX} levels"
 
-def too_deep() -> QueryInvalid:
-    """Return the error for a query beyond DEPTH_MAX."""
-    return QueryInvalid(f"parse error : query nests deeper than {DEPTH_MAX} levels")
+T = TypeVar("T")
 
 
 def check_height(tree: object) -> None:
-    """Refuse a tree that chains of operators made too high.
-
-    Raises: QueryInvalid.
-    """
+    """Raise QueryInvalid if chains of operators have made a tree too deep."""
     level = [tree]
     for _ in range(DEPTH_MAX):
         children = (getattr(n, name, None) for n in level for name in _CHILDREN)
         level = [child for child in children if child is not None]
         if not level:
             return
-    raise too_deep()
+    raise QueryInvalid(_TOO_DEEP)
 
 
 class Cursor:
-    """The tokens of a query, read once from left to right."""
+    """The tokens of a query, read once from left to right; raises QueryInvalid."""
 
     def __init__(self, text: str) -> None:
         self._lexer = Lexer(text)
@@ -54,7 +51,6 @@ class Cursor:
         return self.peek().kind
 
     def peek(self) -> Token:
-        """Return the next token and leave it."""
         if self._ahead is None:
             token = self._lexer.next()
             if token.kind == STRING and self._last in _BEFORE_REGEXPS:
@@ -73,7 +69,6 @@ class Cursor:
             )
 
     def take(self) -> Token:
-        """Return the next token and move on."""
         token = self.peek()
         self._ahead = None
         return token
@@ -86,10 +81,7 @@ class Cursor:
         return True
 
     def expect(self, *kinds: str) -> Token:
-        """Return the next token, which must be of one of the kinds.
-
-        Raises: QueryInvalid naming all kinds.
-        """
+        """Return the next token, which must be of one of the kinds."""
         token = self.peek()
         if token.kind not in kinds:
             raise self.unexpected(kinds)
@@ -98,11 +90,32 @@ class Cursor:
             raise self.unexpected()
         return self.take()
 
-    def expect_text(self, kind: str) -> str:
-        """Return the text of the next token, which must be of this kind."""
-        value = self.expect(kind).value
-        assert isinstance(value, str)
-        return value
+    def expect_text(self, *kinds: str) -> str:
+        return str(self.expect(*kinds).value)
+
+    def check(self, *kinds: str) -> None:
+        """Refuse the next token unless it is of one of the kinds; do not move on."""
+        if self.kind not in kinds:
+            raise self.unexpected(kinds)
+
+    def close(self) -> None:
+        """Take the `)` after an expression, where too many tokens would do to name."""
+        if not self.take_if(")"):
+            raise self.unexpected()
+
+    def argument(self, kind: str) -> str:
+        """Return the text of one token in parentheses."""
+        self.expect("(")
+        text = self.expect_text(kind)
+        self.expect(")")
+        return text
+
+    def listed(self, parse: "Callable[[Cursor], T]") -> tuple[T, ...]:
+        """Return one or more items with commas between them."""
+        items = [parse(self)]
+        while self.take_if(","):
+            items.append(parse(self))
+        return tuple(items)
 
     def unexpected(self, expected: Collection[str] = ()) -> QueryInvalid:
         """Return the error for the next token.
@@ -119,12 +132,9 @@ class Cursor:
 
     @contextmanager
     def nested(self) -> Iterator[None]:
-        """Count one level of nesting while the block runs.
-
-        Raises: QueryInvalid beyond DEPTH_MAX.
-        """
+        """Count one level of nesting while the block runs."""
         if self._depth >= DEPTH_MAX:
-            raise too_deep()
+            raise QueryInvalid(_TOO_DEEP)
         self._depth += 1
         yield
         self._depth -= 1

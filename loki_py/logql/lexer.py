@@ -100,7 +100,7 @@ def error_at(message: str, line: int, column: int) -> QueryInvalid:
 
 
 def has_tokens(text: str, count: int) -> bool:
-    """Return whether a text has about this many tokens, found without reading them."""
+    """Return whether a text has about this many tokens, by a quick and rough count."""
     found = (match for match in _ROUGH_TOKEN.finditer(text) if match.lastindex)
     return next(islice(found, count - 1, None), None) is not None
 
@@ -115,43 +115,32 @@ class Lexer:
         self._line_start = 0
 
     def next(self) -> Token:
-        """Return the next token.
-
-        Raises: QueryInvalid where the text is not a token.
-        """
-        self._skip_blank()
+        """Return the next token; raise QueryInvalid if the text is not one."""
+        blank = _BLANK.match(self._text, self._at)
+        assert blank is not None
+        self._move(blank.end())
         text, start = self._text, self._at
+        if text.startswith("/*", start):
+            raise self._error("comment not terminated")
         if start >= len(text):
-            return self._end()
+            return self._token(END, "", start) if text else Token(END, "", 0, 0)
         char = text[start]
         if char == "[":
             return self._range(start)
         if char in "\"`'":
             return self._string(start, char)
-        word = _WORD.match(text, start)
-        if word is not None:
+        if word := _WORD.match(text, start):
             return self._word(start, word.group())
-        number = _NUMBER.match(text, start)
-        if number is not None:
+        if number := _NUMBER.match(text, start):
             return self._number(start, number.group())
-        if char == "-":
-            token = self._after_minus(start)
-            if token is not None:
-                return token
+        if char == "-" and (token := self._after_minus(start)):
+            return token
         for length in (2, 1):
             symbol = text[start : start + length]
             if symbol in SYMBOLS and len(symbol) == length:
                 # Two characters are read one ahead, which loses the line.
                 return self._token(symbol, "", start + length, ahead=length == 2)
         return self._token(IDENTIFIER, char, start + 1)
-
-    def _skip_blank(self) -> None:
-        start = self._at
-        match = _BLANK.match(self._text, start)
-        assert match is not None
-        self._move(match.end())
-        if self._text.startswith("/*", self._at):
-            raise self._error("comment not terminated")
 
     def _move(self, end: int) -> None:
         newlines = self._text.count("\n", self._at, end)
@@ -171,11 +160,6 @@ class Lexer:
     def _error(self, message: str, *, ahead: bool = False) -> QueryInvalid:
         column = self._at - self._line_start + 1
         return error_at(message, 0 if ahead else self._line, column)
-
-    def _end(self) -> Token:
-        if not self._text:
-            return Token(END, "", 0, 0)
-        return self._token(END, "", self._at)
 
     def _word(self, start: int, word: str) -> Token:
         end = start + len(word)

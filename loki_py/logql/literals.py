@@ -1,4 +1,7 @@
-"""Durations, sizes, numbers and strings as LogQL, Prometheus and Go write them."""
+"""Durations, sizes, numbers and strings as LogQL, Prometheus and Go write them.
+
+Parsers raise TextInvalid with the text that Loki has for the same input.
+"""
 
 import math
 import re
@@ -35,11 +38,6 @@ _PROMETHEUS_UNIT_RANK = {unit: rank for rank, (unit, _) in enumerate(_PROMETHEUS
 _PROMETHEUS_TERM = re.compile(r"(?=.)([0-9]*)([^0-9]*)", re.DOTALL)
 _GO_TERM = re.compile(r"([0-9]*)(\.[0-9]*)?([^0-9.]*)")
 _BYTES = re.compile(r"([0-9]+\.?[0-9]*|\.[0-9]+)(B|[kKMGTP]B|[KMGTP]iB)")
-_BYTES_PER = {"B": 1}
-for _power, _prefix in enumerate("KMGTP", start=1):
-    _BYTES_PER[f"{_prefix}B"] = 1000**_power
-    _BYTES_PER[f"{_prefix}iB"] = 1024**_power
-_BYTES_PER["kB"] = 1000
 _SIZE = re.compile(r"([0-9.,]*)(.*)", re.DOTALL)
 SIZE_UNITS = {"": 1, "b": 1}
 for _power, _prefix in enumerate("kmgtpe", start=1):
@@ -53,14 +51,11 @@ _GO_FLOAT = re.compile(
 
 
 class TextInvalid(ValueError):
-    """Text that is not what it should be; the message is Go's or Loki's."""
+    """Text that cannot be parsed; the message is Go's or Loki's."""
 
 
 def parse_prometheus_duration(text: str) -> int:
-    """Return the nanoseconds of `1h30m`: units y w d h m s ms, descending.
-
-    Raises: TextInvalid with Prometheus's text.
-    """
+    """Return the nanoseconds of `1h30m`: units y w d h m s ms, descending."""
     if text == "0":
         return 0
     if text == "":
@@ -99,10 +94,7 @@ def print_prometheus_duration(duration_ns: int) -> str:
 
 
 def parse_go_duration(text: str) -> int:
-    """Return the nanoseconds of Go's `-1.5h`, `1m30s`, `100us`.
-
-    Raises: TextInvalid with Go's text.
-    """
+    """Return the nanoseconds of Go's `-1.5h`, `1m30s`, `100us`."""
     invalid = TextInvalid(f"time: invalid duration {quote(text)}")
     sign, rest = (-1, text[1:]) if text[:1] == "-" else (1, text.removeprefix("+"))
     if rest == "0":
@@ -110,10 +102,7 @@ def parse_go_duration(text: str) -> int:
     if not rest or len(rest) > DURATION_TEXT_MAX:
         raise invalid
     total = 0
-    while rest:
-        term = _GO_TERM.match(rest)
-        assert term is not None
-        whole, fraction, unit = term.group(1), term.group(2) or "", term.group(3)
+    for whole, fraction, unit in _GO_TERM.findall(rest)[:-1]:  # the last match is empty
         if not whole and fraction in {"", "."}:
             raise invalid
         if not unit:
@@ -124,12 +113,9 @@ def parse_go_duration(text: str) -> int:
                 f"time: unknown unit {quote(unit)} in duration {quote(text)}"
             )
         digits = fraction[1:]
-        total += int(whole or "0") * size
-        if digits:
-            total += int(digits) * size // 10 ** len(digits)
+        total += int(whole + digits) * size // 10 ** len(digits)
         if total > DURATION_NS_MAX + (sign < 0):
             raise invalid
-        rest = rest[term.end() :]
     return sign * total
 
 
@@ -152,17 +138,11 @@ def print_go_duration(duration_ns: int) -> str:
 
 def _fraction(size: int, unit: int) -> str:
     whole, rest = divmod(size, unit)
-    if not rest:
-        return str(whole)
-    digits = str(rest).zfill(len(str(unit)) - 1).rstrip("0")
-    return f"{whole}.{digits}"
+    return f"{whole}.{rest:0{len(str(unit)) - 1}}".rstrip("0").rstrip(".")
 
 
 def parse_duration(text: str) -> int:
-    """Return the nanoseconds of a Prometheus or else a Go duration.
-
-    Raises: TextInvalid with Go's text.
-    """
+    """Return the nanoseconds of a Prometheus or else a Go duration."""
     try:
         return parse_prometheus_duration(text)
     except TextInvalid:
@@ -170,17 +150,10 @@ def parse_duration(text: str) -> int:
 
 
 def parse_bytes(text: str) -> int:
-    """Return the bytes of a size literal such as `5KB`, `1.5MiB`.
-
-    Raises: TextInvalid.
-    """
-    match = _BYTES.fullmatch(text)
-    if match is None or len(text) > DURATION_TEXT_MAX:
+    """Return the bytes of a size literal such as `5KB`, `1.5MiB`."""
+    if not _BYTES.fullmatch(text) or len(text) > DURATION_TEXT_MAX:
         raise TextInvalid(f"strconv.ParseFloat: parsing {quote(text)}")
-    size = int(float(match.group(1)) * _BYTES_PER[match.group(2)])
-    if size >= 2**64:
-        raise TextInvalid(f"too large: {text}")
-    return size
+    return int(parse_size(text))
 
 
 def print_bytes(size: int) -> str:
@@ -194,10 +167,7 @@ def print_bytes(size: int) -> str:
 
 
 def parse_float(text: str) -> float:
-    """Return the number that Go's strconv.ParseFloat reads.
-
-    Raises: TextInvalid with Go's text.
-    """
+    """Return the number that Go's strconv.ParseFloat reads."""
     quoted = quote(text)
     if not _GO_FLOAT.fullmatch(text):
         raise TextInvalid(f"strconv.ParseFloat: parsing {quoted}: invalid syntax")
@@ -219,33 +189,15 @@ def print_float(value: float, *, exponent: bool = True) -> str:
         return "NaN"
     if math.isinf(value):
         return "+Inf" if value > 0 else "-Inf"
-    sign, digits, power = Decimal(repr(value)).normalize().as_tuple()
-    assert isinstance(power, int)
-    minus = "-" if sign else ""
-    text = "".join(map(str, digits))
-    point = len(text) + power
-    if text == "0":
-        return minus + "0"
-    if exponent and not -4 <= point - 1 < FLOAT_EXPONENT_MIN:
-        return minus + _scientific(text, point - 1)
-    if point <= 0:
-        return f"{minus}0.{'0' * -point}{text}"
-    if point >= len(text):
-        return minus + text + "0" * (point - len(text))
-    return f"{minus}{text[:point]}.{text[point:]}"
-
-
-def _scientific(digits: str, exponent: int) -> str:
-    tail = f".{digits[1:]}" if len(digits) > 1 else ""
-    sign = "-" if exponent < 0 else "+"
-    return f"{digits[0]}{tail}e{sign}{abs(exponent):02d}"
+    number = Decimal(repr(value)).normalize()
+    power = number.adjusted()
+    if exponent and not -4 <= power < FLOAT_EXPONENT_MIN:
+        return f"{number.scaleb(-power):f}e{power:+03d}"
+    return f"{number:f}"
 
 
 def parse_size(text: str) -> float:
-    """Return the bytes of a size as people write it: `5`, `1.5 kb`, `2 MiB`.
-
-    Raises: TextInvalid with Loki's text.
-    """
+    """Return the bytes of a size as people write it: `5`, `1.5 kb`, `2 MiB`."""
     split = _SIZE.fullmatch(text)
     assert split is not None
     value = parse_float(split.group(1).replace(",", ""))
@@ -270,24 +222,11 @@ CHAR_PREFIX = re.compile(
 _ESCAPE = re.compile(
     rb"\\(?:([abfnrtv\\\"'])|([0-7]{3})|x(..)|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8}))"
 )
-_SHORT = {
-    b"a": b"\a",
-    b"b": b"\b",
-    b"f": b"\f",
-    b"n": b"\n",
-    b"r": b"\r",
-    b"t": b"\t",
-    b"v": b"\v",
-}
+_SHORT = bytes.maketrans(b"abfnrtv", b"\a\b\f\n\r\t\v")
 
 
 def unquote(literal: str) -> str:
-    """Return the text of a literal with its quotes.
-
-    Escaped bytes that are not UTF-8 become U+FFFD.
-
-    Raises: TextInvalid.
-    """
+    """Return the text in a quoted literal; escaped invalid UTF-8 becomes U+FFFD."""
     body = literal[1:-1]
     if literal[0] == "`":
         return body.replace("\r", "")
@@ -299,7 +238,7 @@ def unquote(literal: str) -> str:
 def _unescaped(match: "re.Match[bytes]") -> bytes:
     short, octal, byte, *points = match.groups()
     if short is not None:
-        return _SHORT.get(short, short)
+        return short.translate(_SHORT)
     if octal is not None or byte is not None:
         value = int(octal, 8) if octal is not None else int(byte, 16)
         if value > 0xFF:

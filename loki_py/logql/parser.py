@@ -1,4 +1,4 @@
-"""Parse LogQL. `parse` is the entry; the errors are byte for byte Loki's.
+"""Parse LogQL. `parse` is the entry; errors are QueryInvalid with Loki's exact texts.
 
 Recursive descent over one token of look-ahead: linear in the text, bounded in
 depth (`cursor.DEPTH_MAX`) and size (QUERY_BYTES_MAX, TOKENS_MAX).
@@ -7,7 +7,7 @@ depth (`cursor.DEPTH_MAX`) and size (QUERY_BYTES_MAX, TOKENS_MAX).
 from functools import lru_cache
 
 from loki_py.errors import QueryInvalid
-from loki_py.logql.ast import Expr, LogQuery, MetricExpr
+from loki_py.logql.ast import Expr, LogQuery
 from loki_py.logql.checks import SELECTOR_TOO_WIDE, check_stages, is_selective
 from loki_py.logql.cursor import Cursor
 from loki_py.logql.lexer import has_tokens
@@ -26,10 +26,7 @@ TOKENS_MAX = 4_000
 
 
 def parse(text: str) -> Expr:
-    """Return the query, checked as far as its text allows.
-
-    Raises: QueryInvalid.
-    """
+    """Return the query, checked as far as its text allows."""
     return _kept(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
 
 
@@ -46,20 +43,12 @@ def parse_form(text: str) -> Expr:
     """Return the query without looking into its stages' templates and patterns.
 
     This is what formatting a query checks; `parse` is for running it.
-
-    Raises: QueryInvalid.
     """
     return _parse(text, allows_any_selector=False)
 
 
 def parse_log_query(text: str, *, allows_any: bool = False) -> LogQuery:
-    """Return a query for log lines.
-
-    Args:
-        allows_any: accept selectors that also match streams without the labels.
-
-    Raises: QueryInvalid, also for a metric query.
-    """
+    """Return a log query; with `allows_any` its selector may match every stream."""
     expr = _parse(text, allows_any_selector=allows_any)
     check_stages(expr)
     if not isinstance(expr, LogQuery):
@@ -67,25 +56,8 @@ def parse_log_query(text: str, *, allows_any: bool = False) -> LogQuery:
     return expr
 
 
-def parse_metric_query(text: str) -> MetricExpr:
-    """Return a query for numbers.
-
-    Raises: QueryInvalid, also for a log query.
-    """
-    expr = parse(text)
-    if isinstance(expr, LogQuery):
-        raise QueryInvalid("only sample expression supported")
-    return expr
-
-
 def parse_selector(text: str, *, allows_any: bool = False) -> tuple[Matcher, ...]:
-    """Return the matchers of a bare selector.
-
-    Args:
-        allows_any: accept selectors that also match streams without the labels.
-
-    Raises: QueryInvalid, also for more than a selector.
-    """
+    """Return the matchers of a bare selector; see `parse_log_query`."""
     expr = _parse(text, allows_any_selector=allows_any)
     if not isinstance(expr, LogQuery) or expr.stages:
         raise QueryInvalid("only label matchers is supported")

@@ -1,11 +1,10 @@
 """Parse selectors, label filters and pipelines."""
 
-import math
 from collections.abc import Callable
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
-from loki_py.logql.cursor import Cursor, check_height
+from loki_py.logql.cursor import Cursor, T, check_height
 from loki_py.logql.lexer import (
     BYTES,
     DURATION,
@@ -30,33 +29,28 @@ _FILTER_STARTS = (IDENTIFIER, "(")
 def parse_matchers(cursor: Cursor) -> tuple[Matcher, ...]:
     """Return the matchers of `{…}`; there may be none."""
     cursor.expect("{")
-    if cursor.kind not in {IDENTIFIER, "}"}:
-        raise cursor.unexpected((IDENTIFIER, "}"))
-    if cursor.take_if("}"):
-        return ()
-    matchers = [_matcher(cursor)]
-    while cursor.expect("}", ",").kind == ",":
-        matchers.append(_matcher(cursor))
-    return tuple(matchers)
+    cursor.check(IDENTIFIER, "}")
+    matchers = () if cursor.kind == "}" else cursor.listed(_matcher)
+    cursor.expect("}", ",")
+    return matchers
 
 
-def _matcher(cursor: Cursor) -> Matcher:
-    name = cursor.expect_text(IDENTIFIER)
+def _matcher(cursor: Cursor, name: str = "") -> Matcher:
+    """Return `name op "value"`; the caller may have read the name already."""
+    name = name or cursor.expect_text(IDENTIFIER)
     op = cursor.expect("=", "=~", "!~", "!=").kind
-    return new_matcher(name, MATCH_TYPES[op], cursor.expect_text(STRING))
+    value = cursor.expect_text(STRING)
+    if op in {"=~", "!~"}:
+        _parsed(compile_regexp, value)
+    return Matcher(name, MATCH_TYPES[op], value)
 
 
-def new_matcher(name: str, match_type: MatchType, value: str) -> Matcher:
-    """Return a matcher whose regular expression compiles.
-
-    Raises: QueryInvalid.
-    """
-    if match_type in {MatchType.REGEXP, MatchType.NOT_REGEXP}:
-        try:
-            compile_regexp(value)
-        except TextInvalid as error:
-            raise QueryInvalid(f"parse error : {error}") from None
-    return Matcher(name, match_type, value)
+def _parsed(parse: Callable[[str], T], text: str, prefix: str = "") -> T:
+    """Return the value in a token's text; an error in it is one of the query."""
+    try:
+        return parse(text)
+    except TextInvalid as error:
+        raise QueryInvalid(f"parse error : {prefix}{error}") from None
 
 
 def parse_label_filter(cursor: Cursor) -> ast.LabelFilter:
@@ -90,79 +84,39 @@ def _filters(cursor: Cursor, precedence: int) -> ast.LabelFilter:
 
 
 def _primary(cursor: Cursor) -> ast.LabelFilter:
-    if cursor.kind not in _FILTER_STARTS:
-        raise cursor.unexpected(_FILTER_STARTS)
     if cursor.take_if("("):
         tree = _filters(cursor, 0)
-        if not cursor.take_if(")"):
-            raise cursor.unexpected()
+        cursor.close()
         return tree
-    return _comparison(cursor)
-
-
-def _comparison(cursor: Cursor) -> ast.LabelFilter:
-    name = cursor.expect_text(IDENTIFIER)
-    kind = cursor.kind
-    if kind in {"=~", "!~"}:
-        cursor.take()
-        value = cursor.expect_text(STRING)
-        return ast.StringFilter(new_matcher(name, MATCH_TYPES[kind], value))
-    if kind not in _COMPARE_OPS:
+    name = cursor.expect_text(*_FILTER_STARTS)
+    if cursor.kind in {"=~", "!~"}:
+        return ast.StringFilter(_matcher(cursor, name))
+    if cursor.kind not in _COMPARE_OPS:
         raise cursor.unexpected()
-    cursor.take()
-    if kind in {"=", "!="}:
-        if cursor.kind == STRING:
-            value = cursor.expect_text(STRING)
-            return ast.StringFilter(Matcher(name, MATCH_TYPES[kind], value))
-        if cursor.kind == "ip":
-            pattern = parse_ip_call(cursor)
-            return ast.IpFilter(name, pattern, is_negative=kind == "!=")
-    return _numeric(cursor, name, _COMPARE_OPS[kind])
-
-
-def _numeric(cursor: Cursor, name: str, op: ast.BinaryOp) -> ast.LabelFilter:
-    kind = cursor.kind
-    if kind in {DURATION, BYTES}:
-        value = cursor.take().value
-        assert isinstance(value, int)
-        if kind == DURATION:
-            return ast.DurationFilter(name, op, value)
-        return ast.BytesFilter(name, op, value)
-    return ast.NumberFilter(name, op, parse_number(cursor))
-
-
-def parse_ip_call(cursor: Cursor) -> str:
-    cursor.expect("ip")
-    cursor.expect("(")
-    pattern = cursor.expect_text(STRING)
-    cursor.expect(")")
-    return pattern
+    op = cursor.take().kind
+    if op in MATCH_TYPES and cursor.kind == STRING:
+        value = cursor.expect_text(STRING)
+        return ast.StringFilter(Matcher(name, MATCH_TYPES[op], value))
+    if op in MATCH_TYPES and cursor.take_if("ip"):
+        return ast.IpFilter(name, cursor.argument(STRING), is_negative=op == "!=")
+    if cursor.kind == DURATION:
+        return ast.DurationFilter(name, _COMPARE_OPS[op], int(cursor.take().value))
+    if cursor.kind == BYTES:
+        return ast.BytesFilter(name, _COMPARE_OPS[op], int(cursor.take().value))
+    return ast.NumberFilter(name, _COMPARE_OPS[op], parse_number(cursor))
 
 
 def parse_number(cursor: Cursor) -> float:
     """Return a number with its sign, as literals and number filters have it."""
-    sign = 1.0
-    if cursor.kind in {"+", "-"}:
-        sign = math.copysign(1, -1 if cursor.take().kind == "-" else 1)
-        text = cursor.expect_text(NUMBER)
-    elif cursor.kind == NUMBER:
-        text = cursor.expect_text(NUMBER)
-    else:
+    if cursor.kind not in {"+", "-", NUMBER}:
         raise cursor.unexpected()
-    return sign * number_of(text)
+    is_negative = cursor.kind != NUMBER and cursor.take().kind == "-"
+    number = number_of(cursor.expect_text(NUMBER))
+    return -number if is_negative else number
 
 
 def number_of(text: str, *, what: str = "literal") -> float:
-    """Return the value of a NUMBER token.
-
-    Raises: QueryInvalid.
-    """
-    try:
-        return parse_float(text)
-    except TextInvalid as error:
-        raise QueryInvalid(
-            f"parse error : unable to parse {what} as a float: {error}"
-        ) from None
+    return _parsed(parse_float, text, f"unable to parse {what} as a float: ")
 
 
 _LINE_FILTERS = {op.value: op for op in ast.LineFilterOp}
@@ -172,13 +126,13 @@ _CONVERSIONS = {FUNCTIONS[each.value]: each for each in ast.UnwrapConversion}
 def parse_pipeline(
     cursor: Cursor, *, allows_unwrap: bool = False
 ) -> tuple[tuple[ast.Stage, ...], ast.Unwrap | None]:
-    """Return the stages that follow a selector, up to what is no stage."""
+    """Return the stages that follow a selector, and its `unwrap` if it has one."""
     stages: list[ast.Stage] = []
     while True:
         if cursor.kind in _LINE_FILTERS:
             stages.append(_line_filter(cursor))
         elif cursor.take_if("|"):
-            if allows_unwrap and cursor.kind == "unwrap":
+            if allows_unwrap and cursor.take_if("unwrap"):
                 return tuple(stages), _unwrap(cursor)
             stages.append(_piped(cursor))
         else:
@@ -194,9 +148,9 @@ def _line_filter(cursor: Cursor) -> ast.LineFilter:
 
 
 def _line_term(cursor: Cursor) -> ast.LineTerm:
-    if cursor.kind == "ip":
-        return ast.LineTerm(parse_ip_call(cursor), is_ip=True)
-    return ast.LineTerm(str(cursor.expect(STRING, "ip").value))
+    if cursor.take_if("ip"):
+        return ast.LineTerm(cursor.argument(STRING), is_ip=True)
+    return ast.LineTerm(cursor.expect_text(STRING, "ip"))
 
 
 def _piped(cursor: Cursor) -> ast.Stage:
@@ -207,10 +161,6 @@ def _piped(cursor: Cursor) -> ast.Stage:
         raise cursor.unexpected()
     cursor.take()
     return parse(cursor)
-
-
-def _json(cursor: Cursor) -> ast.JsonParser:
-    return ast.JsonParser(_extractions(cursor))
 
 
 def _logfmt(cursor: Cursor) -> ast.LogfmtParser:
@@ -225,105 +175,65 @@ def _logfmt(cursor: Cursor) -> ast.LogfmtParser:
 
 
 def _extractions(cursor: Cursor) -> tuple[ast.Extraction, ...]:
-    if cursor.kind != IDENTIFIER:
-        return ()
-    found = []
-    while True:
-        name = cursor.expect_text(IDENTIFIER)
-        text = cursor.expect_text(STRING) if cursor.take_if("=") else name
-        found.append(ast.Extraction(name, text))
-        if not cursor.take_if(","):
-            return tuple(found)
+    return cursor.listed(_extraction) if cursor.kind == IDENTIFIER else ()
 
 
-def _regexp(cursor: Cursor) -> ast.RegexpParser:
+def _extraction(cursor: Cursor) -> ast.Extraction:
+    name = cursor.expect_text(IDENTIFIER)
+    text = cursor.expect_text(STRING) if cursor.take_if("=") else name
+    return ast.Extraction(name, text)
+
+
+def _pattern(cursor: Cursor, check: Callable[[str], object], stage: str) -> str:
     pattern = cursor.expect_text(STRING)
-    try:
-        compile_regexp(pattern)
-    except TextInvalid as error:
-        raise QueryInvalid(f"parse error : invalid regexp parser: {error}") from None
-    names = group_names(pattern)
-    fault = "" if names else "at least one named capture must be supplied"
+    _parsed(check, pattern, f"invalid {stage} parser: ")
+    return pattern
+
+
+def _check_groups(pattern: str) -> None:
+    compile_regexp(pattern)
     seen: set[str] = set()
-    for name in names:
+    for name in group_names(pattern):
         if not NAME_PATTERN.fullmatch(name):
-            fault = f"invalid extracted label name '{name}'"
-        elif name in seen:
-            fault = f"duplicate extracted label name '{name}'"
+            raise TextInvalid(f"invalid extracted label name '{name}'")
+        if name in seen:
+            raise TextInvalid(f"duplicate extracted label name '{name}'")
         seen.add(name)
-        if fault:
-            break
-    if fault:
-        raise QueryInvalid(f"parse error : invalid regexp parser: {fault}")
-    return ast.RegexpParser(pattern)
+    if not seen:
+        raise TextInvalid("at least one named capture must be supplied")
 
 
-def _pattern(cursor: Cursor) -> ast.PatternParser:
-    pattern = cursor.expect_text(STRING)
-    try:
-        parse_pattern(pattern)
-    except TextInvalid as error:
-        raise QueryInvalid(f"parse error : invalid pattern parser: {error}") from None
-    return ast.PatternParser(pattern)
+def _assignment(cursor: Cursor) -> ast.LabelRename | ast.LabelTemplate:
+    target = cursor.expect_text(IDENTIFIER)
+    cursor.expect("=")
+    kind = ast.LabelTemplate if cursor.kind == STRING else ast.LabelRename
+    return kind(target, cursor.expect_text(IDENTIFIER, STRING))
 
 
-def _line_format(cursor: Cursor) -> ast.LineFormat:
-    return ast.LineFormat(cursor.expect_text(STRING))
-
-
-def _label_format(cursor: Cursor) -> ast.LabelFormat:
-    assignments: list[ast.LabelRename | ast.LabelTemplate] = []
-    while True:
-        target = cursor.expect_text(IDENTIFIER)
-        cursor.expect("=")
-        token = cursor.expect(IDENTIFIER, STRING)
-        text = str(token.value)
-        if token.kind == IDENTIFIER:
-            assignments.append(ast.LabelRename(target, text))
-        else:
-            assignments.append(ast.LabelTemplate(target, text))
-        if not cursor.take_if(","):
-            return ast.LabelFormat(tuple(assignments))
-
-
-def _targets(cursor: Cursor) -> tuple[ast.LabelTarget, ...]:
-    targets = []
-    while True:
-        name = cursor.expect_text(IDENTIFIER)
-        match_type = MATCH_TYPES.get(cursor.kind)
-        if match_type is None:
-            targets.append(ast.LabelTarget(name))
-        else:
-            cursor.take()
-            value = cursor.expect_text(STRING)
-            targets.append(ast.LabelTarget(name, new_matcher(name, match_type, value)))
-        if not cursor.take_if(","):
-            return tuple(targets)
+def _target(cursor: Cursor) -> ast.LabelTarget:
+    name = cursor.expect_text(IDENTIFIER)
+    matcher = _matcher(cursor, name) if cursor.kind in MATCH_TYPES else None
+    return ast.LabelTarget(name, matcher)
 
 
 _STAGES: dict[str, Callable[[Cursor], ast.Stage]] = {
-    "json": _json,
+    "json": lambda at: ast.JsonParser(_extractions(at)),
     "logfmt": _logfmt,
-    "regexp": _regexp,
-    "pattern": _pattern,
+    "regexp": lambda at: ast.RegexpParser(_pattern(at, _check_groups, "regexp")),
+    "pattern": lambda at: ast.PatternParser(_pattern(at, parse_pattern, "pattern")),
     "unpack": lambda _: ast.UnpackParser(),
-    "line_format": _line_format,
-    "label_format": _label_format,
+    "line_format": lambda at: ast.LineFormat(at.expect_text(STRING)),
+    "label_format": lambda at: ast.LabelFormat(at.listed(_assignment)),
     "decolorize": lambda _: ast.Decolorize(),
-    "drop": lambda cursor: ast.Drop(_targets(cursor)),
-    "keep": lambda cursor: ast.Keep(_targets(cursor)),
+    "drop": lambda at: ast.Drop(at.listed(_target)),
+    "keep": lambda at: ast.Keep(at.listed(_target)),
 }
 
 
 def _unwrap(cursor: Cursor) -> ast.Unwrap:
-    cursor.expect("unwrap")
     token = cursor.expect(IDENTIFIER, *_CONVERSIONS)
     conversion = _CONVERSIONS.get(token.kind)
-    label = str(token.value)
-    if conversion is not None:
-        cursor.expect("(")
-        label = cursor.expect_text(IDENTIFIER)
-        cursor.expect(")")
+    label = cursor.argument(IDENTIFIER) if conversion else str(token.value)
     filters: list[ast.LabelFilter] = []
     while cursor.take_if("|"):
         filters.append(parse_label_filter(cursor))

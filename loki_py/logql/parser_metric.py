@@ -1,8 +1,7 @@
-"""Parse metric expressions, and log queries where they may stand.
+"""Parse metric expressions, and log queries inside them.
 
-Mistakes of meaning do not stop the parse, because a mistake of form further on
-is reported first. They are collected in `MetricParser.faults`; of two, the
-outer and then the left one counts.
+Semantic errors do not stop the parser, because Loki reports a later syntax error first.
+They are collected in `MetricParser.faults`; the outermost, then the leftmost one wins.
 """
 
 import math
@@ -42,10 +41,6 @@ from loki_py.logql.regexps import compile_regexp
 _RANGE_FUNCTIONS = {FUNCTIONS[each.value]: each for each in ast.RangeFunction}
 _VECTOR_FUNCTIONS = {FUNCTIONS[each.value]: each for each in ast.VectorFunction}
 _OPERATORS = {op.value: op for op in ast.BinaryOp}
-_CARDINALITIES = {
-    "group_left": ast.MatchCardinality.GROUP_LEFT,
-    "group_right": ast.MatchCardinality.GROUP_RIGHT,
-}
 _ONE_GROUP = ast.Grouping(())
 _Modifier: TypeAlias = tuple[bool, ast.VectorMatching | None]
 """Whether a comparison returns 0 or 1, and how series match."""
@@ -55,11 +50,7 @@ _STAND_IN = ast.Vector(0)
 
 
 class MetricParser:
-    """Parses one expression from a cursor.
-
-    Attributes:
-        faults: what is wrong with the meaning, most important first.
-    """
+    """Parses one expression from a cursor."""
 
     def __init__(self, cursor: Cursor) -> None:
         self._cursor = cursor
@@ -68,7 +59,7 @@ class MetricParser:
     def parse(self) -> ast.Expr:
         """Return the expression; it ends where the text ends.
 
-        Raises: QueryInvalid for the first mistake of form.
+        Raises: QueryInvalid for the first syntax error.
         """
         expr = self._expr()
         if self._cursor.kind != END:
@@ -132,12 +123,10 @@ class MetricParser:
             return returns_bool, None
         on = cursor.take().kind == "on"
         labels = parse_label_names(cursor)
-        cardinality = _CARDINALITIES.get(cursor.kind)
-        if cardinality is None:
+        if cursor.kind not in {"group_left", "group_right"}:
             return returns_bool, ast.VectorMatching(labels, on)
-        cursor.take()
-        has_labels = cursor.kind == "("
-        include = parse_label_names(cursor) if has_labels else ()
+        cardinality = ast.MatchCardinality(cursor.take().kind)
+        include = parse_label_names(cursor) if cursor.kind == "(" else ()
         return returns_bool, ast.VectorMatching(labels, on, cardinality, include)
 
     def _primary(self) -> ast.Expr:
@@ -149,10 +138,9 @@ class MetricParser:
             if not is_selective(matchers):
                 self.faults.append(SELECTOR_TOO_WIDE)
             return ast.LogQuery(matchers, stages)
-        if kind == "(":
-            cursor.take()
+        if cursor.take_if("("):
             expr = self._expr()
-            self._close()
+            cursor.close()
             return expr
         if kind in {NUMBER, "+", "-"}:
             return ast.Literal(parse_number(cursor))
@@ -160,24 +148,11 @@ class MetricParser:
             return self._range_aggregation()
         if kind in _VECTOR_FUNCTIONS:
             return self._vector_aggregation()
-        if kind == "VECTOR":
-            return self._vector()
+        if cursor.take_if("VECTOR"):
+            return ast.Vector(number_of(cursor.argument(NUMBER), what="vectorExpr"))
         if kind == "LABEL_REPLACE":
             return self._label_replace()
         raise cursor.unexpected()
-
-    def _close(self) -> None:
-        # After an expression any operator would do, too many to name.
-        if not self._cursor.take_if(")"):
-            raise self._cursor.unexpected()
-
-    def _vector(self) -> ast.MetricExpr:
-        cursor = self._cursor
-        cursor.take()
-        cursor.expect("(")
-        text = cursor.expect_text(NUMBER)
-        cursor.expect(")")
-        return ast.Vector(number_of(text, what="vectorExpr"))
 
     def _range_aggregation(self) -> ast.MetricExpr:
         cursor = self._cursor
@@ -185,9 +160,7 @@ class MetricParser:
         mark = len(self.faults)
         cursor.expect("(")
         text = None
-        starts = ("{", "(")
-        if cursor.kind not in {NUMBER, *starts}:
-            raise cursor.unexpected((NUMBER, *starts))
+        cursor.check(NUMBER, "{", "(")
         if cursor.kind == NUMBER:
             text = cursor.expect_text(NUMBER)
             cursor.expect(",")
@@ -206,11 +179,7 @@ class MetricParser:
         function = _VECTOR_FUNCTIONS[cursor.take().kind]
         mark = len(self.faults)
         grouping = parse_grouping(cursor)
-        is_grouped_first = grouping is not None
-        if cursor.kind != "(":
-            expected = () if is_grouped_first else ("by", "without")
-            raise cursor.unexpected(("(", *expected))
-        cursor.take()
+        cursor.expect("(", *(() if grouping else ("by", "without")))
         first, parameter = None, None
         if cursor.kind == NUMBER:
             text = cursor.expect_text(NUMBER)
@@ -219,9 +188,8 @@ class MetricParser:
             else:
                 first = ast.Literal(number_of(text))
         operand = self._metric(self._expr(left=first))
-        self._close()
-        if not is_grouped_first:
-            grouping = parse_grouping(cursor)
+        cursor.close()
+        grouping = grouping or parse_grouping(cursor)
         try:
             k = vector_parameter(function, parameter, grouping)
         except TextInvalid as error:
@@ -272,22 +240,18 @@ def parse_grouping(cursor: Cursor) -> ast.Grouping | None:
 def parse_label_names(cursor: Cursor) -> tuple[str, ...]:
     """Return the names of `(a, b)`; there may be none."""
     cursor.expect("(")
-    if cursor.kind not in {IDENTIFIER, ")"}:
-        raise cursor.unexpected((IDENTIFIER, ")"))
+    cursor.check(IDENTIFIER, ")")
     if cursor.take_if(")"):
         return ()
-    names = [cursor.expect_text(IDENTIFIER)]
-    while cursor.expect(",", ")").kind == ",":
-        names.append(cursor.expect_text(IDENTIFIER))
-    return tuple(names)
+    names = cursor.listed(lambda at: at.expect_text(IDENTIFIER))
+    cursor.expect(",", ")")
+    return names
 
 
 def _log_range(cursor: Cursor) -> ast.LogRange:
     if cursor.kind == "{":
         return _selector_range(cursor, in_parentheses=False)
-    if cursor.kind != "(":
-        raise cursor.unexpected(("{", "("))
-    cursor.take()
+    cursor.expect("{", "(")
     with cursor.nested():
         if cursor.kind == "{":
             return _selector_range(cursor, in_parentheses=True)
@@ -297,25 +261,19 @@ def _log_range(cursor: Cursor) -> ast.LogRange:
 
 
 def _selector_range(cursor: Cursor, *, in_parentheses: bool) -> ast.LogRange:
-    """Return a range up to and with the parenthesis that was opened before it."""
+    """Return a range; if it began with a parenthesis, also take the closing one."""
     matchers = parse_matchers(cursor)
     stages, unwrap = parse_pipeline(cursor, allows_unwrap=True)
     is_closed = in_parentheses and cursor.take_if(")")
-    if is_closed:
-        window = cursor.expect(RANGE)
-    elif cursor.kind == RANGE:
-        window = cursor.take()
-    else:
+    if not is_closed and cursor.kind != RANGE:
         close = [")"] if in_parentheses else []
         raise cursor.unexpected(() if unwrap is None else (RANGE, *close, "|"))
-    offset_ns = 0
-    if cursor.take_if("offset"):
-        offset_ns = int(cursor.expect(DURATION).value)
+    range_ns = int(cursor.expect(RANGE).value)
+    offset_ns = int(cursor.expect(DURATION).value) if cursor.take_if("offset") else 0
     if not stages and unwrap is None and not is_closed:
         stages, unwrap = parse_pipeline(cursor, allows_unwrap=True)
     if in_parentheses and not is_closed:
         cursor.expect(")")
-    range_ns = int(window.value)
     return ast.LogRange(ast.LogQuery(matchers, stages), range_ns, unwrap, offset_ns)
 
 

@@ -1,7 +1,11 @@
-"""What stands in strings of a query: paths of fields, IP patterns, line patterns."""
+"""Parse the strings of stages: field paths, IP patterns and line patterns.
+
+All parsers raise TextInvalid.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from itertools import pairwise
 from typing import TypeAlias
@@ -19,49 +23,38 @@ _KEY_TOKEN = re.compile(
 )
 _END = "$end"
 _INDEX_MAX = 2**63 - 1
+_DIGITS_MAX = 4_000  # `int` refuses much longer numbers
 
 
 def parse_path(text: str) -> tuple[str | int, ...]:
-    """Return the keys (str) and array positions (int) of `a.b["c d"][0]`.
-
-    Raises: TextInvalid.
-    """
+    """Return the keys (str) and array positions (int) of `a.b["c d"][0]`."""
     tokens = _tokens_of(text)
-    kind, value = next(tokens)
-    path: list[str | int] = []
-    if kind == "FIELD":
-        path.append(value)
+
+    def expect(*kinds: str) -> tuple[str, str]:
         kind, value = next(tokens)
-    elif kind != "LSB":
-        raise _unexpected(text, kind, "LSB or FIELD")
+        if kind not in kinds:
+            raise _unexpected(text, kind, "" if _END in kinds else " or ".join(kinds))
+        return kind, value
+
+    path: list[str | int] = []
+    kind, value = expect("LSB", "FIELD")
     while kind != _END:
         if kind == "DOT":
-            kind, value = next(tokens)
-            if kind != "FIELD":
-                raise _unexpected(text, kind, "FIELD")
-            path.append(value)
+            kind, value = expect("FIELD")
         elif kind == "LSB":
-            kind, value = next(tokens)
-            if kind not in {"STRING", "INDEX"}:
-                raise _unexpected(text, kind, "STRING or INDEX")
-            path.append(int(value) if kind == "INDEX" else value)
-            kind, value = next(tokens)
-            if kind != "RSB":
-                raise _unexpected(text, kind, "RSB")
-        else:
-            raise _unexpected(text, kind, "")
-        kind, value = next(tokens)
+            kind, value = expect("STRING", "INDEX")
+            expect("RSB")
+        path.append(int(value) if kind == "INDEX" else value)
+        kind, value = expect("DOT", "LSB", _END)
     if value:
-        raise TextInvalid(f"cannot parse expression [{text}]: {value}")
+        raise _invalid(text, value)
     return tuple(path)
 
 
 def parse_key(text: str) -> str:
     """Return the key that `a` or `"a"` means, as label names are spelled.
 
-    Texts may follow one another. Together they are the key of no line.
-
-    Raises: TextInvalid.
+    Loki accepts several strings in a row; such a key matches no line.
     """
     parts: list[str] = []
     at, end = 0, len(text.rstrip(" \t\n"))
@@ -69,9 +62,7 @@ def parse_key(text: str) -> str:
         match = _KEY_TOKEN.match(text, at)
         if match is None and parts:
             char = text[at:].lstrip(" \t\n")[0]
-            raise TextInvalid(
-                f"cannot parse expression [{text}]: unexpected char {char}"
-            )
+            raise _invalid(text, f"unexpected char {char}")
         if match is None:
             break
         kind = match.lastgroup
@@ -86,7 +77,7 @@ def parse_key(text: str) -> str:
 
 
 def _tokens_of(text: str) -> Iterator[tuple[str, str]]:
-    """Yield (kind, value) pairs; that of the end says what follows and is no token."""
+    """Yield (kind, value) pairs; the last value is an error if text is left over."""
     at, end = 0, len(text.rstrip())
     while at < end:
         match = _TOKEN.match(text, at)
@@ -95,30 +86,26 @@ def _tokens_of(text: str) -> Iterator[tuple[str, str]]:
             return
         kind = match.lastgroup
         assert kind is not None
-        if kind == "INDEX" and int(match[kind]) > _INDEX_MAX:
-            raise TextInvalid(
-                f"cannot parse expression [{text}]: strconv.Atoi: parsing "
-                f'"{match[kind]}": value out of range'
-            )
-        yield kind, match[kind]
+        value = match[kind]
+        if kind == "INDEX" and (len(value) > _DIGITS_MAX or int(value) > _INDEX_MAX):
+            raise _invalid(text, f'strconv.Atoi: parsing "{value}": value out of range')
+        yield kind, value
         at = match.end()
     yield _END, ""
 
 
 def _unexpected(text: str, kind: str, expecting: str) -> TextInvalid:
     tail = f", expecting {expecting}" if expecting else ""
-    return TextInvalid(
-        f"cannot parse expression [{text}]: syntax error: unexpected {kind}{tail}"
-    )
+    return _invalid(text, f"syntax error: unexpected {kind}{tail}")
+
+
+def _invalid(text: str, reason: str) -> TextInvalid:
+    return TextInvalid(f"cannot parse expression [{text}]: {reason}")
 
 
 @dataclass(frozen=True, slots=True)
 class IpRange:
-    """The addresses [first, last], both included, of one IP version.
-
-    Attributes:
-        version: 4 or 6.
-    """
+    """The addresses [first, last], both included, of IP version 4 or 6."""
 
     version: int
     first: int
@@ -131,34 +118,18 @@ class IpRange:
 
 
 def parse_ip_pattern(text: str) -> IpRange:
-    """Return the addresses that `192.168.0.1`, `10.0.0.0/8` or `::1-::9` name.
-
-    Raises: TextInvalid.
-    """
-    try:
+    """Return the addresses that `192.168.0.1`, `10.0.0.0/8` or `::1-::9` name."""
+    with suppress(ValueError):
         address, slash, bits = text.partition("/")
-        if slash:
-            network = ip_network((address, _prefix_bits(bits)), strict=False)
-            return IpRange(
-                network.version,
-                int(network.network_address),
-                int(network.broadcast_address),
-            )
+        if slash and bits == str(int(bits)):  # Go takes no sign and no leading 0
+            network = ip_network((address, int(bits)), strict=False)
+            return IpRange(network.version, int(network[0]), int(network[-1]))
         first_text, dash, last_text = text.partition("-")
         first = ip_address(first_text)
         last = ip_address(last_text) if dash else first
-    except ValueError:
-        raise TextInvalid(f"ip: invalid pattern: {quote(text)}") from None
-    if first.version != last.version or int(first) > int(last):
-        raise TextInvalid(f"ip: invalid pattern: {quote(text)}")
-    return IpRange(first.version, int(first), int(last))
-
-
-def _prefix_bits(text: str) -> int:
-    """Return a number of digits alone, as Go reads it. Raises: ValueError."""
-    if text != str(bits := int(text)):
-        raise ValueError(f"{text!r} is no number of bits")
-    return bits
+        if first.version == last.version and int(first) <= int(last):
+            return IpRange(first.version, int(first), int(last))
+    raise TextInvalid(f"ip: invalid pattern: {quote(text)}")
 
 
 _CAPTURE = re.compile(r"<([a-zA-Z_][a-zA-Z0-9_]*)>")
@@ -166,11 +137,7 @@ _CAPTURE = re.compile(r"<([a-zA-Z_][a-zA-Z0-9_]*)>")
 
 @dataclass(frozen=True, slots=True)
 class Capture:
-    """`<name>`, or `<_>` which matches and forgets.
-
-    Attributes:
-        name: None for `<_>`.
-    """
+    """`<name>`; or `<_>`, which has no name and extracts nothing."""
 
     name: str | None
 
@@ -189,8 +156,6 @@ def parse_pattern(text: str) -> tuple[PatternPart, ...]:
     """Return the parts of a `| pattern` stage.
 
     No two captures are neighbours, names are unique, and there is at least one.
-
-    Raises: TextInvalid.
     """
     parts = _parts_of(text)
     names = [part.name for part in parts if isinstance(part, Capture) and part.name]
@@ -209,8 +174,6 @@ def parse_line_pattern(text: str) -> tuple[PatternPart, ...]:
     """Return the parts of a `|>` or `!>` filter; captures have no names.
 
     The empty pattern has no parts.
-
-    Raises: TextInvalid.
     """
     parts = _parts_of(text)
     _check_neighbours(parts)

@@ -1,10 +1,9 @@
 """Print a syntax tree as canonical text, which parses to an equal tree.
 
-Two losses are the language's own: sizes are printed with one decimal, and
-ranges to the millisecond.
+As in Loki, sizes are rounded to one decimal and ranges to the millisecond.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from loki_py.logql import ast
@@ -22,25 +21,27 @@ def print_expr(expr: ast.Expr) -> str:
     """Return the canonical text of a query, on one line."""
     match expr:
         case ast.LogQuery():
-            return print_log_query(expr)
+            stages = map(print_stage, expr.stages)
+            return " ".join([print_matchers(expr.matchers), *stages])
         case ast.RangeAggregation():
             parameter = "" if expr.parameter is None else _plain(expr.parameter) + ","
-            grouping = "" if expr.grouping is None else print_grouping(expr.grouping)
-            body = print_log_range(expr.range)
-            return f"{expr.function.value}({parameter}{body}){grouping}"
+            unwrap = f" {_unwrap(expr.range.unwrap)}" if expr.range.unwrap else ""
+            body = (
+                parameter + print_expr(expr.range.query) + unwrap + _window(expr.range)
+            )
+            return f"{expr.function.value}({body}){_grouping(expr.grouping)}"
         case ast.VectorAggregation():
             parameter = "" if expr.parameter is None else f"{expr.parameter},"
-            head = expr.function.value + vector_grouping(expr.grouping)
-            return f"{head}({parameter}{print_expr(expr.operand)})"
+            return f"{_head(expr)}({parameter}{print_expr(expr.operand)})"
         case ast.BinaryOperation():
             left, right = print_expr(expr.left), print_expr(expr.right)
-            return f"({left} {print_operator(expr)} {right})"
+            return f"({left} {_operator(expr)} {right})"
         case ast.Literal():
             return print_float(expr.value)
         case ast.Vector():
             return f"vector({expr.value:f})"
         case ast.LabelReplace():
-            texts = ",".join(label_replace_texts(expr))
+            texts = ",".join(_replace_texts(expr))
             return f"label_replace({print_expr(expr.operand)},{texts})"
 
 
@@ -49,27 +50,7 @@ def print_matchers(matchers: Iterable[Matcher]) -> str:
     return "{" + ", ".join(map(str, matchers)) + "}"
 
 
-def print_log_query(query: ast.LogQuery) -> str:
-    """Return the selector and its stages on one line."""
-    return " ".join([print_matchers(query.matchers), *map(print_stage, query.stages)])
-
-
-def stage_texts(stages: Sequence[ast.Stage]) -> list[str]:
-    """Return one text a stage, neighbouring line filters together."""
-    texts: list[str] = []
-    for is_filter, run in groupby(stages, lambda s: isinstance(s, ast.LineFilter)):
-        printed = [print_stage(stage) for stage in run]
-        texts.extend([" ".join(printed)] if is_filter else printed)
-    return texts
-
-
-def print_log_range(log_range: ast.LogRange) -> str:
-    """Return `{…} | unwrap x[5m] offset 1h0m0s`."""
-    unwrap = "" if log_range.unwrap is None else f" {print_unwrap(log_range.unwrap)}"
-    return f"{print_log_query(log_range.query)}{unwrap}{print_window(log_range)}"
-
-
-def print_window(log_range: ast.LogRange) -> str:
+def _window(log_range: ast.LogRange) -> str:
     """Return `[5m] offset 1h0m0s`."""
     text = f"[{print_prometheus_duration(log_range.range_ns)}]"
     if log_range.offset_ns:
@@ -77,7 +58,7 @@ def print_window(log_range: ast.LogRange) -> str:
     return text
 
 
-def print_unwrap(unwrap: ast.Unwrap) -> str:
+def _unwrap(unwrap: ast.Unwrap) -> str:
     """Return `| unwrap bytes(size) | filter`."""
     label = unwrap.label
     if unwrap.conversion is not None:
@@ -93,15 +74,11 @@ def print_stage(stage: ast.Stage) -> str:  # noqa: C901 - one case a stage
             terms = " or ".join(map(_line_term, stage.terms))
             return f"{stage.op.value} {terms}"
         case ast.JsonParser():
-            return "| json" + _assignments(
-                (item.name, quote(item.expression)) for item in stage.extractions
-            )
+            return f"| json{_extractions(stage.extractions)}"
         case ast.LogfmtParser():
             flags = " --strict" if stage.strict else ""
             flags += " --keep-empty" if stage.keep_empty else ""
-            return f"| logfmt{flags}" + _assignments(
-                (item.name, quote(item.expression)) for item in stage.extractions
-            )
+            return f"| logfmt{flags}{_extractions(stage.extractions)}"
         case ast.RegexpParser():
             return f"| regexp {quote(stage.pattern)}"
         case ast.PatternParser():
@@ -113,18 +90,17 @@ def print_stage(stage: ast.Stage) -> str:  # noqa: C901 - one case a stage
         case ast.LineFormat():
             return f"| line_format {quote(stage.template)}"
         case ast.LabelFormat():
-            return "| label_format" + _assignments(
-                (item.target, item.source)
+            return "| label_format " + ",".join(
+                f"{item.target}={item.source}"
                 if isinstance(item, ast.LabelRename)
-                else (item.target, quote(item.template))
+                else f"{item.target}={quote(item.template)}"
                 for item in stage.assignments
             )
         case ast.Decolorize():
             return "| decolorize"
-        case ast.Drop():
-            return f"| drop {_targets(stage.targets)}"
-        case ast.Keep():
-            return f"| keep {_targets(stage.targets)}"
+        case ast.Drop() | ast.Keep():
+            targets = ",".join(str(each.matcher or each.name) for each in stage.targets)
+            return f"| {'drop' if isinstance(stage, ast.Drop) else 'keep'} {targets}"
 
 
 def print_label_filter(tree: ast.LabelFilter) -> str:
@@ -141,15 +117,14 @@ def print_label_filter(tree: ast.LabelFilter) -> str:
         case ast.IpFilter():
             op = "!=" if tree.is_negative else "="
             return f"{tree.name}{op}ip({quote(tree.pattern)})"
-        case ast.AndFilter():
+        case ast.AndFilter() | ast.OrFilter():
             left, right = print_label_filter(tree.left), print_label_filter(tree.right)
-            return f"( {left} , {right} )"
-        case ast.OrFilter():
-            left, right = print_label_filter(tree.left), print_label_filter(tree.right)
-            return f"( {left} or {right} )"
+            return (
+                f"( {left} {'or' if isinstance(tree, ast.OrFilter) else ','} {right} )"
+            )
 
 
-def print_operator(operation: ast.BinaryOperation) -> str:
+def _operator(operation: ast.BinaryOperation) -> str:
     """Return the operator and its modifiers, `> bool on (a) group_left (b)`."""
     parts = [operation.op.value]
     if operation.returns_bool:
@@ -164,24 +139,19 @@ def print_operator(operation: ast.BinaryOperation) -> str:
     return " ".join(parts)
 
 
-def label_replace_texts(expr: ast.LabelReplace) -> list[str]:
-    return [
-        quote(text)
-        for text in (expr.target, expr.replacement, expr.source, expr.pattern)
-    ]
+def _replace_texts(expr: ast.LabelReplace) -> Iterator[str]:
+    return map(quote, (expr.target, expr.replacement, expr.source, expr.pattern))
 
 
-def vector_grouping(grouping: ast.Grouping | None) -> str:
-    """Return ` by (a,b)`; "" where everything is one group anyway."""
-    if grouping is None or (not grouping.labels and not grouping.without):
+def _head(expr: ast.VectorAggregation) -> str:
+    """Return `sum by (a,b)`; without `by ()`, which changes nothing."""
+    return expr.function.value + _grouping(expr.grouping).removesuffix(" by ()")
+
+
+def _grouping(grouping: ast.Grouping | None) -> str:
+    if grouping is None:
         return ""
-    return print_grouping(grouping)
-
-
-def print_grouping(grouping: ast.Grouping) -> str:
-    """Return ` by (a,b)` or ` without (a,b)`."""
-    word = "without" if grouping.without else "by"
-    return f" {word} ({','.join(grouping.labels)})"
+    return f" {'without' if grouping.without else 'by'} ({','.join(grouping.labels)})"
 
 
 def _plain(value: float) -> str:
@@ -192,13 +162,63 @@ def _line_term(term: ast.LineTerm) -> str:
     return f"ip({quote(term.value)})" if term.is_ip else quote(term.value)
 
 
-def _assignments(pairs: Iterable[tuple[str, str]]) -> str:
-    text = ",".join(f"{name}={value}" for name, value in pairs)
-    return f" {text}" if text else ""
+def _extractions(items: Iterable[ast.Extraction]) -> str:
+    text = ",".join(f"{item.name}={quote(item.expression)}" for item in items)
+    return text and f" {text}"
 
 
-def _targets(targets: Iterable[ast.LabelTarget]) -> str:
-    return ",".join(
-        target.name if target.matcher is None else str(target.matcher)
-        for target in targets
-    )
+LINE_CHARS_MAX = 100
+"""A node whose canonical text is longer is split."""
+
+
+def pretty(expr: ast.Expr) -> str:
+    """Return the text that format_query answers: long parts get lines of their own."""
+    text = print_expr(expr)
+    if len(text.encode()) <= LINE_CHARS_MAX:
+        return text
+    match expr:
+        case ast.LogQuery():
+            stages = map(_indented, _stage_lines(expr.stages))
+            return "\n".join([print_matchers(expr.matchers), *stages])
+        case ast.RangeAggregation():
+            body = pretty(expr.range.query)
+            if expr.range.unwrap is not None:
+                body += f"\n  {_unwrap(expr.range.unwrap)}"
+            first = [] if expr.parameter is None else [print_float(expr.parameter)]
+            call = _call(expr.function.value, *first, f"{body} {_window(expr.range)}")
+            return call + _grouping(expr.grouping)
+        case ast.VectorAggregation():
+            first = [] if expr.parameter is None else [str(expr.parameter)]
+            return _call(_head(expr), *first, pretty(expr.operand))
+        case ast.BinaryOperation():
+            left, right = (_indented(_leg(expr, e)) for e in (expr.left, expr.right))
+            return f"{left}\n{_operator(expr)}\n{right}"
+        case ast.LabelReplace():
+            return _call("label_replace", pretty(expr.operand), *_replace_texts(expr))
+    return text
+
+
+def _stage_lines(stages: Sequence[ast.Stage]) -> Iterator[str]:
+    """Yield a line for each stage; neighbouring line filters share one."""
+    for is_filter, run in groupby(stages, lambda s: isinstance(s, ast.LineFilter)):
+        texts = map(print_stage, run)
+        yield from [" ".join(texts)] if is_filter else texts
+
+
+def _leg(parent: ast.BinaryOperation, leg: ast.MetricExpr) -> str:
+    """Return one side, in parentheses where it would otherwise bind differently."""
+    text = pretty(leg)
+    if not isinstance(leg, ast.BinaryOperation) or "\n" not in text:
+        return text
+    # Equal operators group from the left, powers from the right.
+    groups_here = (leg is parent.left) != (parent.op is ast.BinaryOp.POWER)
+    binds = leg.op.precedence >= parent.op.precedence + (not groups_here)
+    return text if binds else _call("", text)
+
+
+def _call(head: str, *arguments: str) -> str:
+    return f"{head}(\n" + _indented(",\n".join(arguments)) + "\n)"
+
+
+def _indented(text: str) -> str:
+    return "  " + text.replace("\n", "\n  ")

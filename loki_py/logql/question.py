@@ -1,7 +1,4 @@
-"""Questions: what a query asks, as a value that makes its plan anywhere.
-
-Pure.
-"""
+"""A query with its parameters, from which any process can make the same plan. Pure."""
 
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
@@ -28,19 +25,8 @@ class Question:
     categorize: bool = False
     afresh: bool = False
 
-    def plan(
-        self,
-        expr: ast.Expr,
-        *,
-        series_max: int = SERIES_MAX_DEFAULT,
-    ) -> Plan:
-        """Return the plan.
-
-        Args:
-            expr: what the text parses to.
-
-        Raises: QueryInvalid.
-        """
+    def plan(self, expr: ast.Expr, *, series_max: int = SERIES_MAX_DEFAULT) -> Plan:
+        """Return the plan of `expr`, which is the parsed text; raises QueryInvalid."""
         return plan_of(
             expr,
             start_ns=self.start_ns,

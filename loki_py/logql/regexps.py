@@ -7,11 +7,11 @@ import re2
 from loki_py.logql.literals import TextInvalid
 
 _PROGRAM_BYTES_MAX = 4 << 20
-"""What RE2 may use for one: it gives up on what is larger within 25 ms."""
+"""RE2's memory limit for one expression; it refuses a larger one within 25 ms."""
 
 _DEAR_PROGRAM_BYTES_MAX = 16 << 10
 _DEAR_CHARS_MAX = 1_000
-"""The same for a short one that is refused in any case: that takes 15 ms at most."""
+"""The limit for a short expression that is compiled only for its error: 15 ms."""
 
 _TOO_LARGE = "expression too large"
 
@@ -19,13 +19,11 @@ _TOO_LARGE = "expression too large"
 _GO_REASONS = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",
-    "unexpected )": "unexpected )",
     "bad repetition operator": "invalid nested repetition operator",
     "no argument for repetition operator": "missing argument to repetition operator",
     "invalid repetition size": "invalid repeat count",
     "invalid named capture group": "invalid named capture",
     "invalid perl operator": "invalid or unsupported Perl syntax",
-    "invalid UTF-8": "invalid UTF-8",
     "trailing \\": "trailing backslash at end of expression",
     "pattern too large - compile failed": _TOO_LARGE,
 }
@@ -102,8 +100,8 @@ def weight_of(pattern: str) -> int:
 
     Beyond WEIGHT_MAX the rest is not read.
 
-    RE2 copies what is repeated and knows some hundred ranges of letters: a few bytes
-    can cost it a second, and the event loop with it.
+    RE2 unrolls repetitions, and a Unicode class has hundreds of ranges, so a few bytes
+    can take a second to compile and block the event loop.
     """
     weight = len(pattern) + _DOT * pattern.count(".")
     copies = 1

@@ -13,10 +13,9 @@ from loki_py.logql.parser import (
     parse,
     parse_form,
     parse_log_query,
-    parse_metric_query,
     parse_selector,
 )
-from loki_py.logql.pretty import pretty
+from loki_py.logql.printer import pretty
 
 HERE = Path(__file__).parent
 
@@ -160,12 +159,16 @@ def test_kinds_of_queries_are_told_apart():
     log, metric = '{a="b"} |= "x"', 'rate({a="b"}[1m])'
 
     assert error_of(metric, parse_log_query) == "only log selector is supported"
-    assert error_of(log, parse_metric_query) == "only sample expression supported"
     assert error_of(log, parse_selector) == "only label matchers is supported"
     assert parse_log_query(log) == parse(log)
-    assert parse_metric_query(metric) == parse(metric)
 
 
 def test_selector_may_be_wide_only_where_allowed():
     assert error_of('{a=~".*"}', parse_selector) == f"parse error : {SELECTOR_TOO_WIDE}"
     assert parse_selector("{}", allows_any=True) == ()
+
+
+def test_position_of_thousands_of_digits_is_out_of_range():
+    query = '{a="b"} | json x="y[' + "9" * 5_000 + ']"'
+
+    assert error_of(query).endswith("value out of range")

@@ -12,8 +12,7 @@ from fakes.templates import made_by
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.parser import parse
-from loki_py.logql.pretty import pretty
-from loki_py.logql.printer import print_expr
+from loki_py.logql.printer import pretty, print_expr
 from loki_py.logql.template.errors import TemplateError, TemplateInvalid
 
 CASES = Path(__file__).parent.parent / "conformance" / "cases"

@@ -12,8 +12,7 @@ import queries
 
 from loki_py.logql.ast import Literal
 from loki_py.logql.parser import parse, parse_form
-from loki_py.logql.pretty import LINE_CHARS_MAX, pretty
-from loki_py.logql.printer import print_expr
+from loki_py.logql.printer import LINE_CHARS_MAX, pretty, print_expr
 
 quick = settings(max_examples=60, suppress_health_check=list(HealthCheck))
 
@@ -181,3 +180,10 @@ def test_constant_without_value_is_not_a_number(query):
     assert isinstance(expr, Literal)
     assert expr.value != expr.value
     assert print_expr(expr) == "NaN"
+
+
+def test_deep_parentheses_are_printed_once_each():
+    """Printing each side twice took twice as long with every level."""
+    expr = parse("vector(1) - (" * 40 + "vector(2)" + ")" * 40)
+
+    assert parse(pretty(expr)) == expr

@@ -114,3 +114,19 @@ def test_deep_json_is_no_value():
     assert made_by(source, {"x": "[" * 99 + "]" * 99}, "", 0).startswith("[[[")
     assert made_by(source, {"x": "[" * 101 + "]" * 101}, "", 0) == "<no value>"
     assert made_by(source, {"x": "[" * 99_999}, "", 0) == "<no value>"
+
+
+@pytest.mark.parametrize(
+    "source", ["{{$x = 1}}", "{{if false}}{{$x := 1}}{{else}}{{$x}}{{end}}"]
+)
+def test_variable_that_was_never_set_fails_the_entry(source):
+    with pytest.raises(TemplateError, match=r"undefined variable: \$x"):
+        made_by(source, {}, "", 0)
+
+
+def test_extreme_arithmetic_is_no_internal_error():
+    assert (
+        made_by("{{round 2.5 0 0.6 0.1}} {{divf 1e300 1e-300}}", {}, "", 0) == "2 +Inf"
+    )
+    with pytest.raises(TemplateInvalid, match="illegal number syntax"):
+        made_by("{{" + "9" * 400 + "}}", {}, "", 0)

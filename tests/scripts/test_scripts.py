@@ -12,8 +12,7 @@ from naive.evaluate import QueryFailed, Question, answer
 from loki_py.errors import RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.pretty import pretty
-from loki_py.logql.printer import print_expr
+from loki_py.logql.printer import pretty, print_expr
 
 HERE = Path(__file__).parent
 CASES = [

@@ -1,4 +1,4 @@
-"""How much text templates may make, whichever way it comes about. Pure."""
+"""Limits on the text that templates and parsers produce. Pure."""
 
 from collections.abc import Iterable
 from io import StringIO
@@ -13,15 +13,14 @@ TEXT_BYTES_MAX = 4 * 1024 * 1024
 """The longest text that a function, or a template as a whole, makes of a line."""
 
 ON_THE_WAY_BYTES_MAX = 16 * 1024 * 1024
-"""All that the functions of a template make for one line, whatever becomes of it."""
+"""All results of a template's functions for one line, including intermediate ones."""
 
 MADE_BYTES_MAX = 64 * 1024 * 1024
-"""All that templates make of the lines of one answer, or of those that are looked at
-together."""
+"""All output of templates for one answer, or for one batch of lines."""
 
 LABELS_BYTES_MAX = 256 * 1024 * 1024
-"""All labels that parsers take out of the lines of one answer, or of those that are
-looked at together. Stages that are repeated copy each line many times."""
+"""All labels that parsers extract for one answer, or for one batch of lines. Repeated
+stages can copy each line many times."""
 
 
 class TemplatesTooLarge(LimitExceeded):
@@ -31,20 +30,14 @@ class TemplatesTooLarge(LimitExceeded):
 
 
 def checked_size(size: int) -> int:
-    """Return the size of a text to be made.
-
-    Raises: CallFailed beyond TEXT_BYTES_MAX.
-    """
+    """Return the size of a text to be made; raise CallFailed if it is too large."""
     if size > TEXT_BYTES_MAX:
         raise CallFailed(f"text of {size} bytes is longer than {TEXT_BYTES_MAX}")
     return size
 
 
 def collected(parts: Iterable[str], separator: str = "") -> str:
-    """Return the parts as one text; no more of them are made than may be.
-
-    Raises: CallFailed beyond TEXT_BYTES_MAX.
-    """
+    """Join the parts; raise CallFailed as soon as the text is too large."""
     text = StringIO()
     size = 0
     for part in parts:
@@ -56,27 +49,18 @@ def collected(parts: Iterable[str], separator: str = "") -> str:
 
 
 def memory_of(text: str) -> int:
-    """Return what a text takes in memory, next to nothing if it is short."""
+    """Return the memory of a text; for a short one, its length is exact enough."""
     return getsizeof(text) if len(text) > 1024 else len(text)
 
 
 @dataclass(slots=True)
 class Held:
-    """Counts what templates make of lines that are held together.
-
-    Attributes:
-        lines: how many lines these are.
-        size: the bytes made so far.
-    """
+    """Counts the bytes that templates produce for a batch of `lines` lines."""
 
     lines: int
     size: int = 0
 
     def add(self, size: int) -> None:
-        """Count more.
-
-        Raises: TemplatesTooLarge beyond MADE_BYTES_MAX.
-        """
         self.size += size
         if self.size > MADE_BYTES_MAX:
             raise TemplatesTooLarge(

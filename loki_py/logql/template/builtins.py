@@ -1,5 +1,7 @@
 """The functions that every Go template has."""
 
+from functools import reduce
+
 from loki_py.logql.template.bounds import checked_size, collected
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.printf import sprintf
@@ -18,24 +20,9 @@ from loki_py.logql.template.values import (
 )
 
 _HTML = str.maketrans(
-    {
-        '"': "&#34;",
-        "'": "&#39;",
-        "&": "&amp;",
-        "<": "&lt;",
-        ">": "&gt;",
-        "\0": "\ufffd",
-    }
+    {'"': "&#34;", "'": "&#39;", "&": "&amp;", "<": "&lt;", ">": "&gt;", "\0": "\ufffd"}
 )
-_JS = {
-    "\\": "\\\\",
-    "'": "\\'",
-    '"': '\\"',
-    "<": "\\u003C",
-    ">": "\\u003E",
-    "&": "\\u0026",
-    "=": "\\u003D",
-}
+_JS = {c: f"\\{c}" for c in "\\'\""} | {c: f"\\u{ord(c):04X}" for c in "<>&="}
 
 
 def _equal(first: Value, *others: Value) -> bool:
@@ -54,12 +41,6 @@ def _length(value: Value) -> int:
     raise CallFailed(f"len of type {type_name(value)}")
 
 
-def _index(value: Value, *keys: Value) -> Value:
-    for key in keys:
-        value = _element(value, key)
-    return value
-
-
 def _element(value: Value, key: Value) -> Value:
     if value is None:
         raise CallFailed("index of untyped nil")
@@ -71,12 +52,16 @@ def _element(value: Value, key: Value) -> Value:
         raise CallFailed(f"can't index item of type {type_name(value)}")
     if key is None:
         raise CallFailed("cannot index slice/array with nil")
+    items = raw(value) if isinstance(value, str) else value
+    return items[_position(key, len(items) - 1)]
+
+
+def _position(key: Value, last: int) -> int:
     if not isinstance(key, int) or isinstance(key, bool):
         raise CallFailed(f"cannot index slice/array with type {type_name(key)}")
-    items = raw(value) if isinstance(value, str) else value
-    if not 0 <= key < len(items):
+    if not 0 <= key <= last:
         raise CallFailed(f"index out of range: {key}")
-    return items[key]
+    return key
 
 
 def _slice(value: Value, *bounds: Value) -> Value:
@@ -88,15 +73,9 @@ def _slice(value: Value, *bounds: Value) -> Value:
         raise CallFailed(f"can't slice item of type {type_name(value)}")
     if isinstance(value, str) and len(bounds) == 3:
         raise CallFailed("cannot 3-index slice a string")
-    size = size_of(value) if isinstance(value, str) else len(value)
-    places = [0, size]
-    for position, bound in enumerate(bounds[:2]):
-        if not isinstance(bound, int) or isinstance(bound, bool):
-            raise CallFailed(f"cannot index slice/array with type {type_name(bound)}")
-        if not 0 <= bound <= size:
-            raise CallFailed(f"index out of range: {bound}")
-        places[position] = bound
-    start, end = places
+    size = _length(value)
+    start = _position(bounds[0], size) if bounds else 0
+    end = _position(bounds[1], size) if len(bounds) > 1 else size
     if start > end:
         raise CallFailed(f"invalid slice index: {start} > {end}")
     return text_slice(value, start, end) if isinstance(value, str) else value[start:end]
@@ -139,13 +118,11 @@ BUILTINS: dict[str, Signature] = {
     ),
     "ge": Signature("aa", lambda left, right: not is_less(left, right)),
     "len": Signature("a", _length),
-    "index": Signature("a*a", _index),
+    "index": Signature("a*a", lambda *values: reduce(_element, values)),
     "slice": Signature("a*a", _slice),
     "print": Signature("*a", lambda *values: joined(values), grows=True),
     "println": Signature("*a", _print_line, grows=True),
-    "printf": Signature(
-        "s*a", lambda layout, *values: sprintf(layout, list(values)), grows=True
-    ),
+    "printf": Signature("s*a", sprintf, grows=True),
     "html": Signature("*a", _markup, grows=True),
     "js": Signature("*a", _script, grows=True),
     "urlquery": Signature(

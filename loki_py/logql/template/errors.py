@@ -12,4 +12,4 @@ class TemplateError(ValueError):
 
 
 class CallFailed(TextInvalid):
-    """A function that refuses its arguments, if not for a text that it parses."""
+    """A function refuses its arguments."""

@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import TypeAlias
 from zoneinfo import ZoneInfo
 
+from loki_py.config.units import DAY_NS, unix_ns_of
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template.bounds import checked_size
 from loki_py.model.values import dataclass
@@ -16,10 +17,9 @@ ZERO_NS = -62_135_596_800 * NS
 """The first instant of the year 1, Go's zero time."""
 
 LOCAL = timezone(timedelta(), "UTC")
-"""Where the process is, which for templates is UTC; only its name is another."""
+"""Go's `time.Local`. For templates it is UTC, but its location is named `Local`."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_EPOCH_DAYS = _EPOCH.toordinal()
 _LAYOUTS_MAX = 256
 _LAYOUT_CHARS_MAX = 256
 """Longer layouts are not remembered."""
@@ -40,11 +40,7 @@ _LAYOUT = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class GoTime:
-    """An instant and the zone it is shown in.
-
-    Attributes:
-        ns: since 1970 in UTC.
-    """
+    """An instant in unix nanoseconds, and the zone that it is shown in."""
 
     ns: int
     zone: tzinfo = LOCAL
@@ -103,12 +99,8 @@ def format_time(time: GoTime, layout: str) -> str:
     moment, fraction_ns = time.moment(), time.ns % NS
     is_short = len(layout) <= _LAYOUT_CHARS_MAX
     pieces = _compiled(layout) if is_short else _pieces_of(layout)
-    text = "".join(
-        [
-            piece if isinstance(piece, str) else piece(moment, fraction_ns)
-            for piece in pieces
-        ]
-    )
+    texts = [p if isinstance(p, str) else p(moment, fraction_ns) for p in pieces]
+    text = "".join(texts)
     checked_size(len(text))
     return text
 
@@ -167,8 +159,8 @@ _ELEMENTS: dict[str, tuple[str, str, _Piece]] = {
     "PM": ("half", "AM|PM", lambda at, _: "PM" if at.hour >= 12 else "AM"),
     "pm": ("half", "am|pm", lambda at, _: "pm" if at.hour >= 12 else "am"),
 }
-"""Pieces of layouts: the part of a time that each tells, what it is in texts, and what
-shows it. Of zones only names such as UTC and CEST are read."""
+"""For each element of a layout: the field that it sets, its pattern for parsing, and
+its printer. Zones are parsed only as abbreviations such as UTC and CEST."""
 
 
 def _shown_other(piece: str) -> _Piece:
@@ -218,11 +210,7 @@ def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
             optional = "" if piece[1] == "0" else "?"
             parts.append(f"((?:[.,][0-9]{count}){optional})")
             continue
-        role, pattern, _ = _ELEMENTS.get(piece) or (
-            "offset",
-            _offset_pattern(piece),
-            "",
-        )
+        role, pattern, *_ = _ELEMENTS.get(piece) or ("offset", _offset_pattern(piece))
         roles.append(role)
         parts.append(f"({pattern})")
         # A fraction after seconds is taken even where the layout has none.
@@ -260,22 +248,16 @@ def _time_of(values: dict[str, str], zone: tzinfo) -> GoTime:
     fraction = values.get("fraction", "")[1:10].ljust(9, "0")
     try:
         # Go's default is the year 0, which datetime does not have.
-        day = datetime(year or 1, month, number("day", 1), tzinfo=UTC)
-        clock = datetime(
-            1, 1, 1, hour, number("minute", 0), number("second", 0), tzinfo=UTC
-        )
+        zone = _zone_of(values.get("offset"), zone)
+        clock = hour, number("minute", 0), number("second", 0)
+        moment = datetime(year or 1, month, number("day", 1), *clock, tzinfo=zone)
         if "year_day" in values:
-            day = datetime(year or 1, 1, 1, tzinfo=UTC)
-            day += timedelta(days=number("year_day", 1) - 1)
-        local = datetime.combine(day.date(), clock.time())
-        shown_in = _zone_of(values.get("offset"), zone)
-        offset = local.replace(tzinfo=shown_in).utcoffset() or timedelta()
+            days = timedelta(days=number("year_day", 1) - 1)
+            moment = moment.replace(month=1, day=1) + days
     except (ValueError, OverflowError):
         raise TextInvalid(str(values)) from None
-    days = local.toordinal() - _EPOCH_DAYS - (366 if year == 0 else 0)
-    seconds = days * 86400 + local.hour * 3600 + local.minute * 60 + local.second
-    ns = (seconds - int(offset.total_seconds())) * NS
-    return GoTime(ns + int(fraction), shown_in)
+    time_ns = unix_ns_of(moment) - (0 if year else 366 * DAY_NS)
+    return GoTime(time_ns + int(fraction), zone)
 
 
 def _zone_of(offset: str | None, zone: tzinfo) -> tzinfo:

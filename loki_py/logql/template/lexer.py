@@ -8,8 +8,6 @@ from loki_py.model.values import dataclass
 
 
 class Kind(Enum):
-    """What an item is."""
-
     TEXT = "text"
     LEFT = "{{"
     RIGHT = "}}"
@@ -61,8 +59,6 @@ class Item:
         """As parse errors show it."""
         if self.kind is Kind.END:
             return "EOF"
-        if self.kind is Kind.ERROR:
-            return self.text
         if self.kind is Kind.KEYWORD:
             return f"<{self.text}>"
         from_quote = self.text.replace("\\", "\\\\").replace('"', '\\"')
@@ -104,7 +100,7 @@ _UNCLOSED = {
     '"': "unterminated quoted string",
     "'": "unterminated character constant",
 }
-"""What is wrong with characters that begin an item and are none alone."""
+"""Errors for characters that are valid only as the beginning of a longer item."""
 
 _WORDS = {"true": Kind.BOOL, "false": Kind.BOOL, "nil": Kind.NIL}
 _WORDS |= dict.fromkeys(KEYWORDS, Kind.KEYWORD)
@@ -117,12 +113,7 @@ class _Wrong(ValueError):
     """What is wrong at the current place."""
 
 
-def items_of(source: str) -> Iterator[Item]:
-    """Yield the items, END last; an ERROR item ends them early."""
-    return _Lexer(source).items()
-
-
-class _Lexer:
+class Lexer:
     def __init__(self, source: str) -> None:
         self._source = source
         self._at = 0
@@ -130,6 +121,7 @@ class _Lexer:
         self._depth = 0
 
     def items(self) -> Iterator[Item]:
+        """Yield the items, END last; an ERROR item ends them early."""
         source = self._source
         try:
             while left := _LEFT.search(source, self._at):

@@ -1,12 +1,14 @@
 """The methods of Go's times, durations, months, weekdays and zones.
 
 A template calls them as fields: `{{__timestamp__.Format "15:04"}}`. Adding one is a
-row of METHODS.
+row of METHODS; its function gets the value first, then the arguments.
 """
 
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
+from loki_py.config.units import unix_ns_of
+from loki_py.logql.literals import DURATION_NS_MAX
 from loki_py.logql.template.gotime import (
     LOCAL,
     MONTHS,
@@ -17,42 +19,22 @@ from loki_py.logql.template.gotime import (
 )
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.values import Duration, Location, Month, Value, Weekday
-from loki_py.model.values import dataclass
 
-_DURATION_NS_MAX = 2**63 - 1
 _RFC3339_NANO = "2006-01-02T15:04:05.999999999Z07:00"
 
 
-@dataclass(frozen=True)
-class Method(Signature):
-    """A method; `call` takes the value that has it first, then the arguments.
-
-    Attributes:
-        results: the Go types of its results, where they are too many to be called.
-    """
-
-    results: tuple[str, ...] = ()
-
-    def result_fault(self, name: str) -> str | None:
-        """Return why a template cannot call the method, if it cannot."""
-        count = len(self.results)
-        if not count:
-            return None
-        if count == 2:
-            return (
-                f"invalid function signature for {name}: second return value should "
-                f"be error; is {self.results[1]}"
-            )
-        return f"function {name} has {count} return values; should be 1 or 2"
-
-
-def _uncallable(*results: str) -> Method:
-    return Method("", lambda _: None, results=results)
+def _uncallable(name: str, second: str = "") -> Signature:
+    """Return a method with three results, or with two of which `second` is the type."""
+    fault = f"function {name} has 3 return values; should be 1 or 2"
+    if second:
+        fault = f"invalid function signature for {name}: second return value should "
+        fault += f"be error; is {second}"
+    return Signature("", str, fault=fault)
 
 
 def _sub(time: GoTime, other: GoTime) -> Duration:
     apart = time.ns - other.ns
-    return Duration(max(-_DURATION_NS_MAX - 1, min(apart, _DURATION_NS_MAX)))
+    return Duration(max(-DURATION_NS_MAX - 1, min(apart, DURATION_NS_MAX)))
 
 
 def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
@@ -65,9 +47,7 @@ def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
     except (ValueError, OverflowError):
         return GoTime(ZERO_NS, UTC)
     moved = datetime.combine(day.date(), moment.timetz())
-    since = moved.astimezone(UTC) - datetime(1970, 1, 1, tzinfo=UTC)
-    seconds = since.days * 86_400 + since.seconds
-    return GoTime(seconds * NS + time.ns % NS, time.zone)
+    return GoTime(unix_ns_of(moved) + time.ns % NS, time.zone)
 
 
 def _rest(time: GoTime, unit: int) -> int:
@@ -103,9 +83,7 @@ def _marshalled(time: GoTime, quote: str = "") -> list[int]:
 
 
 def _truncated(duration: int, unit: int) -> Duration:
-    size = abs(duration)
-    cut = size - size % unit if unit > 0 else size
-    return Duration(cut if duration >= 0 else -cut)
+    return Duration(_whole(duration, unit) * unit if unit > 0 else duration)
 
 
 def _whole(duration: int, unit: int) -> int:
@@ -119,72 +97,66 @@ def _rounded(duration: int, unit: int) -> Duration:
 
 
 _TIME = {
-    "Add": Method(
-        "d", lambda time, apart: GoTime(time.ns + apart, time.zone), returns=GoTime
-    ),
-    "AddDate": Method("iii", _add_date, returns=GoTime),
-    "After": Method("t", lambda time, other: time.ns > other.ns),
-    "Before": Method("t", lambda time, other: time.ns < other.ns),
-    "Clock": _uncallable("int", "int", "int"),
-    "Compare": Method(
+    "Add": Signature("d", lambda time, apart: GoTime(time.ns + apart, time.zone)),
+    "AddDate": Signature("iii", _add_date),
+    "After": Signature("t", lambda time, other: time.ns > other.ns),
+    "Before": Signature("t", lambda time, other: time.ns < other.ns),
+    "Clock": _uncallable("Clock"),
+    "Compare": Signature(
         "t", lambda time, other: (time.ns > other.ns) - (time.ns < other.ns)
     ),
-    "Date": _uncallable("int", "time.Month", "int"),
-    "Day": Method("", lambda time: time.moment().day),
-    "Equal": Method("t", lambda time, other: time.ns == other.ns),
-    "Format": Method("s", format_time, grows=True),
-    "GoString": Method("", _go_string),
-    "Hour": Method("", lambda time: time.moment().hour),
-    "ISOWeek": _uncallable("int", "int"),
-    "In": Method(
-        "l", lambda time, location: GoTime(time.ns, location.zone), returns=GoTime
+    "Date": _uncallable("Date"),
+    "Day": Signature("", lambda time: time.moment().day),
+    "Equal": Signature("t", lambda time, other: time.ns == other.ns),
+    "Format": Signature("s", format_time, grows=True),
+    "GoString": Signature("", _go_string),
+    "Hour": Signature("", lambda time: time.moment().hour),
+    "ISOWeek": _uncallable("ISOWeek", "int"),
+    "In": Signature("l", lambda time, location: GoTime(time.ns, location.zone)),
+    "IsDST": Signature("", lambda time: bool(time.moment().dst())),
+    "IsZero": Signature("", lambda time: time.ns == ZERO_NS),
+    "Local": Signature("", lambda time: GoTime(time.ns, LOCAL)),
+    "Location": Signature("", lambda time: _location(time.zone)),
+    "MarshalJSON": Signature("", lambda time: _marshalled(time, '"')),
+    "MarshalText": Signature("", _marshalled),
+    "Minute": Signature("", lambda time: time.moment().minute),
+    "Month": Signature("", lambda time: Month(time.moment().month)),
+    "Nanosecond": Signature("", lambda time: time.ns % NS),
+    "Round": Signature("d", _round),
+    "Second": Signature("", lambda time: time.moment().second),
+    "String": Signature("", str),
+    "Sub": Signature("t", _sub),
+    "Truncate": Signature(
+        "d", lambda time, unit: GoTime(time.ns - _rest(time, unit), time.zone)
     ),
-    "IsDST": Method("", lambda time: bool(time.moment().dst())),
-    "IsZero": Method("", lambda time: time.ns == ZERO_NS),
-    "Local": Method("", lambda time: GoTime(time.ns, LOCAL), returns=GoTime),
-    "Location": Method("", lambda time: _location(time.zone), returns=Location),
-    "MarshalJSON": Method("", lambda time: _marshalled(time, '"')),
-    "MarshalText": Method("", _marshalled),
-    "Minute": Method("", lambda time: time.moment().minute),
-    "Month": Method("", lambda time: Month(time.moment().month), returns=Month),
-    "Nanosecond": Method("", lambda time: time.ns % NS),
-    "Round": Method("d", _round, returns=GoTime),
-    "Second": Method("", lambda time: time.moment().second),
-    "String": Method("", str),
-    "Sub": Method("t", _sub, returns=Duration),
-    "Truncate": Method(
-        "d",
-        lambda time, unit: GoTime(time.ns - _rest(time, unit), time.zone),
-        returns=GoTime,
-    ),
-    "UTC": Method("", lambda time: GoTime(time.ns, UTC), returns=GoTime),
-    "Unix": Method("", lambda time: time.ns // NS),
-    "UnixMicro": Method("", lambda time: time.ns // 1_000),
-    "UnixMilli": Method("", lambda time: time.ns // 1_000_000),
-    "UnixNano": Method("", lambda time: time.ns),
-    "Weekday": Method(
-        "", lambda time: Weekday(time.moment().isoweekday() % 7), returns=Weekday
-    ),
-    "Year": Method("", lambda time: time.moment().year),
-    "YearDay": Method("", lambda time: time.moment().timetuple().tm_yday),
-    "Zone": _uncallable("string", "int"),
-    "ZoneBounds": _uncallable("time.Time", "time.Time"),
+    "UTC": Signature("", lambda time: GoTime(time.ns, UTC)),
+    "Unix": Signature("", lambda time: time.ns // NS),
+    "UnixMicro": Signature("", lambda time: time.ns // 1_000),
+    "UnixMilli": Signature("", lambda time: time.ns // 1_000_000),
+    "UnixNano": Signature("", lambda time: time.ns),
+    "Weekday": Signature("", lambda time: Weekday(time.moment().isoweekday() % 7)),
+    "Year": Signature("", lambda time: time.moment().year),
+    "YearDay": Signature("", lambda time: time.moment().timetuple().tm_yday),
+    "Zone": _uncallable("Zone", "int"),
+    "ZoneBounds": _uncallable("ZoneBounds", "time.Time"),
 }
 _DURATION = {
-    "Abs": Method("", lambda duration: Duration(min(abs(duration), _DURATION_NS_MAX))),
-    "Hours": Method("", lambda duration: duration / (3600 * NS)),
-    "Microseconds": Method("", lambda duration: _whole(duration, 1_000)),
-    "Milliseconds": Method("", lambda duration: _whole(duration, 1_000_000)),
-    "Minutes": Method("", lambda duration: duration / (60 * NS)),
-    "Nanoseconds": Method("", int),
-    "Round": Method("d", _rounded),
-    "Seconds": Method("", lambda duration: duration / NS),
-    "String": Method("", str),
-    "Truncate": Method("d", _truncated),
+    "Abs": Signature(
+        "", lambda duration: Duration(min(abs(duration), DURATION_NS_MAX))
+    ),
+    "Hours": Signature("", lambda duration: duration / (3600 * NS)),
+    "Microseconds": Signature("", lambda duration: _whole(duration, 1_000)),
+    "Milliseconds": Signature("", lambda duration: _whole(duration, 1_000_000)),
+    "Minutes": Signature("", lambda duration: duration / (60 * NS)),
+    "Nanoseconds": Signature("", int),
+    "Round": Signature("d", _rounded),
+    "Seconds": Signature("", lambda duration: duration / NS),
+    "String": Signature("", str),
+    "Truncate": Signature("d", _truncated),
 }
-_STRING = {"String": Method("", str)}
+_STRING = {"String": Signature("", str)}
 
-METHODS: dict[type, dict[str, Method]] = {
+METHODS: dict[type, dict[str, Signature]] = {
     GoTime: _TIME,
     Duration: _DURATION,
     Month: _STRING,

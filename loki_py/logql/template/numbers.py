@@ -4,12 +4,21 @@ import math
 import re
 from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Context, Decimal, Overflow
+from functools import reduce
 
-from loki_py.logql.literals import TextInvalid, parse_float
+from loki_py.logql.literals import (
+    TextInvalid,
+    parse_float,
+    parse_go_duration,
+    parse_size,
+    print_float,
+)
 from loki_py.logql.template.errors import CallFailed
+from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.values import Value
 
-_DECIMAL = Context(prec=400, rounding=ROUND_HALF_UP)
+DECIMAL = Context(prec=700, rounding=ROUND_HALF_UP)
+"""Has enough digits for the quotient of the largest and the smallest float."""
 _DECIMAL_TEXT = re.compile(r"([-+]?[0-9]*)\.[0-9]*")
 _INT_TEXT = re.compile(
     r"[-+]?(?:0[xX](?:_?[0-9a-fA-F])+|0[bB](?:_?[01])+|0[oO]?(?:_?[0-7])+"
@@ -17,7 +26,7 @@ _INT_TEXT = re.compile(
 )
 _OCTAL_TEXT = re.compile(r"[-+]?0(?:_?[0-7])+")
 _INT_CHARS_MAX = 160
-"""More than any integer that fits needs, were every bit a digit and apart."""
+"""Enough for 64 binary digits with underscores between them."""
 
 _QUOTIENT_STEP = Decimal(1).scaleb(-16)
 """Quotients have sixteen digits after the point."""
@@ -57,16 +66,12 @@ def _int_of_text(text: str) -> int:
 
 def to_float(value: Value) -> float:
     """Return a value as a float; what is no number is 0."""
-    match value:
-        case bool() | int() | float():
-            return float(value)
-        case str():
-            try:
-                return parse_float(value)
-            except TextInvalid:
-                return 0.0
-        case _:
-            return 0.0
+    if not isinstance(value, str):
+        return float(value) if isinstance(value, int | float) else 0.0
+    try:
+        return parse_float(value)
+    except TextInvalid:
+        return 0.0
 
 
 def divided(left: int, right: int) -> int:
@@ -89,24 +94,13 @@ def decimal_fold(
     numbers = [to_float(value) for value in values]
     for number in numbers:
         if not math.isfinite(number):
-            raise CallFailed(f"Cannot create a Decimal from {_special(number)}")
-    total = Decimal(repr(numbers[0]))
-    for number in numbers[1:]:
-        total = step(total, Decimal(repr(number)))
-    return float(total)
-
-
-def decimal_add(left: Decimal, right: Decimal) -> Decimal:
-    return _DECIMAL.add(left, right)
-
-
-def decimal_subtract(left: Decimal, right: Decimal) -> Decimal:
-    return _DECIMAL.subtract(left, right)
+            raise CallFailed(f"Cannot create a Decimal from {print_float(number)}")
+    return float(reduce(step, map(Decimal, map(repr, numbers))))
 
 
 def decimal_multiply(left: Decimal, right: Decimal) -> Decimal:
     try:
-        return _DECIMAL.multiply(left, right)
+        return DECIMAL.multiply(left, right)
     except Overflow:
         return Decimal(0)
 
@@ -114,11 +108,11 @@ def decimal_multiply(left: Decimal, right: Decimal) -> Decimal:
 def decimal_divide(left: Decimal, right: Decimal) -> Decimal:
     if right == 0:
         raise CallFailed("decimal division by 0")
-    quotient = _DECIMAL.divide(left, right)
-    return _DECIMAL.quantize(quotient, _QUOTIENT_STEP)
+    quotient = DECIMAL.divide(left, right)
+    return DECIMAL.quantize(quotient, _QUOTIENT_STEP)
 
 
-def rounded(value: float, places: int, round_on: float = 0.5) -> float:
+def rounded(value: float, places: int, round_on: float = 0.5, *_: float) -> float:
     """Return the value rounded up where its rest reaches `round_on`."""
     scale = math.pow(10, max(min(places, 300), -300))
     scaled = scale * value
@@ -129,7 +123,34 @@ def rounded(value: float, places: int, round_on: float = 0.5) -> float:
     return whole / scale
 
 
-def _special(value: float) -> str:
-    if math.isnan(value):
-        return "NaN"
-    return "+Inf" if value > 0 else "-Inf"
+def _sum(*values: Value) -> int:
+    return wrapped(sum(map(to_int, values)))
+
+
+def _product(*values: Value) -> int:
+    return reduce(lambda left, right: wrapped(left * right), map(to_int, values))
+
+
+FUNCTIONS = {
+    "int": Signature("a", to_int),
+    "float64": Signature("a", to_float),
+    "add": Signature("*a", _sum),
+    "sub": Signature("aa", lambda left, right: wrapped(to_int(left) - to_int(right))),
+    "mul": Signature("a*a", _product),
+    "div": Signature("aa", lambda left, right: divided(to_int(left), to_int(right))),
+    "mod": Signature("aa", lambda left, right: remainder(to_int(left), to_int(right))),
+    "addf": Signature("*a", lambda *v: decimal_fold([0, *v], DECIMAL.add)),
+    "subf": Signature("a*a", lambda *v: decimal_fold([*v], DECIMAL.subtract)),
+    "mulf": Signature("a*a", lambda *v: decimal_fold([*v], decimal_multiply)),
+    "divf": Signature("a*a", lambda *v: decimal_fold([*v], decimal_divide)),
+    "max": Signature("a*a", lambda *values: max(map(to_int, values))),
+    "min": Signature("a*a", lambda *values: min(map(to_int, values))),
+    "maxf": Signature("a*a", lambda *values: max(map(to_float, values))),
+    "minf": Signature("a*a", lambda *values: min(map(to_float, values))),
+    "ceil": Signature("a", lambda value: -(-to_float(value) // 1.0)),
+    "floor": Signature("a", lambda value: to_float(value) // 1.0),
+    "round": Signature("ai*f", lambda value, *rest: rounded(to_float(value), *rest)),
+    "bytes": Signature("s", parse_size),
+    "duration": Signature("s", lambda text: parse_go_duration(text) / 10**9),
+    "duration_seconds": Signature("s", lambda text: parse_go_duration(text) / 10**9),
+}

@@ -1,11 +1,13 @@
 """Parse template source into a tree; the errors are Go's."""
 
+import re
 from collections.abc import Container, Iterator
+from contextlib import suppress
 
 from loki_py.logql.literals import QUOTED_PREFIX, TextInvalid, parse_float, unquote
 from loki_py.logql.template import nodes
 from loki_py.logql.template.errors import TemplateInvalid
-from loki_py.logql.template.lexer import Item, Kind, items_of
+from loki_py.logql.template.lexer import Item, Kind, Lexer
 
 DEPTH_MAX = 60
 """How deep parentheses and control structures may nest."""
@@ -30,7 +32,7 @@ class _Parser:
         self._source = source
         self._name = name
         self._functions = functions
-        self._items: Iterator[Item] = items_of(source)
+        self._items: Iterator[Item] = Lexer(source).items()
         self._ahead: list[Item] = []
         self._last = Item(Kind.END, "", 0, 1)
         self._variables = ["$"]
@@ -47,10 +49,7 @@ class _Parser:
     # Items, with space where it matters.
 
     def _next(self) -> Item:
-        if self._ahead:
-            self._last = self._ahead.pop()
-        else:
-            self._last = next(self._items)
+        self._last = self._ahead.pop() if self._ahead else next(self._items)
         return self._last
 
     def _back(self, item: Item) -> None:
@@ -91,10 +90,7 @@ class _Parser:
     def _list(self) -> tuple[tuple[nodes.Node, ...], Item | None]:
         """Return nodes up to the source's end, or up to `end` or `else`."""
         found: list[nodes.Node] = []
-        while True:
-            item = self._next()
-            if item.kind is Kind.END:
-                return tuple(found), None
+        while (item := self._next()).kind is not Kind.END:
             if item.kind is Kind.TEXT:
                 found.append(nodes.Text(item.text))
                 continue
@@ -108,7 +104,8 @@ class _Parser:
                 found.extend([] if node is None else [node])
             else:
                 self._back(word)
-                found.append(nodes.Action(self._pipeline("command", Kind.RIGHT)))
+                found.append(nodes.Action(self._pipeline("command")))
+        return tuple(found), None
 
     def _block(self) -> tuple[tuple[nodes.Node, ...], Item]:
         body, end = self._list()
@@ -133,13 +130,13 @@ class _Parser:
             return None
         name = self._template_name(f"{word.text} clause")
         if word.text == "block":
-            pipe = self._pipeline("block clause", Kind.RIGHT)
+            pipe = self._pipeline("block clause")
             self._definitions[name] = self._defined("block clause")
             return nodes.Call(word.at, name, pipe)
         if self._peek_solid().kind is Kind.RIGHT:
             self._next_solid()
             return nodes.Call(word.at, name)
-        return nodes.Call(word.at, name, self._pipeline("template clause", Kind.RIGHT))
+        return nodes.Call(word.at, name, self._pipeline("template clause"))
 
     def _template_name(self, where: str) -> str:
         return self._string(self._expect(Kind.STRING, where))
@@ -158,7 +155,7 @@ class _Parser:
     def _control(self, kind: str) -> nodes.Branch:
         self._deeper()
         known = len(self._variables)
-        pipe = self._pipeline(kind, Kind.RIGHT)
+        pipe = self._pipeline(kind)
         self._ranges += kind == "range"
         body, end = self._block()
         self._ranges -= kind == "range"
@@ -186,15 +183,12 @@ class _Parser:
 
     # Pipelines.
 
-    def _pipeline(self, where: str, end: Kind) -> nodes.Pipe:
+    def _pipeline(self, where: str, end: Kind = Kind.RIGHT) -> nodes.Pipe:
         self._deeper()
         at = self._peek_solid().at
         variables, assigns = self._declarations(where)
         commands: list[nodes.Command] = []
-        while True:
-            item = self._next_solid()
-            if item.kind is end:
-                break
+        while (item := self._next_solid()).kind is not end:
             if item.kind not in _OPERANDS:
                 raise self._unexpected(item, where)
             self._back(item)
@@ -256,17 +250,13 @@ class _Parser:
         operand = self._term()
         if operand is None:
             return None
-        names: list[str] = []
-        at = 0
-        while True:
-            item = self._next()
-            if item.kind is not Kind.FIELD:
-                self._back(item)
-                break
-            at = at or item.at
-            names.append(item.text[1:])
-        if not names:
+        fields: list[Item] = []
+        while (item := self._next()).kind is Kind.FIELD:
+            fields.append(item)
+        self._back(item)
+        if not fields:
             return operand
+        at, names = fields[0].at, [each.text[1:] for each in fields]
         if isinstance(operand, nodes.Path):
             return nodes.Path(at, operand.operand, (*operand.names, *names))
         if _is_plain(operand):
@@ -317,12 +307,20 @@ class _Parser:
             raise self._wrong(str(error)) from None
 
     def _number(self, item: Item) -> nodes.Constant:
-        constant = _number_constant(item)
-        if constant is not None:
-            return constant
+        at, text = item.at, item.text
         if item.kind is Kind.CHAR_CONSTANT:
-            raise self._wrong(f"malformed character constant: {item.text}")
-        raise self._wrong(f'illegal number syntax: "{item.text}"')
+            with suppress(TextInvalid):
+                if len(char := unquote(text)) == 1:
+                    return nodes.Constant(at, text, ord(char), ord(char), ord(char))
+            raise self._wrong(f"malformed character constant: {text}")
+        with suppress(ValueError, OverflowError):
+            whole = int(text, 8 if re.fullmatch("[+-]?0[0-9]+", text) else 0)
+            return nodes.Constant(at, text, whole, whole, float(whole))
+        with suppress(TextInvalid):
+            real = parse_float(text.replace("_", ""))
+            as_int = int(real) if real.is_integer() else None
+            return nodes.Constant(at, text, real, as_int, real)
+        raise self._wrong(f'illegal number syntax: "{text}"')
 
 
 def _is_plain(operand: nodes.Operand) -> bool:
@@ -330,34 +328,3 @@ def _is_plain(operand: nodes.Operand) -> bool:
     return isinstance(operand, nodes.Constant) or operand == nodes.Variable(
         operand.at, "."
     )
-
-
-def _number_constant(item: Item) -> nodes.Constant | None:
-    """Return the number that an item stands for, None if it stands for none."""
-    text = item.text
-    if item.kind is Kind.CHAR_CONSTANT:
-        try:
-            char = unquote(text)
-        except TextInvalid:
-            return None
-        code = ord(char) if len(char) == 1 else None
-        return None if code is None else nodes.Constant(item.at, text, code, code, code)
-    try:
-        value = int(_with_octal_prefix(text), 0)
-    except ValueError:
-        pass
-    else:
-        return nodes.Constant(item.at, text, value, value, float(value))
-    try:
-        real = parse_float(text.replace("_", ""))
-    except TextInvalid:
-        return None
-    as_int = int(real) if real.is_integer() else None
-    return nodes.Constant(item.at, text, real, as_int, real)
-
-
-def _with_octal_prefix(text: str) -> str:
-    digits = text.lstrip("+-")
-    if len(digits) > 1 and digits[0] == "0" and digits[1:].isdigit():
-        return text.replace("0", "0o", 1)
-    return text

@@ -1,5 +1,6 @@
 """Go's fmt.Sprintf over template values."""
 
+import math
 import re
 from collections.abc import Iterator
 
@@ -9,6 +10,7 @@ from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import raw
 from loki_py.logql.template.values import PRINTED_BY_NAME, Value, shown, type_name
 from loki_py.model.labels import quote
+from loki_py.model.values import dataclass
 
 WIDTH_MAX = 10_000
 """Widths and precisions beyond are refused, they would only fill memory."""
@@ -21,13 +23,18 @@ _VERB = re.compile(
 _INT_BASES = {"d": "d", "b": "b", "o": "o", "x": "x", "X": "X", "O": "o"}
 
 
+@dataclass(frozen=True, slots=True)
 class _Spec:
     """Flags, width and precision of one verb."""
 
-    def __init__(self, flags: str, width: int | None, precision: int | None) -> None:
-        self.flags = flags
-        self.width = width
-        self.precision = precision
+    flags: str
+    width: int | None
+    precision: int | None
+
+    def signed(self, text: str) -> str:
+        """Return a number, padded, with the sign that the flags ask for."""
+        sign = "+" if "+" in self.flags else " " if " " in self.flags else ""
+        return self.padded(text if text[0] == "-" else sign + text, is_number=True)
 
     def padded(self, text: str, *, is_number: bool = False) -> str:
         if self.width is None or len(text) >= self.width:
@@ -40,7 +47,7 @@ class _Spec:
         return text.rjust(self.width)
 
 
-def sprintf(layout: str, values: list[Value]) -> str:
+def sprintf(layout: str, *values: Value) -> str:
     """Return the layout with its verbs replaced by the values.
 
     Mistakes show in the text, as `%!d(string=x)`; they do not fail.
@@ -97,27 +104,17 @@ def _verb(verb: str, spec: _Spec, value: Value) -> str:
         return spec.padded("<nil>" if verb == "v" else f"%!{verb}(<nil>)")
     if isinstance(value, PRINTED_BY_NAME) and verb in "vsqxX":
         return _string("s" if verb == "v" else verb, spec, shown(value))
-    return _plain_verb(verb, spec, value)
-
-
-def _plain_verb(verb: str, spec: _Spec, value: Value) -> str:
-    text = _bad(verb, value)
-    match value:
-        case bool():
-            if verb in "tv":
-                text = spec.padded(shown(value))
-        case int():
-            text = _int(verb, spec, value)
-        case float():
-            text = _float(verb, spec, value)
-        case list() | dict() if verb != "v":
-            text = _each(verb, spec, value)
-        case str():
-            text = _string(verb, spec, value)
-        case _:
-            if verb in "vs":
-                text = _string("s", spec, shown(value))
-    return text
+    if isinstance(value, str):
+        return _string(verb, spec, value)
+    if isinstance(value, float):
+        return _float(verb, spec, value)
+    if isinstance(value, bool):
+        return spec.padded(shown(value)) if verb in "tv" else _bad(verb, value)
+    if isinstance(value, int):
+        return _int(verb, spec, value)
+    if isinstance(value, list | dict) and verb != "v":
+        return _each(verb, spec, value)
+    return _string("s", spec, shown(value)) if verb in "vs" else _bad(verb, value)
 
 
 def _each(verb: str, spec: _Spec, value: Value) -> str:
@@ -131,18 +128,13 @@ def _each(verb: str, spec: _Spec, value: Value) -> str:
 
 
 def _int(verb: str, spec: _Spec, value: int) -> str:
-    sign = "-" if value < 0 else "+" if "+" in spec.flags else ""
-    if not sign and " " in spec.flags:
-        sign = " "
     base = _INT_BASES.get("d" if verb == "v" else verb)
     if base is not None:
-        digits = format(abs(value), base)
-        if spec.precision is not None:
-            digits = digits.zfill(spec.precision)
+        digits = format(abs(value), base).zfill(spec.precision or 0)
         prefix = "0o" if verb == "O" else ""
         if "#" in spec.flags:
             prefix = {"x": "0x", "X": "0X", "o": "0", "b": "0b"}.get(verb, "")
-        return spec.padded(sign + prefix + digits, is_number=True)
+        return spec.signed(("-" if value < 0 else "") + prefix + digits)
     if verb in "cqU":
         return spec.padded(_rune(verb, value))
     return _bad(verb, value)
@@ -163,28 +155,16 @@ def _float(verb: str, spec: _Spec, value: float) -> str:
     precision = spec.precision
     if verb not in "vgGeEfF":
         return _bad(verb, value)
-    if value != value or value in (float("inf"), float("-inf")):  # noqa: PLR0124
-        text = print_float(value)
-        if value > 0 and "+" not in spec.flags:
-            text = text.removeprefix("+")
-            text = "+Inf" if verb != "v" or text == "Inf" else text
+    if not math.isfinite(value):
         plain = _Spec(spec.flags.replace("0", ""), spec.width, None)
-        return plain.padded(text)
-    if verb in "fF":
-        text = f"{value:.{6 if precision is None else precision}f}"
-    elif verb in "eE":
+        return plain.padded(print_float(value))
+    if verb in "eEfF":
         text = f"{value:.{6 if precision is None else precision}{verb}}"
     elif precision is None:
         text = print_float(value)
     else:
         text = f"{value:.{precision or 1}g}"
-    if verb in "GE":
-        text = text.upper()
-    if "+" in spec.flags and not text.startswith("-"):
-        text = f"+{text}"
-    elif " " in spec.flags and not text.startswith("-"):
-        text = f" {text}"
-    return spec.padded(text, is_number=True)
+    return spec.signed(text.upper() if verb == "G" else text)
 
 
 def _string(verb: str, spec: _Spec, value: str) -> str:

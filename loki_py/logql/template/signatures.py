@@ -8,31 +8,16 @@ from loki_py.logql.template.bounds import memory_of
 from loki_py.logql.template.gotime import GoTime
 from loki_py.logql.template.nodes import Constant
 from loki_py.logql.template.values import (
+    TYPE_NAMES,
     Duration,
     Location,
-    Month,
     Value,
-    Weekday,
     type_name,
 )
 
-KIND_NAMES = {
-    "s": "string",
-    "i": "int",
-    "f": "float64",
-    "t": "time.Time",
-    "d": "time.Duration",
-    "l": "*time.Location",
-    "a": "interface {}",
-}
-_KIND_TYPES: dict[str, type | tuple[type, ...]] = {
-    "s": str,
-    "i": int,
-    "f": float,
-    "t": GoTime,
-    "d": Duration,
-    "l": Location,
-}
+KINDS = {"s": str, "i": int, "f": float, "t": GoTime, "d": Duration, "l": Location}
+"""The types of parameters by their letters; `a` takes any value."""
+KIND_NAMES = {letter: TYPE_NAMES[kind] for letter, kind in KINDS.items()}
 
 
 @dataclass(frozen=True)
@@ -40,20 +25,20 @@ class Signature:
     """A function of templates.
 
     Attributes:
-        kinds: one letter a parameter (KIND_NAMES); what follows `*` may come
+        kinds: one letter a parameter (KINDS); what follows `*` may come
             any number of times, also never.
         call: takes values of these kinds; raises CallFailed.
-        weight: of a result that is no text, the bytes that it takes in memory, by
-            the arguments; None where that is next to nothing.
+        weight: estimates from the arguments the memory of a result that is not a text;
+            None if that is negligible.
         grows: whether a result may be much longer than what it is made of.
-        returns: the type of a result that has methods.
+        fault: why a template cannot call this method, if it cannot.
     """
 
     kinds: str
     call: Callable[..., Value]
     weight: Callable[..., int] | None = None
     grows: bool = False
-    returns: type | None = None
+    fault: str | None = None
 
     def weight_of(self, value: Value, arguments: Sequence[Value]) -> int:
         """Return how many bytes the result of a call takes."""
@@ -76,10 +61,10 @@ class Signature:
         return fixed[position] if position < len(fixed) else self.more
 
     def count_fault(self, name: str, count: int) -> str | None:
-        """Return what is wrong with the number of arguments, if anything."""
+        """Return why it cannot be called with this many arguments, None if it can."""
         wanted = len(self.fixed)
         if count == wanted or (count > wanted and self.more):
-            return None
+            return self.fault
         least = "at least " if self.more else ""
         return f"wrong number of args for {name}: want {least}{wanted} got {count}"
 
@@ -101,11 +86,8 @@ def constant_of(constant: Constant, kind: str) -> Value:
 
 def kind_fault(kind: str, value: Value) -> str | None:
     """Return why the value is no valid argument of this kind, if it is not."""
-    if kind == "a":
-        return None
     if value is None:
         return f"invalid value; expected {KIND_NAMES[kind]}"
-    is_named = kind == "i" and isinstance(value, bool | Duration | Month | Weekday)
-    if isinstance(value, _KIND_TYPES[kind]) and not is_named:
+    if type(value) is KINDS[kind]:
         return None
     return f"wrong type for value; expected {KIND_NAMES[kind]}; got {type_name(value)}"

@@ -1,8 +1,8 @@
 """Compile templates, and run them over many entries at once.
 
-Entries go through a template side by side: a value is a column, with an item for each
-of them. Where they part ways, because an `if` holds for some of them only, one of them
-fails or there is a loop, they are run again apart: errors are those of single entries.
+Every value is a column with an item for each entry. If the entries need different paths
+(an `if` holds only for some, one of them fails, there is a loop), the run is abandoned
+and repeated for smaller groups. So an error always belongs to a single entry.
 """
 
 import dataclasses
@@ -195,7 +195,7 @@ class Execution:
     def texts(self, body: Iterable[nodes.Node], dot: Column | Entries) -> list[str]:
         """Return what nodes print if `.` is each of these values at their beginning.
 
-        Raises: TemplateError if there is one; _PartWays if there are several.
+        Raises: TemplateError for a single value; _PartWays for several.
         """
         self._run(self.tree.name, body, dot)
         if not self._output:
@@ -326,6 +326,8 @@ class Execution:
         for command in pipe.commands:
             values = [self._command(command, values)]
         for name in pipe.variables:
+            if pipe.assigns and name not in dict(self._variables):
+                raise self._failure(self._at or pipe, f"undefined variable: {name}")
             self._set(name, values[0], is_new=not pipe.assigns)
         return values[0]
 
@@ -369,7 +371,8 @@ class Execution:
         for name, values in reversed(self._variables):
             if name == variable.name:
                 return values
-        raise AssertionError(f"{variable} was seen to be declared")
+        # Declared in a branch that was not taken.
+        raise self._failure(variable, f"undefined variable: {variable}")
 
     def _path(self, path: nodes.Path, arguments: Sequence[_Argument]) -> Column:
         """Return what a chain of names leads to; a last method takes the arguments."""
@@ -407,14 +410,14 @@ class Execution:
         method = METHODS.get(type(value), {}).get(name)
         if method is None:
             raise self._failure(place, field_fault(value, name, type_name(value)))
-        fault = method.count_fault(name, len(arguments)) or method.result_fault(name)
+        fault = method.count_fault(name, len(arguments))
         if fault is not None:
             raise self._failure(place, fault)
         columns = self._arguments(method, arguments, path)
         return self._called(name, method, [values, *columns], path)
 
     def _one_of(self, values: Column) -> Value:
-        """Return one of the values, which are all of its type."""
+        """Return the first value, after checking that all have the same type."""
         if len(set(map(type, values))) > 1:
             raise _PartWays(list(map(type, values)))
         return values[0]
@@ -490,7 +493,7 @@ class Execution:
     ) -> Column:
         """Return what a function makes of each entry's arguments.
 
-        What it makes is counted, one by one if that may be much.
+        The results' memory is counted; after each call if they may be large.
         """
         results: Column = []
         try:
@@ -528,7 +531,7 @@ class Execution:
         return self._failed(f"{place}: {valid(message)}", f":{line}:{column}")
 
     def _failed(self, message: str, place: str = "") -> Exception:
-        """Return the error of one entry; of several, what has each run alone."""
+        """Return the error for one entry; for several, one that runs each alone."""
         if self.count > 1:
             return _PartWays()
         return TemplateError(f"template: {self.tree.name}{place}: {message}")

@@ -15,6 +15,7 @@ import re2
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.template.bounds import checked_size, collected
 from loki_py.logql.template.errors import CallFailed
+from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.utf8 import raw, size_of, text_of, valid
 from loki_py.model.labels import quote
 
@@ -28,7 +29,7 @@ REFERENCE = re.compile(r"\$(?:(\$)|\{(\w+)\}|(\w+))")
 _GROUP_DIGITS_MAX = 8
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 _LOWER = {"\u0130": "i"}
-"""What Unicode has a longer lower case of than Go."""
+"""Go's lower case of characters for which Python has several characters."""
 
 _BASE64 = re.compile(rb"[A-Za-z0-9+/]*")
 
@@ -58,10 +59,6 @@ def substring(start: int, end: int, text: str) -> str:
         return text_slice(text, 0, end)
     if end < 0 or end > size:
         end = size
-        if start > size:
-            raise CallFailed(
-                f"runtime error: slice bounds out of range [{start}:{size}]"
-            )
     if start > end:
         raise CallFailed(f"runtime error: slice bounds out of range [{start}:{end}]")
     return text_slice(text, start, end)
@@ -77,7 +74,7 @@ def lowered(text: str) -> str:
 
 
 def uppered(text: str) -> str:
-    """Return the text in upper case; what has no one capital stays as it is."""
+    """Return the text in upper case; a character without a single capital stays."""
     upper = text.upper()
     if len(upper) == len(text):
         return upper
@@ -114,7 +111,6 @@ def repeated(count: int, text: str) -> str:
 
 
 def indented(spaces: int, text: str) -> str:
-    """Return the text with every line moved right."""
     pad = repeated(spaces, " ")
     checked_size(size_of(text) + len(pad) * (text.count("\n") + 1))
     return pad + text.replace("\n", f"\n{pad}")
@@ -144,14 +140,12 @@ def aligned_right(count: int, text: str) -> str:
 
 
 def url_escaped(text: str) -> str:
-    """Return the text as a query parameter."""
     escaped = quote_plus(raw(text))
     checked_size(len(escaped))
     return escaped
 
 
 def url_unescaped(text: str) -> str:
-    """Return what a query parameter stands for."""
     bad = _BAD_ESCAPE.search(text)
     if bad is not None:
         raise CallFailed(f"invalid URL escape {quote(bad.group())}")
@@ -159,13 +153,12 @@ def url_unescaped(text: str) -> str:
 
 
 def base64_encoded(text: str) -> str:
-    """Return the text's bytes in base64."""
     checked_size(size_of(text) * 4 // 3)
     return base64.b64encode(raw(text)).decode()
 
 
 def base64_decoded(text: str) -> str:
-    """Return the text of base64, which may lack its padding; or the mistake."""
+    """Decode base64, which may lack its padding; if it is invalid, return the error."""
     padded = raw(text) + b"=" * (-size_of(text) % 4)
     try:
         return text_of(base64.b64decode(padded, validate=True))
@@ -176,28 +169,21 @@ def base64_decoded(text: str) -> str:
 
 
 def regexp_count(pattern: str, text: str) -> int:
-    """Return how often the pattern matches."""
     return sum(1 for _ in _matches(pattern, valid(text)))
 
 
-def regexp_replaced(pattern: str, text: str, replacement: str, *, expands: bool) -> str:
-    """Return the text with every match replaced.
+def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) -> str:
+    """Replace every match; with `expands`, `$1` and `${name}` stand for groups."""
 
-    Args:
-        expands: whether `$1` and `${name}` stand for groups.
-    """
-    return collected(_pieces(pattern, valid(text), replacement, expands=expands))
+    def pieces(text: str) -> Iterator[str]:
+        at = 0
+        for match in _matches(pattern, text):
+            yield text[at : match.start()]
+            yield with_groups(new, match) if expands else new
+            at = match.end()
+        yield text[at:]
 
-
-def _pieces(
-    pattern: str, text: str, replacement: str, *, expands: bool
-) -> Iterator[str]:
-    at = 0
-    for match in _matches(pattern, text):
-        yield text[at : match.start()]
-        yield with_groups(replacement, match) if expands else replacement
-        at = match.end()
-    yield text[at:]
+    return collected(pieces(valid(text)))
 
 
 def _matches(pattern: str, text: str) -> "Iterator[re2._Match]":
@@ -233,3 +219,48 @@ def group_of(match: "re2._Match", reference: "re.Match[str]") -> str:
     if index is None or index > match.re.groups:
         return ""
     return match.group(index) or ""
+
+
+_SPACES = "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006"
+_SPACES += "\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000"
+
+FUNCTIONS = {
+    "ToLower": Signature("s", lowered),
+    "ToUpper": Signature("s", uppered),
+    "Replace": Signature("sssi", replaced, grows=True),
+    "Trim": Signature("ss", str.strip),
+    "TrimLeft": Signature("ss", str.lstrip),
+    "TrimRight": Signature("ss", str.rstrip),
+    "TrimPrefix": Signature("ss", str.removeprefix),
+    "TrimSuffix": Signature("ss", str.removesuffix),
+    "TrimSpace": Signature("s", lambda text: text.strip(_SPACES)),
+    "lower": Signature("s", lowered),
+    "upper": Signature("s", uppered),
+    "title": Signature("s", title),
+    "trunc": Signature("is", truncated),
+    "substr": Signature("iis", substring),
+    "contains": Signature("ss", lambda needle, text: needle in text),
+    "hasPrefix": Signature("ss", lambda prefix, text: text.startswith(prefix)),
+    "hasSuffix": Signature("ss", lambda suffix, text: text.endswith(suffix)),
+    "indent": Signature("is", indented, grows=True),
+    "nindent": Signature("is", lambda n, text: "\n" + indented(n, text), grows=True),
+    "replace": Signature(
+        "sss", lambda old, new, text: replaced(text, old, new, -1), grows=True
+    ),
+    "repeat": Signature("is", repeated, grows=True),
+    "trim": Signature("s", lambda text: text.strip(_SPACES)),
+    "trimAll": Signature("ss", lambda cut, text: text.strip(cut)),
+    "trimPrefix": Signature("ss", lambda prefix, text: text.removeprefix(prefix)),
+    "trimSuffix": Signature("ss", lambda suffix, text: text.removesuffix(suffix)),
+    "alignLeft": Signature("is", aligned_left, grows=True),
+    "alignRight": Signature("is", aligned_right, grows=True),
+    "regexReplaceAll": Signature("sss", regexp_replaced, grows=True),
+    "regexReplaceAllLiteral": Signature(
+        "sss", partial(regexp_replaced, expands=False), grows=True
+    ),
+    "count": Signature("ss", regexp_count),
+    "urlencode": Signature("s", url_escaped, grows=True),
+    "urldecode": Signature("s", url_unescaped),
+    "b64enc": Signature("s", base64_encoded),
+    "b64dec": Signature("s", base64_decoded),
+}

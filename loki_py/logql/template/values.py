@@ -63,17 +63,13 @@ class TextMap(dict[str, str]):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A value with these fields and no others, as Go's structs are.
-
-    Attributes:
-        kind: its type in Go.
-    """
+    """A Go struct of the type `kind`."""
 
     kind: str
     fields: Mapping[str, Value]
 
 
-_TYPE_NAMES = {
+TYPE_NAMES = {
     str: "string",
     bool: "bool",
     int: "int",
@@ -90,13 +86,13 @@ _TYPE_NAMES = {
 _BASIC = (str, bool, int, float)
 _NAMED_INTS = (Duration, Month, Weekday)
 PRINTED_BY_NAME = (GoTime, Location, *_NAMED_INTS)
-"""Types whose values say themselves how they are printed."""
+"""Types that have a `String` method in Go."""
 
 
 def type_name(value: Value) -> str:
     if isinstance(value, Record):
         return value.kind
-    return _TYPE_NAMES.get(type(value), "<nil>")
+    return TYPE_NAMES.get(type(value), "<nil>")
 
 
 def is_true(value: Value) -> bool:
@@ -147,17 +143,12 @@ def _spaced(values: Iterable[Value]) -> Iterator[str]:
 
 
 def is_equal(left: Value, right: Value) -> bool:
-    """Return whether two values are equal.
-
-    Raises: CallFailed for values that do not compare.
-    """
+    """Return Go's `eq`; raise CallFailed if the values cannot be compared."""
     if left is None or right is None:
         return left is right
-    if isinstance(left, list | dict) or isinstance(right, list | dict):
-        offender = left if isinstance(left, list | dict) else right
-        raise CallFailed(
-            f"non-comparable type {shown(offender)}: {type_name(offender)}"
-        )
+    for value in (left, right):
+        if isinstance(value, list | dict):
+            raise CallFailed(f"non-comparable type {shown(value)}: {type_name(value)}")
     if _kind(left) is not _kind(right):
         raise CallFailed("incompatible types for comparison")
     return bool(left == right)
@@ -169,10 +160,7 @@ def _kind(value: Value) -> type:
 
 
 def is_less(left: Value, right: Value) -> bool:
-    """Return whether `left` comes before `right`.
-
-    Raises: CallFailed for values that have no order.
-    """
+    """Return Go's `lt`; raise CallFailed if the values have no order."""
     for value in (left, right):
         if _kind(value) not in _BASIC:
             raise CallFailed("invalid type for comparison")
