@@ -28,7 +28,7 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.encoding.checksum import crc32c
-from loki_py.encoding.parquet_names import PARQUET_MAGIC
+from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import (
     BadChecksum,
     BadMagic,

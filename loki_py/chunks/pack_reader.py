@@ -26,7 +26,7 @@ from loki_py.chunks.promoted_fields import StoredFields
 from loki_py.chunks.row_selection import RowSelection, select_rows
 from loki_py.chunks.tables import table_of_text
 from loki_py.chunks.tallies import decode_tallies
-from loki_py.encoding.parquet_names import KEY_TENANT, KEY_WRITER, PARQUET_MAGIC
+from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, PARQUET_MAGIC
 from loki_py.errors import BadMagic, CorruptData, TruncatedData
 from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps
 from loki_py.model.chunk_refs import CHUNK_COLUMNS

@@ -36,7 +36,7 @@ from loki_py.chunks.tallies import (
     text_field_of,
 )
 from loki_py.encoding.checksum import crc32c
-from loki_py.encoding.parquet_names import KEY_TENANT, KEY_WRITER
+from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER
 from loki_py.model.batch import EntryBatch, offsets_of, with_names_in_rest
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet

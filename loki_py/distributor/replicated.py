@@ -6,12 +6,11 @@ calls.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
-from dataclasses import field
+from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 import numpy as np
-from prometheus_client import CollectorRegistry, Counter
+from prometheus_client import CollectorRegistry
 
 from loki_py.distributor.replication import (
     Outcome,
@@ -24,10 +23,11 @@ from loki_py.errors import LokiError, Overloaded, Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard, EntrySink, PushAnswer
 from loki_py.model.labels import LabelSet, token_of
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable, Tokens
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.metrics import Metrics
+from loki_py.runtime.tasks import Tasks
 
 TOKENS_MAX = 200_000
 """Streams whose token is cached; beyond it, the cache is emptied."""
@@ -48,23 +48,18 @@ class ReplicationMetrics:
     """Counters of batches per ingester, named like Loki's."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self.appends = Counter(
-            "loki_distributor_ingester_appends_total",
-            "Batches sent to each ingester.",
-            ("ingester",),
-            registry=registry,
+        counter = Metrics(registry, "loki_distributor_ingester_").counter
+        self.appends = counter(
+            "appends_total", "Batches sent to each ingester.", "ingester"
         )
-        self.failures = Counter(
-            "loki_distributor_ingester_append_failures_total",
+        self.failures = counter(
+            "append_failures_total",
             "Batches that an ingester did not store, or of which nobody knows.",
-            ("ingester",),
-            registry=registry,
+            "ingester",
         )
 
 
 class TokenCache:
-    """Caches the tokens of streams."""
-
     def __init__(self) -> None:
         self._tokens: dict[str, dict[LabelSet, int]] = {}
         self._count = 0
@@ -82,45 +77,6 @@ class TokenCache:
                 self._tokens.clear()
                 self._count = 0
         return np.array(found, np.uint32)
-
-
-@dataclass(slots=True)
-class _Sending:
-    """One push on its way.
-
-    Attributes:
-        discards: what an instance refused, by stream and reason; what most of.
-        decided: done as soon as the outcome is known.
-    """
-
-    tracker: QuorumTracker
-    discards: dict[tuple[int, str], Discard] = field(default_factory=dict)
-    decided: "asyncio.Future[None]" = field(
-        default_factory=lambda: asyncio.get_running_loop().create_future()
-    )
-
-    def note(self, outcome: Outcome) -> None:
-        """Wake the waiting push if its outcome is known."""
-        if outcome is not Outcome.PENDING and not self.decided.done():
-            self.decided.set_result(None)
-
-    def take(self, answer: PushAnswer) -> None:
-        """Remember what an instance discarded: replicas tell of the same entries."""
-        for discard in answer.discards:
-            key = (discard.stream, discard.reason)
-            known = self.discards.get(key)
-            if known is None or known.entries_count < discard.entries_count:
-                self.discards[key] = discard
-
-    def answer(self) -> PushAnswer:
-        """Return what a quorum refused; what one alone refused is stored."""
-        refusals = self.tracker.refusals
-        told = (
-            discard
-            for discard in self.discards.values()
-            if discard.stream in refusals or (discard.stream < 0 and refusals)
-        )
-        return PushAnswer(refusals, tuple(told))
 
 
 class ReplicatedSink:
@@ -149,10 +105,10 @@ class ReplicatedSink:
         self._inflight_bytes_max = inflight_bytes_max
         self._inflight_bytes: dict[str, int] = {}
         self._tokens = TokenCache()
-        self._sends: set[asyncio.Task[None]] = set()
+        self._sends = Tasks()
 
     async def start(self) -> None:
-        """Do nothing: construction was the start."""
+        """Do nothing: there is nothing to start."""
 
     async def stop(self) -> None:
         """Wait for running calls, for a limited time."""
@@ -174,33 +130,29 @@ class ReplicatedSink:
             unhealthy=self._ring.unhealthy(),
         )
         tracker = QuorumTracker(routes, self._replication_factor)
-        sending = _Sending(tracker)
+        decided = asyncio.Event()
+        discards: list[Discard] = []
+
+        async def send(part: Part) -> None:
+            self._metrics.appends.labels(part.instance.instance_id).inc()
+            try:
+                answer = await self._sent(tenant, part)
+            except LokiError as error:
+                self._metrics.failures.labels(part.instance.instance_id).inc()
+                tracker.fail(part, error)
+            else:
+                discards.extend(answer.discards)
+                tracker.answer(part, answer.rejected)
+            if tracker.outcome is not Outcome.PENDING:
+                decided.set()
+
         for part in routes.parts:
-            task = asyncio.create_task(self._send(tenant, part, sending))
-            self._sends.add(task)
-            task.add_done_callback(self._sends.discard)
-        sending.note(tracker.outcome)
-        await sending.decided
+            self._sends.start(send(part))
+        if tracker.outcome is Outcome.PENDING:
+            await decided.wait()
         if tracker.outcome is Outcome.LOST:
             raise tracker.error()
-        return sending.answer()
-
-    async def _send(self, tenant: str, part: Part, sending: _Sending) -> None:
-        """Send one part; whatever happens becomes an answer to the tracker."""
-        name = part.instance.instance_id
-        self._metrics.appends.labels(name).inc()
-        try:
-            answer = await self._sent(tenant, part)
-        except LokiError as error:
-            self._metrics.failures.labels(name).inc()
-            sending.note(sending.tracker.fail(part, error))
-        except Exception as error:  # noqa: BLE001  # counts as a failed answer
-            _log.exception("push to an ingester broke", ingester=name)
-            self._metrics.failures.labels(name).inc()
-            sending.note(sending.tracker.fail(part, Unavailable(repr(error))))
-        else:
-            sending.take(answer)
-            sending.note(sending.tracker.answer(part, answer.rejected))
+        return _answer_of(tracker.refusals, discards)
 
     async def _sent(self, tenant: str, part: Part) -> PushAnswer:
         name = part.instance.instance_id
@@ -214,9 +166,27 @@ class ReplicatedSink:
         self._inflight_bytes[name] = inflight + size_bytes
         try:
             return await self._client_of(part.instance).push(tenant, part.batch)
+        except LokiError:
+            raise
+        except Exception as error:
+            _log.exception("push to an ingester broke", ingester=name)
+            raise Unavailable(repr(error)) from error
         finally:
             left = self._inflight_bytes[name] - size_bytes
             if left:
                 self._inflight_bytes[name] = left
             else:
                 del self._inflight_bytes[name]
+
+
+def _answer_of(
+    refusals: Mapping[int, LokiError], discards: list[Discard]
+) -> PushAnswer:
+    """Return what a quorum refused; what only a minority refused is stored."""
+    # Replicas report the same entries, so keep the largest count of each kind.
+    largest = {
+        (each.stream, each.reason): each
+        for each in sorted(discards, key=lambda each: each.entries_count)
+        if each.stream in refusals or (each.stream < 0 and refusals)
+    }
+    return PushAnswer(refusals, tuple(largest.values()))

@@ -4,7 +4,6 @@ Pure: the service sends, and brings the answers.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
 from enum import Enum
 
 import numpy as np
@@ -15,7 +14,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import NOBODY, Replicas, ReplicaTable, Tokens
-from loki_py.ring.replication import acks_needed
+from loki_py.ring.replication import quorum_of
 
 Flags = npt.NDArray[np.bool_]
 Counts = npt.NDArray[np.int64]
@@ -73,12 +72,12 @@ def route(batch: EntryBatch, tokens: Tokens, table: ReplicaTable) -> Routes:
 def check_enough_replicas(
     routes: Routes, *, replication_factor: int, unhealthy: Sequence[InstanceDesc]
 ) -> None:
-    """Refuse a push before it is sent where a quorum can not be reached.
+    """Refuse a push before it is sent if a quorum cannot be reached.
 
     Raises: QuorumNotReached, with Loki's text.
     """
     fewest = int(routes.chosen[routes.present].min(initial=replication_factor))
-    needed = acks_needed(chosen_count=fewest, replication_factor=replication_factor)
+    needed = quorum_of(replication_factor)
     if fewest < needed:
         addresses = ",".join(instance.address for instance in unhealthy)
         raise QuorumNotReached(
@@ -99,54 +98,36 @@ class Outcome(Enum):
     """Some stream can get neither; the client should push again."""
 
 
-@dataclass(slots=True)
 class QuorumTracker:
     """Decide one replicated push from the answers seen so far, per stream.
 
-    Each part is answered once. A stream is stored when a quorum of its replicas
-    stored it, rejected when a quorum refused it by a rule, lost when neither
-    can happen any more. `outcome` leaves PENDING at most once, as soon as every
-    stream is decided or one is lost; later answers change nothing.
+    Each part is answered once. A stream is stored when a quorum of its replicas stored
+    it, rejected when a quorum refused it by a rule, lost when neither can happen any
+    more. Replicas that the ring does not have count as failed. `outcome` leaves PENDING
+    at most once, as soon as every stream is decided or one is lost.
     """
 
-    routes: Routes
-    replication_factor: int
-    _acked: Counts = field(init=False)
-    _refused: Counts = field(init=False)
-    _failed: Counts = field(init=False)
-    _needed: Counts = field(init=False)
-    _refusals: dict[int, RequestRejected] = field(init=False, default_factory=dict)
-    _failures: dict[str, LokiError] = field(init=False, default_factory=dict)
-    _outcome: Outcome = field(init=False, default=Outcome.PENDING)
-
-    def __post_init__(self) -> None:
-        """Nobody answered yet."""
-        count = len(self.routes.present)
-        self._acked = np.zeros(count, np.int64)
-        self._refused = np.zeros(count, np.int64)
-        self._failed = np.zeros(count, np.int64)
-        sizes = np.maximum(self.routes.chosen, self.replication_factor)
-        self._needed = sizes // 2 + 1
+    def __init__(self, routes: Routes, replication_factor: int) -> None:
+        self.outcome = Outcome.PENDING
+        self._routes = routes
+        self._factor = replication_factor
+        self._needed = quorum_of(replication_factor)
+        self._open = routes.chosen.copy()
+        self._acked = np.zeros_like(self._open)
+        self._refused = np.zeros_like(self._open)
+        self._refusals: dict[int, RequestRejected] = {}
+        self._failures: dict[str, LokiError] = {}
         self._decide()
 
     @property
-    def outcome(self) -> Outcome:
-        """What is known now."""
-        return self._outcome
-
-    @property
     def refusals(self) -> Mapping[int, RequestRejected]:
-        """Position in `streams` to why a quorum refused it."""
+        """Why a quorum refused a stream, by its position in `streams`."""
         refused = self._refused >= self._needed
         return {n: error for n, error in self._refusals.items() if refused[n]}
 
-    @property
-    def failures(self) -> Mapping[str, LokiError]:
-        """Instance id to what went wrong there, without what rules refused."""
-        return self._failures
-
     def answer(self, part: Part, rejected: Mapping[int, LokiError]) -> Outcome:
-        """Note that an instance answered, with the streams that it refused."""
+        """Record that an instance stored its part, except for some streams."""
+        self._open -= part.streams
         self._acked += part.streams
         for position, error in rejected.items():
             self._acked[position] -= 1
@@ -154,7 +135,6 @@ class QuorumTracker:
                 self._refused[position] += 1
                 self._refusals.setdefault(position, error)
             else:
-                self._failed[position] += 1
                 self._failures.setdefault(part.instance.instance_id, error)
         return self._decide()
 
@@ -163,44 +143,34 @@ class QuorumTracker:
         if isinstance(error, RequestRejected):
             refused = dict.fromkeys(np.flatnonzero(part.streams).tolist(), error)
             return self.answer(part, refused)
-        self._failed += part.streams
+        self._open -= part.streams
         self._failures[part.instance.instance_id] = error
         return self._decide()
 
     def error(self) -> LokiError:
-        """Return what to tell the client of a push that is LOST."""
+        """Return the error for a push that is LOST."""
         reasons = [
             f"{name}: {str(why).removeprefix(f'ingester {name}: ')}"
             for name, why in self._failures.items()
         ]
         told = ", ".join(reasons or map(str, self._refusals.values()))
-        present = self.routes.present
-        fewest = int(self.routes.chosen[present].min())
-        away = self.replication_factor - fewest
+        chosen = self._routes.chosen[self._routes.present]
+        away = self._factor - chosen.min()
         missing = f", {away} of which the ring does not have" if away > 0 else ""
         return QuorumNotReached(
-            f"{int((self._is_lost() & present).sum())} of {int(present.sum())} streams "
-            f"were not stored by a quorum of {self.replication_factor} replicas"
-            f"{missing}: {told}"
+            f"{self._short_of_quorum(self._open)} of {len(chosen)} streams were not "
+            f"stored by a quorum of {self._factor} replicas{missing}: {told}"
         )
 
-    def _is_lost(self) -> Flags:
-        answered = self._acked + self._refused + self._failed
-        open_count = self.routes.chosen - answered
-        lost: Flags = (self._acked + open_count < self._needed) & (
-            self._refused + open_count < self._needed
-        )
-        return lost
+    def _short_of_quorum(self, more: Counts | int) -> int:
+        """Count the streams that have no quorum even with this many more answers."""
+        votes = np.maximum(self._acked, self._refused) + more
+        return int(np.count_nonzero((votes < self._needed) & self._routes.present))
 
     def _decide(self) -> Outcome:
-        if self._outcome is not Outcome.PENDING:
-            return self._outcome
-        present = self.routes.present
-        stored = self._acked >= self._needed
-        refused = self._refused >= self._needed
-        if (self._is_lost() & present).any():
-            self._outcome = Outcome.LOST
-        elif (stored | refused)[present].all():
-            has_refused = bool(refused[present].any())
-            self._outcome = Outcome.REJECTED if has_refused else Outcome.REACHED
-        return self._outcome
+        if self.outcome is Outcome.PENDING:
+            if self._short_of_quorum(self._open):
+                self.outcome = Outcome.LOST
+            elif not self._short_of_quorum(0):
+                self.outcome = Outcome.REJECTED if self.refusals else Outcome.REACHED
+        return self.outcome

@@ -1,5 +1,5 @@
 """What every format of ours is made of.
 
-Reading order: `checksum`, `decbuf`, `framing`, `parquet_names`, `parquet_check`;
-`compression` for the bodies of others, `text` for files that people write.
+Reading order: `checksum`, `decbuf`, `framing`, `parquet_check`;
+`compression` for request bodies, `text` for files that people write.
 """

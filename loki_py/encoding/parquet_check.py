@@ -1,4 +1,4 @@
-"""A checksum over a whole Parquet file, before its footer.
+"""What our Parquet files share: metadata keys, and a checksum over the whole file.
 
 Format, numbers little-endian:
 
@@ -16,8 +16,16 @@ import struct
 import pyarrow as pa
 
 from loki_py.encoding.checksum import crc32c
-from loki_py.encoding.parquet_names import PARQUET_MAGIC
 from loki_py.errors import BadChecksum, BadMagic, TruncatedData
+
+PARQUET_MAGIC = b"PAR1"
+"""What a Parquet file begins and ends with."""
+
+KEY_TENANT = b"loki_py.tenant"
+"""The tenant whose data the file holds."""
+
+KEY_WRITER = b"loki_py.writer"
+"""The instance that wrote it."""
 
 _CHECK = struct.Struct("<I8s")
 _FOOTER_END = struct.Struct("<I4s")
@@ -38,7 +46,7 @@ def with_check(parquet: "pa.Buffer", *, magic: bytes, what: str) -> bytes:
 
 
 def verify(buffer: "pa.Buffer", *, magic: bytes, what: str) -> None:
-    """Look at all bytes of a file that `with_check` made.
+    """Check the checksum of a file that `with_check` made.
 
     Raises: TruncatedData, BadMagic, BadChecksum.
     """

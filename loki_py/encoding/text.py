@@ -1,4 +1,4 @@
-"""Text files as people save them: which encoding they are in, and what they say.
+"""Detect the encoding of text files, and decode them.
 
 A file that does not mark its encoding is UTF-8. Notepad marks UTF-8, PowerShell's `>`
 writes UTF-16. Code pages can not be told from each other, so nothing is guessed.
@@ -19,11 +19,11 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 START_BYTES = 4
-"""How much of a file says which encoding it is in."""
+"""The encoding is detected from this many bytes at the start of a file."""
 
 
 def _invalid(error: UnicodeError) -> tuple[str, int]:
-    """Return what `surrogateescape` makes a byte of that no UTF-8 has."""
+    """Return the character that `surrogateescape` encodes as the invalid byte 0xff."""
     assert isinstance(error, UnicodeDecodeError)
     return "\udcff", error.end
 
@@ -33,7 +33,7 @@ codecs.register_error(_INVALID, _invalid)
 
 
 def encoding_of(start: bytes) -> str:
-    """Return the encoding of what begins so, which drops the mark."""
+    """Return the codec for a text with this start; it drops the byte order mark."""
     for mark, encoding in _MARKS:
         if start.startswith(mark):
             return encoding
@@ -49,10 +49,10 @@ def encoding_of(start: bytes) -> str:
 def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
     """Yield the same text in UTF-8, as it comes.
 
-    What is not of its encoding becomes, or stays, bytes that are no UTF-8.
+    Bytes that are invalid in the encoding come out as invalid UTF-8.
 
     Args:
-        encoding: "" where the text says so itself, or is UTF-8.
+        encoding: "" to detect it.
     """
     rest = iter(chunks)
     start = b""
@@ -72,9 +72,9 @@ def in_utf8(chunks: Iterable[bytes], encoding: str = "") -> Iterator[bytes]:
 
 
 def text_of(data: bytes) -> str:
-    """Return what a file says, its lines ending with a line feed alone.
+    """Return the text of a file, with Unix line endings.
 
-    Raises: ValueError, which names the line and cites nothing.
+    Raises: ValueError, which names the line but does not quote it.
     """
     encoding = encoding_of(data[:START_BYTES])
     try:

@@ -15,8 +15,7 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from loki_py.encoding.parquet_check import verify, with_check
-from loki_py.encoding.parquet_names import KEY_TENANT, KEY_WRITER
+from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.values import dataclass

@@ -1,5 +1,5 @@
 """The shared key-value store behind the rings.
 
-Reading order: `abc` (what callers may rely on), `etcd_channel`, `etcd`, `news` (changes
-that all processes have to know).
+Reading order: `abc` (what callers may rely on), `etcd`, `news` (changes that all
+processes have to know).
 """

@@ -3,16 +3,30 @@
 Every call has a deadline. If a server does not answer, the next one in the list is
 used; the channel reconnects by itself with growing pauses. Watches end with
 KvUnavailable if the server is gone, within about nine seconds if it no longer answers.
+
+We use etcd's messages and stubs from aetcd, but not its client, which supports neither
+TLS nor deadlines on watches.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Mapping, Sequence
+import itertools
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Mapping,
+    Sequence,
+)
+from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import grpc
 from aetcd import rpc
 
 from loki_py.config.ring_schema import EtcdConfig
+from loki_py.config.units import NS_PER_S
 from loki_py.kv.abc import (
     KvChange,
     KvEntry,
@@ -22,22 +36,58 @@ from loki_py.kv.abc import (
     RevisionCompacted,
     RevisionConflict,
 )
-from loki_py.kv.etcd_channel import EtcdChannel, Metadata
+
+Metadata = tuple[tuple[str, str], ...]
+
+MESSAGE_BYTES_MAX = 64 << 20
+# Pings detect a server that is frozen or cut off, which TCP does not report. etcd
+# refuses more than one in 5 s. The minimum reconnect backoff also limits a single
+# attempt to connect, including the TLS handshake.
+_OPTIONS: tuple[tuple[str, int | str], ...] = (
+    ("grpc.keepalive_time_ms", 6_000),
+    ("grpc.keepalive_timeout_ms", 3_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.min_reconnect_backoff_ms", 2_000),
+    ("grpc.max_reconnect_backoff_ms", 2_000),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
+    # `http_proxy` is for the web; etcd is in the same network.
+    ("grpc.enable_http_proxy", 0),
+)
+
+_SIGN_IN_AGAIN = (
+    "invalid auth token",
+    # A user, a role or a password has changed since the token was made.
+    "revision of auth store is old",
+    # Authentication was turned on after we connected.
+    "user name is empty",
+)
+_NO_AUTHENTICATION = "authentication is not enabled"
+
+
+def _is_signed_out(error: grpc.aio.AioRpcError) -> bool:
+    """Whether a new login helps, because etcd no longer accepts the token."""
+    details = error.details() or ""
+    return error.code() is grpc.StatusCode.UNAUTHENTICATED or any(
+        text in details for text in _SIGN_IN_AGAIN
+    )
 
 
 class EtcdKv:
     """A `KvStore` in etcd (version 3 and later)."""
 
     def __init__(self, settings: EtcdConfig) -> None:
-        self._channel = EtcdChannel(settings)
-        self._timeout_s = self._channel.call_s_max
+        self._settings = settings
+        self._timeout_s = settings.call_ns_max / NS_PER_S
+        self._endpoints = itertools.cycle(settings.endpoints)
+        self._endpoint = next(self._endpoints)
+        self._channel: Any = None
+        self._metadata: Metadata | None = None
 
     async def read(self, prefix: str) -> KvListing:
         """Read linearizably: earlier writes of all processes are included."""
-        request = rpc.RangeRequest(
-            key=prefix.encode(), range_end=_end_of(prefix.encode())
-        )
-
+        request = rpc.RangeRequest(**_range_of(prefix))
         answer = await self._unary(rpc.KVStub, "Range", request)
         entries = {kv.key.decode(): _entry_of(kv) for kv in answer.kvs}
         return KvListing(answer.header.revision, entries)
@@ -50,26 +100,18 @@ class EtcdKv:
         expected: Mapping[str, int] | None = None,
     ) -> int:
         expected = expected or {}
-        request = rpc.TxnRequest(
-            compare=[_unchanged(key, rev) for key, rev in expected.items()],
-            success=[
-                rpc.RequestOp(
-                    request_put=rpc.PutRequest(
-                        key=key.encode(), value=value, lease=lease
-                    )
-                )
-                for key, value in puts.items()
-            ],
-        )
-
-        try:
-            answer = await self._unary(rpc.KVStub, "Txn", request)
-        except grpc.aio.AioRpcError as error:
-            raise LeaseGone(f"lease {lease:x} is gone") from error
+        request = rpc.TxnRequest()
+        for key, revision in expected.items():
+            request.compare.add(
+                key=key.encode(), target="MOD", result="EQUAL", mod_revision=revision
+            )
+        for key, value in puts.items():
+            put = rpc.PutRequest(key=key.encode(), value=value, lease=lease)
+            request.success.add(request_put=put)
+        answer = await self._unary(rpc.KVStub, "Txn", request)
         if not answer.succeeded:
             raise RevisionConflict(f"one of {', '.join(expected)} has changed")
-        revision: int = answer.header.revision
-        return revision
+        return int(answer.header.revision)
 
     async def delete(self, key: str) -> bool:
         request = rpc.DeleteRangeRequest(key=key.encode())
@@ -80,36 +122,24 @@ class EtcdKv:
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[KvChange], None]:
         """Yield the changes of each answer of etcd."""
-        request = rpc.WatchRequest(
-            create_request=rpc.WatchCreateRequest(
-                key=prefix.encode(),
-                range_end=_end_of(prefix.encode()),
-                start_revision=after_revision + 1,
-            )
-        )
+        create = {**_range_of(prefix), "start_revision": after_revision + 1}
         call: Any = None
         try:
-            async with asyncio.timeout(self._timeout_s):
-                channel, metadata = await self._channel.connected()
-                call = rpc.WatchStub(channel).Watch(metadata=metadata)
-                await call.write(request)
-                yielded = self._changes_in(await call.read())
-            yield yielded
-            while True:
-                changes = self._changes_in(await call.read())
-                if changes:
-                    yield changes
+            async with self._failing_over():
+                async with asyncio.timeout(self._timeout_s):
+                    channel, metadata = await self.connected()
+                    call = rpc.WatchStub(channel).Watch(metadata=metadata)
+                    await call.write(rpc.WatchRequest(create_request=create))
+                    first = self._changes_in(await call.read())
+                yield first
+                while True:
+                    if changes := self._changes_in(await call.read()):
+                        yield changes
         except TimeoutError:
-            raise KvUnavailable(
-                f"etcd at {self._channel.endpoint}: no watch in {self._timeout_s:g} s"
-            ) from None
-        except grpc.aio.AioRpcError as error:
-            raise await self._watch_error(error) from error
-        except asyncio.CancelledError:
-            self._channel.check_cut_off()
+            raise self._unavailable(f"no watch in {self._timeout_s:g} s") from None
+        except KvUnavailable:
+            self._metadata = None  # a watch is not retried; the next one logs in anew
             raise
-        except (grpc.aio.UsageError, asyncio.InvalidStateError) as error:
-            raise KvUnavailable(f"watch of {prefix} was cut off: {error}") from error
         finally:
             if call is not None:
                 call.cancel()
@@ -118,8 +148,7 @@ class EtcdKv:
         """Return a lease whose number etcd chose."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s)
         answer = await self._unary(rpc.LeaseStub, "LeaseGrant", request)
-        lease: int = answer.ID
-        return lease
+        return int(answer.ID)
 
     async def keep_alive(self, lease: int) -> None:
         request = rpc.LeaseKeepAliveRequest(ID=lease)
@@ -130,30 +159,99 @@ class EtcdKv:
             try:
                 await stream.write(request)
                 return await stream.read()
-            except asyncio.InvalidStateError as error:
-                raise KvUnavailable(f"keep-alive was cut off: {error}") from error
             finally:
                 stream.cancel()
 
-        answer = await self._channel.call(call)
+        answer = await self.call(call)
         if answer is grpc.aio.EOF:
-            raise KvUnavailable(f"etcd at {self._channel.endpoint} closed a keep-alive")
+            raise KvUnavailable(f"etcd at {self._endpoint} closed a keep-alive")
         if answer.TTL <= 0:
             raise LeaseGone(f"lease {lease:x} is gone")
 
     async def close(self) -> None:
-        await self._channel.close()
+        """Close the channel; the next call opens a new one."""
+        channel, self._channel, self._metadata = self._channel, None, None
+        if channel is not None:
+            await channel.close()
+
+    async def call(self, make: Callable[[Any, Metadata], Awaitable[Any]]) -> Any:
+        """Return the result of `make(channel, metadata)`; logs in again if needed."""
+        async with self._failing_over():
+            try:
+                return await make(*await self.connected())
+            except grpc.aio.AioRpcError as error:
+                if not _is_signed_out(error):
+                    raise
+            self._metadata = None
+            return await make(*await self.connected())
+
+    async def connected(self) -> tuple[Any, Metadata]:
+        """Return the channel, and the metadata that every call needs."""
+        channel = self._channel = self._channel or self._open()
+        if self._metadata is None:
+            self._metadata = await self._sign_in(channel)
+        return channel, self._metadata
+
+    @asynccontextmanager
+    async def _failing_over(self) -> AsyncIterator[None]:
+        """Raise errors of gRPC as ours, and use the next server for the retry."""
+        try:
+            yield
+        except grpc.aio.AioRpcError as error:
+            text = f"etcd at {self._endpoint}: {error.code().name}: {error.details()}"
+            if error.code() is grpc.StatusCode.NOT_FOUND:
+                raise LeaseGone(text) from error
+            if len(self._settings.endpoints) > 1:
+                self._endpoint = next(self._endpoints)
+                await self.close()
+            raise KvUnavailable(text) from error
+        except (grpc.aio.UsageError, asyncio.InvalidStateError) as error:
+            raise self._unavailable(f"the call was cut off: {error}") from error
+        except asyncio.CancelledError:
+            # Closing a channel cancels its calls, but not the tasks that await them.
+            task = asyncio.current_task()
+            if task is None or not task.cancelling():
+                raise self._unavailable("the channel was closed") from None
+            raise
+
+    def _unavailable(self, why: str) -> KvUnavailable:
+        return KvUnavailable(f"etcd at {self._endpoint}: {why}")
+
+    def _open(self) -> Any:
+        tls, options = self._settings, list(_OPTIONS)
+        if not tls.tls_enabled:
+            return grpc.aio.insecure_channel(self._endpoint, options=options)
+        if tls.tls_server_name:
+            options.append(("grpc.ssl_target_name_override", tls.tls_server_name))
+        paths = tls.tls_ca_path, tls.tls_key_path, tls.tls_cert_path
+        files = (Path(path).read_bytes() if path else None for path in paths)
+        credentials = grpc.ssl_channel_credentials(*files)
+        return grpc.aio.secure_channel(self._endpoint, credentials, options=options)
+
+    async def _sign_in(self, channel: Any) -> Metadata:
+        if not (name := self._settings.username):
+            return ()
+        password = self._settings.password.get_secret_value()
+        request = rpc.AuthenticateRequest(name=name, password=password)
+        stub = rpc.AuthStub(channel)
+        try:
+            answer = await stub.Authenticate(request, timeout=self._timeout_s)
+        except grpc.aio.AioRpcError as error:
+            if _NO_AUTHENTICATION in (error.details() or ""):
+                return ()
+            raise
+        return (("token", answer.token),)
 
     async def _unary(self, stub: Any, name: str, request: Any) -> Any:
         async def call(channel: Any, metadata: Metadata) -> Any:
             method = getattr(stub(channel), name)
             return await method(request, timeout=self._timeout_s, metadata=metadata)
 
-        return await self._channel.call(call)
+        return await self.call(call)
 
     def _changes_in(self, answer: Any) -> Sequence[KvChange]:
         if answer is grpc.aio.EOF:
-            raise KvUnavailable(f"etcd at {self._channel.endpoint} closed a watch")
+            raise KvUnavailable(f"etcd at {self._endpoint} closed a watch")
         if answer.compact_revision:
             raise RevisionCompacted(
                 f"revisions before {answer.compact_revision} are compacted"
@@ -168,27 +266,12 @@ class EtcdKv:
             for event in answer.events
         ]
 
-    async def _watch_error(self, error: grpc.aio.AioRpcError) -> KvUnavailable:
-        # A watch has no second try of its own: the next one signs in anew.
-        self._channel.sign_out()
-        return await self._channel.judged(error)
 
-
-def _end_of(prefix: bytes) -> bytes:
-    """Return the first key after all that start with the prefix."""
-    assert prefix
-    assert prefix[-1] < 0xFF
-    return prefix[:-1] + bytes([prefix[-1] + 1])
+def _range_of(prefix: str) -> dict[str, bytes]:
+    """Return the range of all keys that start with the prefix."""
+    key = prefix.encode()
+    return {"key": key, "range_end": key[:-1] + bytes([key[-1] + 1])}
 
 
 def _entry_of(kv: Any) -> KvEntry:
     return KvEntry(kv.value, kv.mod_revision)
-
-
-def _unchanged(key: str, revision: int) -> Any:
-    return rpc.Compare(
-        key=key.encode(),
-        target=rpc.Compare.MOD,
-        result=rpc.Compare.EQUAL,
-        mod_revision=revision,
-    )

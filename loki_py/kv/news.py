@@ -1,7 +1,7 @@
 """Tell the other processes of a cluster that something of a tenant changed.
 
 Owns one task, which watches one key of the ring's store. A message that is lost only
-delays: who listens also looks once in a while.
+causes a delay, because listeners also poll.
 """
 
 import asyncio
@@ -11,16 +11,16 @@ from collections.abc import Callable
 from loki_py.errors import LokiError
 from loki_py.kv.abc import KvStore, KvUnavailable
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
+from loki_py.runtime.tasks import TaskService, backoff_s
 
 _log = logger_of("news")
 
 
-class TenantNews:
+class TenantNews(TaskService):
     """Sends and receives these messages.
 
     Args:
-        key: of what they are about; its value is the tenant of the last change.
+        key: one for each topic; its value is the tenant of the last change.
         changed: called with a tenant.
         all_changed: called when messages may have been missed.
     """
@@ -37,14 +37,6 @@ class TenantNews:
         self._key = key
         self._changed = changed
         self._all_changed = all_changed
-        self._task: asyncio.Task[None] | None = None
-
-    async def start(self) -> None:
-        self._task = asyncio.create_task(self._run(), name="news")
-
-    async def stop(self) -> None:
-        task, self._task = self._task, None
-        await end_task(task)
 
     async def tell(self, tenant: str) -> None:
         """Tell all processes, this one first, that something of the tenant changed."""

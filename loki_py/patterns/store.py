@@ -15,8 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from loki_py.config.units import DAY_NS
-from loki_py.encoding.parquet_check import verify, with_check
-from loki_py.encoding.parquet_names import KEY_TENANT, KEY_WRITER
+from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
 from loki_py.errors import CorruptData, LimitExceeded, ObjectNotFound, UnknownVersion
 from loki_py.model.matchers import Matcher
 from loki_py.model.object_keys import pattern_day_prefix, pattern_key

@@ -10,7 +10,7 @@ Invariants:
   clock of the machine that wrote it.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import field
 from enum import Enum
 
@@ -44,10 +44,10 @@ class InstanceDesc:
     Attributes:
         address: `host:port` where other instances reach it.
         tokens: ascending, unique.
-        registered_ns: when the instance first came, by its own clock.
+        registered_ns: when the instance first registered, by its own clock.
         started_ns: when this process of it started; tells two processes with
             one id apart.
-        heartbeat_ns: when it last said that it lives, by its own clock.
+        heartbeat_ns: its last heartbeat, by its own clock.
         seen_ns: when we saw that, in contact time (`RingDesc`); not written.
     """
 
@@ -76,7 +76,7 @@ class RingDesc:
     as_of_ns: int = 0
 
     def is_healthy(self, instance_id: str, *, heartbeat_ns_max: int) -> bool:
-        """Whether the instance's heartbeat is young enough; 0 asks for none."""
+        """Whether the instance's heartbeat is young enough; 0 accepts any age."""
         if not heartbeat_ns_max:
             return True
         age_ns = self.as_of_ns - self.instances[instance_id].seen_ns
@@ -106,19 +106,17 @@ class RingDesc:
             for name, instance in self.instances.items()
             if self.is_healthy(name, heartbeat_ns_max=forget_ns)
         }
-        return (
-            self if len(kept) == len(self.instances) else RingDesc(kept, self.as_of_ns)
-        )
+        return RingDesc(kept, self.as_of_ns)
 
 
 class _Wire(msgspec.Struct):
     """An instance as JSON; names are the format."""
 
     version: int
-    id: str
+    instance_id: str = msgspec.field(name="id")
     address: str
-    state: str
-    tokens: list[int]
+    state: InstanceState
+    tokens: tuple[int, ...]
     zone: str = ""
     registered_ns: int = 0
     started_ns: int = 0
@@ -129,25 +127,14 @@ class _WireVersion(msgspec.Struct):
     version: int
 
 
+_FIELDS = _Wire.__struct_fields__[1:]
 _WIRE = msgspec.json.Decoder(_Wire)
 _WIRE_VERSION = msgspec.json.Decoder(_WireVersion)
-_ENCODER = msgspec.json.Encoder()
 
 
 def encode_instance(instance: InstanceDesc) -> bytes:
-    return _ENCODER.encode(
-        _Wire(
-            version=VERSION,
-            id=instance.instance_id,
-            address=instance.address,
-            state=instance.state.value,
-            tokens=list(instance.tokens),
-            zone=instance.zone,
-            registered_ns=instance.registered_ns,
-            started_ns=instance.started_ns,
-            heartbeat_ns=instance.heartbeat_ns,
-        )
-    )
+    fields = {name: getattr(instance, name) for name in _FIELDS}
+    return msgspec.json.encode(_Wire(VERSION, **fields))
 
 
 def decode_instance(value: bytes) -> InstanceDesc:
@@ -163,27 +150,13 @@ def decode_instance(value: bytes) -> InstanceDesc:
                 f"ring entry has version {version}; this program knows {VERSION}"
             )
         wire = _WIRE.decode(value)
-        state = InstanceState(wire.state)
-    except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as error:
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CorruptData(f"ring entry does not parse: {error}") from error
     _check_tokens(wire.tokens)
-    return InstanceDesc(
-        instance_id=wire.id,
-        address=wire.address,
-        state=state,
-        tokens=tuple(wire.tokens),
-        zone=wire.zone,
-        registered_ns=wire.registered_ns,
-        started_ns=wire.started_ns,
-        heartbeat_ns=wire.heartbeat_ns,
-    )
+    return InstanceDesc(**{name: getattr(wire, name) for name in _FIELDS})
 
 
-def taken_tokens(instances: Iterable[InstanceDesc]) -> frozenset[int]:
-    return frozenset(token for instance in instances for token in instance.tokens)
-
-
-def _check_tokens(tokens: list[int]) -> None:
+def _check_tokens(tokens: tuple[int, ...]) -> None:
     if len(tokens) > TOKENS_MAX:
         raise CorruptData(f"ring entry has {len(tokens)} tokens; limit is {TOKENS_MAX}")
     previous = -1

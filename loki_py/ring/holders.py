@@ -5,7 +5,7 @@ its data. So each instance that may hold data has a second key, without a lease.
 writes that key before it takes the first push. The key is removed when all its data is
 elsewhere, or when an operator forgets the instance. Readers count an instance with that
 key and without an entry as missing. Otherwise an instance that has been down for hours
-would be left out of answers without a word.
+would silently be left out of answers.
 
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
@@ -21,17 +21,14 @@ from loki_py.ring.watcher import RingWatcher
 from loki_py.runtime.clock import Clock
 
 
-def holder_settings(settings: RingSettings) -> RingSettings:
-    """Return the settings of the keys without a lease; these have no heartbeats."""
-    return replace(settings, name=f"{settings.name}-holders", heartbeat_timeout_ns=0)
-
-
 class DataRing(RingWatcher):
     """One ring, and the instances that may hold data, as this process sees them."""
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, settings, clock=clock)
-        self._holders = RingWatcher(kv, holder_settings(settings), clock=clock)
+        # The keys without a lease are a second ring, which has no heartbeats.
+        own = replace(settings, name=f"{settings.name}-holders", heartbeat_timeout_ns=0)
+        self._holders = RingWatcher(kv, own, clock=clock)
 
     async def start(self) -> None:
         await super().start()
@@ -79,17 +76,14 @@ class DataRing(RingWatcher):
 
     async def claim(self, own: InstanceDesc) -> None:
         """Note in the store that an instance may hold data."""
-        key = self._holder_key(own.instance_id)
+        key = self._holders.settings.instance_key(own.instance_id)
         await self._kv.write({key: encode_instance(replace(own, tokens=()))})
 
     async def release(self, instance_id: str) -> None:
         """Note in the store that all data of an instance is elsewhere too."""
-        await self._kv.delete(self._holder_key(instance_id))
+        await self._holders.forget(instance_id)
 
     async def forget(self, instance_id: str) -> None:
         """Remove an instance from the ring, and give up the data that only it has."""
         await super().forget(instance_id)
         await self.release(instance_id)
-
-    def _holder_key(self, instance_id: str) -> str:
-        return holder_settings(self.settings).instance_key(instance_id)

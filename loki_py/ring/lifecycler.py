@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError, Unavailable
 from loki_py.kv.abc import (
     KvListing,
@@ -31,13 +32,12 @@ from loki_py.ring.desc import (
     InstanceState,
     decode_instance,
     encode_instance,
-    taken_tokens,
 )
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import claim_tokens, peers_of
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
+from loki_py.runtime.tasks import TaskService, backoff_s
 
 VERSION = 1
 _log = logger_of("ring")
@@ -81,14 +81,12 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
 CLAIMS_MAX = 1_000
 """Tries to take tokens; each one fails only if another instance took some."""
 
-_NS_PER_S = 1_000_000_000
-
 
 class InstanceSuperseded(Unavailable):
     """Another process registered with our instance id after us."""
 
 
-class Lifecycler:
+class Lifecycler(TaskService):
     """This process as one instance of one ring. Used on one event loop."""
 
     def __init__(
@@ -107,7 +105,7 @@ class Lifecycler:
         self._tokens_path = tokens_path
         now_ns = clock.now_ns()
         kept = read_tokens(tokens_path) if tokens_path else ()
-        self._desc = InstanceDesc(
+        self.desc = InstanceDesc(
             own.instance_id,
             own.address,
             InstanceState.PENDING,
@@ -122,20 +120,16 @@ class Lifecycler:
         self._revision = 0
         self._was_registered = False
         self._trouble = "not registered yet"
-        self._task: asyncio.Task[None] | None = None
+        self._key = settings.instance_key(own.instance_id)
         self._wakeup = asyncio.Event()
         self._beaten = asyncio.Event()
-
-    @property
-    def desc(self) -> InstanceDesc:
-        return self._desc
 
     async def start(self) -> None:
         """Register as PENDING and begin to send heartbeats.
 
         Returns after the first try, even if it fails.
         """
-        self._task = asyncio.create_task(self._run(), name="ring-lifecycler")
+        await super().start()
         await self._beaten.wait()
 
     def join(self) -> None:
@@ -151,12 +145,11 @@ class Lifecycler:
 
         If the store cannot be reached, the entry is deleted when its lease ends.
         """
-        task, self._task = self._task, None
-        await end_task(task)
+        await super().stop()
         if not self._revision:
             return
         try:
-            await self._kv.delete(self.settings.instance_key(self._own.instance_id))
+            await self._kv.delete(self._key)
         except KvUnavailable as error:
             _log.warning("our entry is left to its lease", error=str(error))
         self._revision = 0
@@ -166,7 +159,7 @@ class Lifecycler:
 
         If we were ACTIVE when the store became unreachable, they still do.
         """
-        name, state = self.settings.name, self._desc.state
+        name, state = self.settings.name, self.desc.state
         if self._wanted is InstanceState.LEAVING:
             return f"{name} ring: this instance is leaving"
         if state is not InstanceState.ACTIVE:
@@ -196,31 +189,24 @@ class Lifecycler:
         if not self._revision:
             await self._register()
         else:
-            await self._refresh(self._desc.state)
-        if self._desc.state is InstanceState.PENDING and self._wants_tokens:
+            await self._refresh(self.desc.state)
+        is_pending = self.desc.state is InstanceState.PENDING
+        if is_pending and self._wanted is InstanceState.ACTIVE:
             await self._register(joins=True)
-        if self._desc.state is not self._wanted and self._may_become_wanted:
+        if self.desc.state is not self._wanted and (
+            self.desc.state is InstanceState.JOINING
+            or self._wanted is InstanceState.LEAVING
+        ):
             await self._refresh(self._wanted)
-
-    @property
-    def _wants_tokens(self) -> bool:
-        return self._wanted is InstanceState.ACTIVE
-
-    @property
-    def _may_become_wanted(self) -> bool:
-        if self._wanted is InstanceState.ACTIVE:
-            return self._desc.state is InstanceState.JOINING
-        return self._wanted is InstanceState.LEAVING
 
     async def _refresh(self, state: InstanceState) -> None:
         """Write our entry again; register if another process changed it."""
-        desc = replace(self._desc, state=state, heartbeat_ns=self._clock.now_ns())
-        key = self.settings.instance_key(self._own.instance_id)
+        desc = replace(self.desc, state=state, heartbeat_ns=self._clock.now_ns())
         try:
             self._revision = await self._kv.write(
-                {key: encode_instance(desc)},
+                {self._key: encode_instance(desc)},
                 lease=self._lease,
-                expected={key: self._revision},
+                expected={self._key: self._revision},
             )
         except RevisionConflict:
             await self._register()
@@ -238,29 +224,21 @@ class Lifecycler:
             found = others.pop(self._own.instance_id, None)
             self._check_not_superseded(found)
             desc = self._desc_among(others, found, joins=joins)
+            puts = {self._key: encode_instance(desc)}
+            if found is None or found.tokens != desc.tokens:
+                puts[self.settings.epoch_key] = desc.instance_id.encode()
+            expected = {key: listing.revision_of(key) for key in puts}
             try:
-                await self._put(desc, listing, found)
+                self._revision = await self._kv.write(
+                    puts, lease=self._lease, expected=expected
+                )
             except RevisionConflict:
                 continue
+            self._was_registered = True
             await self._keep_tokens(desc)
             self._note_state(desc)
             return
         raise KvUnavailable(f"lost {CLAIMS_MAX} tries to register in a row")
-
-    async def _put(
-        self, desc: InstanceDesc, listing: KvListing, found: InstanceDesc | None
-    ) -> None:
-        key = self.settings.instance_key(self._own.instance_id)
-        puts = {key: encode_instance(desc)}
-        expected = {key: listing.revision_of(key)}
-        if found is None or found.tokens != desc.tokens:
-            epoch_key = self.settings.epoch_key
-            puts[epoch_key] = self._own.instance_id.encode()
-            expected[epoch_key] = listing.revision_of(epoch_key)
-        self._revision = await self._kv.write(
-            puts, lease=self._lease, expected=expected
-        )
-        self._was_registered = True
 
     def _desc_among(
         self,
@@ -270,7 +248,7 @@ class Lifecycler:
         joins: bool,
     ) -> InstanceDesc:
         """Return our entry, with tokens that no other instance has."""
-        desc = replace(self._desc, heartbeat_ns=self._clock.now_ns())
+        desc = replace(self.desc, heartbeat_ns=self._clock.now_ns())
         if found is not None:
             desc = replace(
                 desc,
@@ -279,7 +257,7 @@ class Lifecycler:
             )
         if joins:
             desc = replace(desc, state=InstanceState.JOINING)
-        taken = taken_tokens(others.values())
+        taken = frozenset(token for other in others.values() for token in other.tokens)
         if desc.state is InstanceState.PENDING:
             return replace(desc, tokens=tuple(sorted(set(desc.tokens) - taken)))
         tokens = claim_tokens(
@@ -303,7 +281,7 @@ class Lifecycler:
         if (
             found is not None
             and self._was_registered
-            and found.started_ns != self._desc.started_ns
+            and found.started_ns != self.desc.started_ns
         ):
             self._revision = 0
             raise InstanceSuperseded(
@@ -321,14 +299,14 @@ class Lifecycler:
             _log.warning("tokens are not on disk", error=str(error))
 
     def _note_state(self, desc: InstanceDesc) -> None:
-        if desc.state is not self._desc.state:
+        if desc.state is not self.desc.state:
             _log.info(
                 "instance changes state",
                 ring=self.settings.name,
                 instance=desc.instance_id,
                 state=desc.state.value,
             )
-        self._desc = desc
+        self.desc = desc
 
     def _want(self, state: InstanceState) -> None:
         self._wanted = state
@@ -338,7 +316,7 @@ class Lifecycler:
         failures = 0
         while True:
             self._wakeup.clear()
-            pause_s = self.settings.heartbeat_period_ns / _NS_PER_S
+            pause_s = self.settings.heartbeat_period_ns / NS_PER_S
             try:
                 await self.beat()
                 failures = 0
@@ -346,7 +324,7 @@ class Lifecycler:
                 failures += 1
                 pause_s = min(pause_s, backoff_s(failures))
                 self._note_trouble(str(error))
-            except Exception as error:  # noqa: BLE001  # told in readiness
+            except Exception as error:  # noqa: BLE001  # /ready reports it
                 failures += 1
                 _log.exception("heartbeat broke", ring=self.settings.name)
                 self._note_trouble(repr(error))

@@ -68,10 +68,15 @@ def build_table(
     """
     assert replication_factor >= 1
     ordered = tuple(sorted(instances, key=lambda instance: instance.instance_id))
-    tokens, owners = _ring_of(ordered)
-    domains = _domains_of(ordered, zone_aware=zone_aware)
-    replicas = _walk(owners, domains, replication_factor)
-    return ReplicaTable(ordered, tokens, replicas, replication_factor)
+    tokens = np.array([token for i in ordered for token in i.tokens], np.uint32)
+    counts = [len(instance.tokens) for instance in ordered]
+    owners = np.repeat(np.arange(len(ordered), dtype=np.int32), counts)
+    order = np.argsort(tokens, kind="stable")  # equal tokens stay in the order of ids
+    # No two replicas may be in the same domain.
+    names = [i.zone if zone_aware else i.instance_id for i in ordered]
+    domains = np.unique(names, return_inverse=True)[1].astype(np.int32)
+    replicas = _walk(owners[order], domains, replication_factor)
+    return ReplicaTable(ordered, tokens[order], replicas, replication_factor)
 
 
 class TableCache:
@@ -101,31 +106,10 @@ class TableCache:
         return self._table
 
 
-def _ring_of(instances: Sequence[InstanceDesc]) -> tuple[Tokens, Replicas]:
-    """Return all tokens, ascending, and the owner of each; equal ones by id."""
-    counts = [len(instance.tokens) for instance in instances]
-    tokens = np.array([t for i in instances for t in i.tokens], np.uint32)
-    owners = np.repeat(np.arange(len(instances), dtype=np.int32), counts)
-    order = np.argsort(tokens, kind="stable")
-    return tokens[order], owners[order]
-
-
-def _domains_of(instances: Sequence[InstanceDesc], *, zone_aware: bool) -> Replicas:
-    """Return a number per instance; no two replicas may have the same one."""
-    if not zone_aware:
-        return np.arange(len(instances), dtype=np.int32)
-    numbers: dict[str, int] = {}
-    return np.array(
-        [numbers.setdefault(i.zone, len(numbers)) for i in instances], np.int32
-    )
-
-
 def _walk(owners: Replicas, domains: Replicas, replication_factor: int) -> Replicas:
     """Walk clockwise from all tokens at once until every set is full."""
     count = len(owners)
     replicas = np.full((count, replication_factor), NOBODY, np.int32)
-    if not count:
-        return replicas
     owner_domains = domains[owners]
     wanted = min(replication_factor, len(np.unique(owner_domains)))
     chosen = np.full((count, replication_factor), NOBODY, np.int32)

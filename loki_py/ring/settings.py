@@ -1,10 +1,10 @@
 """The settings of a ring's lifecycler and watcher."""
 
 from loki_py.config.ring_schema import RingConfig
+from loki_py.config.units import NS_PER_S
 from loki_py.model.values import dataclass
 from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 
-_NS_PER_S = 1_000_000_000
 FORGET_TIMEOUTS = 2
 """An instance is forgotten after so many heartbeat timeouts of silence."""
 
@@ -26,9 +26,9 @@ class RingSettings:
     prefix: str = "collectors/"
     replication_factor: int = 3
     zone_aware: bool = False
-    heartbeat_period_ns: int = 5 * _NS_PER_S
-    heartbeat_timeout_ns: int = 60 * _NS_PER_S
-    full_read_period_ns: int = 30 * _NS_PER_S
+    heartbeat_period_ns: int = 5 * NS_PER_S
+    heartbeat_timeout_ns: int = 60 * NS_PER_S
+    full_read_period_ns: int = 30 * NS_PER_S
 
     @classmethod
     def of(
@@ -72,7 +72,7 @@ class RingSettings:
     def lease_s(self) -> int:
         """How long an entry outlives its instance."""
         silence_ns = self.forget_ns or 100 * self.heartbeat_period_ns
-        return max(-(-silence_ns // _NS_PER_S), 1)
+        return max(-(-silence_ns // NS_PER_S), 1)
 
 
 @dataclass(frozen=True, slots=True)

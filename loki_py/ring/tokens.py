@@ -12,7 +12,6 @@ Pure and deterministic: equal arguments, equal tokens.
 from collections.abc import Iterable, Mapping, Sequence
 
 import mmh3
-import numpy as np
 
 from loki_py.ring.desc import TOKEN_END, InstanceDesc
 
@@ -36,7 +35,9 @@ def choose_tokens(
     owners = {name: sorted(tokens) for name, tokens in peers.items() if tokens}
     used = set(taken).union(*owners.values())
     if not owners:
-        return _first_tokens(instance_id, count, used)
+        for number in range(count):
+            used.add(_free_token(instance_id, number, used))
+        return tuple(sorted(used - taken))
     widths_of = _intervals_of(owners)
     owned = {name: sum(intervals.values()) for name, intervals in widths_of.items()}
     missing = TOKEN_END // (len(owners) + 1)
@@ -91,9 +92,7 @@ def claim_tokens(
     old = sorted(set(kept) - taken)[:count]
     if len(old) == count:
         return tuple(old)
-    shared: dict[str, Sequence[int]] = dict(peers)
-    if old:
-        shared[instance_id] = old
+    shared = {**peers, instance_id: old}
     new = choose_tokens(
         instance_id, count=count - len(old), peers=shared, taken=taken | set(old)
     )
@@ -101,25 +100,9 @@ def claim_tokens(
 
 
 def shares_of(tokens: Mapping[str, Sequence[int]]) -> dict[str, float]:
-    """Return which part of all streams each instance owns first."""
-    shares = dict.fromkeys(tokens, 0.0)
-    pairs = sorted((token, name) for name, own in tokens.items() for token in own)
-    if not pairs:
-        return shares
-    values = np.array([token for token, _ in pairs], np.int64)
-    widths = np.diff(values, prepend=values[-1] - TOKEN_END)
-    for (_, name), width in zip(pairs, widths.tolist(), strict=True):
-        shares[name] += width / TOKEN_END
-    return shares
-
-
-def _first_tokens(instance_id: str, count: int, used: set[int]) -> tuple[int, ...]:
-    chosen: list[int] = []
-    for number in range(count):
-        token = _free_token(instance_id, number, used)
-        used.add(token)
-        chosen.append(token)
-    return tuple(sorted(chosen))
+    """Return for each instance the fraction of streams whose first owner it is."""
+    intervals = _intervals_of(tokens)
+    return {name: sum(own.values()) / TOKEN_END for name, own in intervals.items()}
 
 
 def _free_token(instance_id: str, number: int, used: set[int]) -> int:
@@ -133,7 +116,7 @@ def _intervals_of(owners: Mapping[str, Sequence[int]]) -> dict[str, dict[int, in
     """Return per owner: its token to the width of the interval that ends there."""
     pairs = sorted((token, name) for name, own in owners.items() for token in own)
     intervals: dict[str, dict[int, int]] = {name: {} for name in owners}
-    previous = pairs[-1][0] - TOKEN_END
+    previous = pairs[-1][0] - TOKEN_END if pairs else 0
     for token, name in pairs:
         intervals[name][token] = token - previous
         previous = token

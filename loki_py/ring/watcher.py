@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import CorruptData, LokiError
 from loki_py.kv.abc import KvChange, KvEntry, KvStore, RevisionCompacted
 from loki_py.ring.desc import InstanceDesc, RingDesc, decode_instance
@@ -18,7 +19,7 @@ from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
+from loki_py.runtime.tasks import TaskService, backoff_s
 
 
 class RingMirror:
@@ -29,29 +30,23 @@ class RingMirror:
     again, because a store that lost its keys does not mean that all instances died. A
     long silence between two messages counts only in part: the store or this process may
     have been slow, and heartbeats from that time are still to come.
+
+    Attributes:
+        refused: instances whose entries this program cannot read, and why.
     """
 
     def __init__(self, settings: RingSettings) -> None:
         self._settings = settings
         self._instances: dict[str, InstanceDesc] = {}
         self._revisions: dict[str, int] = {}
-        self._refused: dict[str, str] = {}
+        self.refused: dict[str, str] = {}
         self._contact_ns = 0
         self._heard_ns: int | None = None
-        self._is_away = True
+        self.is_away = True
 
     @property
     def is_loaded(self) -> bool:
         return self._heard_ns is not None
-
-    @property
-    def is_away(self) -> bool:
-        return self._is_away
-
-    @property
-    def refused(self) -> Mapping[str, str]:
-        """Instances whose entries this program cannot read, and why."""
-        return self._refused
 
     def ring(self) -> RingDesc:
         """Return the ring; instances silent for too long are not in it."""
@@ -60,34 +55,32 @@ class RingMirror:
 
     def heard(self, *, now_ns: int) -> None:
         """Note that the store answered at this moment of a monotonic clock."""
-        if self._heard_ns is not None and not self._is_away:
+        if self._heard_ns is not None and not self.is_away:
             silence_ns = max(now_ns - self._heard_ns, 0)
             counted_ns_max = self._settings.heartbeat_timeout_ns // 2
             self._contact_ns += min(silence_ns, counted_ns_max or silence_ns)
         self._heard_ns = now_ns
-        self._is_away = False
+        self.is_away = False
 
     def away(self) -> None:
         """Note that the store does not answer."""
-        self._is_away = True
+        self.is_away = True
 
     def load(self, entries: Mapping[str, KvEntry], *, now_ns: int) -> None:
-        was_away = self._is_away and self.is_loaded
+        was_away = self.is_away
         self.heard(now_ns=now_ns)
         found = {self._id_of(key): entry for key, entry in entries.items()}
-        kept = dict(self._instances)
-        doubtful = self._doubtful()
-        for name in kept.keys() - found.keys():
+        self._instances = dict(self._instances)
+        for name in self._instances.keys() - found.keys():
             # An entry that vanished while the store was reachable was removed. If it
             # was not reachable, it may have lost the entry: then the age decides.
-            self._revisions.pop(name, None)
-            if not was_away and name not in doubtful:
-                del kept[name]
-        self._refused = {n: why for n, why in self._refused.items() if n in found}
-        self._instances = kept
+            was_stored = self._revisions.pop(name, None) is not None
+            age_s = (self._contact_ns - self._instances[name].seen_ns) / NS_PER_S
+            if (was_stored and not was_away) or age_s > self._settings.lease_s:
+                del self._instances[name]
+        self.refused = {n: why for n, why in self.refused.items() if n in found}
         for name, entry in found.items():
             self._put(name, entry)
-        self._drop_forgotten()
 
     def apply(self, changes: Sequence[KvChange], *, now_ns: int) -> None:
         self.heard(now_ns=now_ns)
@@ -99,11 +92,7 @@ class RingMirror:
                 continue
             self._instances.pop(name, None)
             self._revisions.pop(name, None)
-            self._refused.pop(name, None)
-
-    def _doubtful(self) -> frozenset[str]:
-        """Return the instances that the store does not have any more."""
-        return frozenset(self._instances.keys() - self._revisions.keys())
+            self.refused.pop(name, None)
 
     def _put(self, name: str, entry: KvEntry) -> None:
         if self._revisions.get(name) == entry.revision:
@@ -111,31 +100,20 @@ class RingMirror:
         try:
             instance = decode_instance(entry.value)
         except CorruptData as error:
-            self._refused[name] = str(error)
+            self.refused[name] = str(error)
             return
-        self._refused.pop(name, None)
+        self.refused.pop(name, None)
         self._revisions[name] = entry.revision
         self._instances[name] = replace(instance, seen_ns=self._contact_ns)
-
-    def _drop_forgotten(self) -> None:
-        forget_ns = self._settings.lease_s * 1_000_000_000
-        ring = RingDesc(self._instances, self._contact_ns)
-        doubtful = self._doubtful()
-        self._instances = {
-            name: instance
-            for name, instance in self._instances.items()
-            if name not in doubtful or ring.is_healthy(name, heartbeat_ns_max=forget_ns)
-        }
 
     def _id_of(self, key: str) -> str:
         return key.removeprefix(self._settings.instances_prefix)
 
 
-_NS_PER_S = 1_000_000_000
 _log = logger_of("ring")
 
 
-class RingWatcher:
+class RingWatcher(TaskService):
     """One ring as this process sees it. Used on one event loop."""
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
@@ -147,18 +125,13 @@ class RingWatcher:
             replication_factor=settings.replication_factor,
             zone_aware=settings.zone_aware,
         )
-        self._task: asyncio.Task[None] | None = None
         self._tried = asyncio.Event()
         self._trouble = "not read yet"
 
     async def start(self) -> None:
         """Begin to watch; returns after the first try, even if it fails."""
-        self._task = asyncio.create_task(self._run(), name="ring-watcher")
+        await super().start()
         await self._tried.wait()
-
-    async def stop(self) -> None:
-        task, self._task = self._task, None
-        await end_task(task)
 
     @property
     def ring(self) -> RingDesc:
@@ -217,15 +190,16 @@ class RingWatcher:
         while True:
             try:
                 revision = await self.load()
-                self._note_reached()
-                failures = 0
+                if self._trouble:
+                    _log.info("ring is read", ring=self.settings.name)
+                self._trouble, failures = "", 0
                 self._tried.set()
                 await self._follow(revision)
             except (TimeoutError, RevisionCompacted):
                 continue
             except LokiError as error:
                 self._note_away(str(error))
-            except Exception as error:  # noqa: BLE001  # told in readiness
+            except Exception as error:  # noqa: BLE001  # /ready reports it
                 _log.exception("ring watch broke", ring=self.settings.name)
                 self._note_away(repr(error))
             self._tried.set()
@@ -239,16 +213,11 @@ class RingWatcher:
         """
         watch = self._kv.watch(self.settings.instances_prefix, after_revision=revision)
         async with (
-            asyncio.timeout(self.settings.full_read_period_ns / _NS_PER_S),
+            asyncio.timeout(self.settings.full_read_period_ns / NS_PER_S),
             contextlib.aclosing(watch) as batches,
         ):
             async for changes in batches:
                 self._mirror.apply(changes, now_ns=self._clock.monotonic_ns())
-
-    def _note_reached(self) -> None:
-        if self._trouble:
-            _log.info("ring is read", ring=self.settings.name)
-        self._trouble = ""
 
     def _note_away(self, why: str) -> None:
         if not self._mirror.is_away or self._trouble == "not read yet":

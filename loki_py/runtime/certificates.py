@@ -1,4 +1,4 @@
-"""TLS of a server whose certificate files may change, and run out, while it runs."""
+"""TLS of a server whose certificate files may change, and expire, while it runs."""
 
 import contextlib
 import ssl
@@ -15,11 +15,11 @@ from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 
 DAY_S = 86_400
-TOLD_BEFORE_S = 14 * DAY_S
-"""So long before its end a certificate is told of, day by day."""
+WARN_BEFORE_S = 14 * DAY_S
+"""From this long before a certificate expires, a warning is logged every day."""
 
-TOLD_LIFE_SHARE = 4
-"""And not before the last of so many parts of its life: some live for hours."""
+WARN_LIFE_SHARE = 4
+"""But only in the last quarter of its lifetime, because some are valid for hours."""
 
 _log = logger_of("certificates")
 
@@ -27,11 +27,11 @@ _log = logger_of("certificates")
 class ServerCertificates:
     """One TLS context for a listener; each handshake uses the newest files.
 
-    Clients' certificates are asked for where the settings say so; then nobody
-    resumes a session, so that an authority that is taken out is out.
+    If client certificates are required, sessions cannot be resumed, so that removing a
+    CA takes effect at once.
 
     Attributes:
-        on_new_authorities: called, by any thread, once other clients are let in.
+        on_new_authorities: called on any thread when the client CAs have changed.
     """
 
     def __init__(self, config: ServerTlsConfig) -> None:
@@ -43,7 +43,7 @@ class ServerCertificates:
         self.context.sni_callback = self._choose
 
     def load(self) -> None:
-        """Read the files where they changed.
+        """Read the files, and use them if they changed.
 
         Raises: ConfigInvalid; then the last good ones stay in use.
         """
@@ -61,31 +61,20 @@ class ServerCertificates:
         for call in self.on_new_authorities if is_trust_new else ():
             call()
 
-    @property
-    def files(self) -> tuple[bytes, bytes, bytes | None]:
-        """Certificates, key and authorities as they were read last, PEM."""
-        cert, key, *authority = self._files
-        return cert, key, authority[0] if authority else None
-
-    @property
-    def is_mutual(self) -> bool:
-        """Whether clients must show a certificate."""
-        return self._config.is_mutual
-
     def grpc_credentials(self) -> Any:
-        """Return what gives gRPC the newest files at each handshake."""
-        import grpc  # noqa: PLC0415  # only who serves gRPC pays for it
+        """Return credentials that give gRPC the newest files at each handshake."""
+        import grpc  # noqa: PLC0415  # a start without gRPC does not pay for it
 
         def configured() -> Any:
             with contextlib.suppress(ConfigInvalid):
                 self.load()
-            cert, key, authority = self.files
+            cert, key, *authority = self._files
             return grpc.ssl_server_certificate_configuration(
-                [(key, cert)], root_certificates=authority
+                [(key, cert)], root_certificates=authority[0] if authority else None
             )
 
         return grpc.dynamic_ssl_server_credentials(
-            configured(), configured, self.is_mutual
+            configured(), configured, self._config.is_mutual
         )
 
     def _new_context(self) -> ssl.SSLContext:
@@ -108,7 +97,7 @@ class ServerCertificates:
 
 
 class ExpiryWatch:
-    """Tells when certificates run out: a metric for each file, and warnings in time.
+    """Reports when certificates expire: a metric for each file, and warnings in time.
 
     Args:
         files: with certificates, by the setting that names each.
@@ -128,7 +117,7 @@ class ExpiryWatch:
         )
 
     def load(self) -> None:
-        """Look at every file; one that is no good is told by who uses it."""
+        """Check every file; an invalid one is reported by the code that uses it."""
         for setting, path in self._files.items():
             with contextlib.suppress(OSError, ValueError):
                 self._look_at(setting, Path(path))
@@ -138,7 +127,7 @@ class ExpiryWatch:
         now_s = self._clock.now_ns() // NS_PER_S
         if self._told.get(setting) == (pem, now_s // DAY_S):
             return
-        from cryptography import x509  # noqa: PLC0415  # only who speaks TLS pays
+        from cryptography import x509  # noqa: PLC0415  # only needed with TLS
 
         first = min(
             x509.load_pem_x509_certificates(pem),
@@ -149,7 +138,7 @@ class ExpiryWatch:
         self._ends.labels(setting).set(end_s)
         self._told[setting] = pem, now_s // DAY_S
         left_s = end_s - now_s
-        if left_s > min(TOLD_BEFORE_S, life_s // TOLD_LIFE_SHARE):
+        if left_s > min(WARN_BEFORE_S, life_s // WARN_LIFE_SHARE):
             return
         _log.warning(
             "certificate runs out soon" if left_s > 0 else "certificate has run out",

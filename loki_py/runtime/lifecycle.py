@@ -12,14 +12,14 @@ from loki_py.runtime.logs import logger_of
 _log = logger_of("lifecycle")
 
 ReadinessCheck = Callable[[], str | None]
-"""Returns why the process can not serve, None where it can."""
+"""Returns why the process can not serve, None if it can."""
 
 
 class Service(Protocol):
     """Something that runs from `start` to `stop`."""
 
     async def start(self) -> None:
-        """Return when it serves; raise where it never will."""
+        """Return when it serves; raise if it never will."""
         ...
 
     async def stop(self) -> None:
@@ -52,20 +52,16 @@ class Lifecycle:
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
     draining: bool = False
-    _states: dict[str, State] = field(init=False)
+    states: dict[str, State] = field(init=False)
 
     def __post_init__(self) -> None:
-        self._states = dict.fromkeys(self.services, State.NEW)
-
-    @property
-    def states(self) -> Mapping[str, State]:
-        return self._states
+        self.states = dict.fromkeys(self.services, State.NEW)
 
     @property
     def is_running(self) -> bool:
         """Whether every service runs and none was told to stop."""
         return not self.draining and all(
-            state is State.RUNNING for state in self._states.values()
+            state is State.RUNNING for state in self.states.values()
         )
 
     async def start(self) -> None:
@@ -74,43 +70,43 @@ class Lifecycle:
         Raises: what the failing service raised; those started before it run.
         """
         for name, service in self.services.items():
-            self._states[name] = State.STARTING
+            self.states[name] = State.STARTING
             try:
                 await service.start()
             except BaseException:
-                self._states[name] = State.FAILED
+                self.states[name] = State.FAILED
                 raise
-            self._states[name] = State.RUNNING
+            self.states[name] = State.RUNNING
             _log.debug("service runs", service=name)
 
     async def stop(self) -> None:
-        """Stop what runs, last started first; one failure stops no other.
+        """Stop what runs, last started first; a failure does not skip the rest.
 
         Raises: the first failure, after every service was asked to stop.
         """
         self.draining = True
         failures: list[Exception] = []
         for name, service in reversed(list(self.services.items())):
-            if self._states[name] is not State.RUNNING:
+            if self.states[name] is not State.RUNNING:
                 continue
-            self._states[name] = State.STOPPING
+            self.states[name] = State.STOPPING
             try:
                 await service.stop()
             except Exception as error:  # noqa: BLE001  # raised again below
                 _log.exception("service did not stop cleanly", service=name)
-                self._states[name] = State.FAILED
+                self.states[name] = State.FAILED
                 failures.append(error)
             else:
-                self._states[name] = State.TERMINATED
+                self.states[name] = State.TERMINATED
         if failures:
             raise failures[0]
 
     def reason_not_ready(self) -> str | None:
-        """Return why the process should get no requests, None where it should."""
+        """Return why the process should get no requests, None if it should."""
         if self.draining:
             return "Application is stopping"
         if not self.is_running:
-            counts = Counter(state.value for state in self._states.values())
+            counts = Counter(state.value for state in self.states.values())
             told = "".join(f"{name}: {count}\n" for name, count in counts.items())
             return f"Some services are not Running:\n{told}"
         for check in self.checks:

@@ -17,10 +17,12 @@ LEVELS = {
     "error": logging.ERROR,
 }
 _KEY_ORDER = ["ts", "level", "component", "msg"]
-
-
-def _uncounted(_level: str) -> None:
-    """Count nothing."""
+_LEVEL_OF_METHOD = {
+    "critical": "error",
+    "exception": "error",
+    "warning": "warn",
+    "notset": "debug",
+}
 
 
 @dataclass(slots=True)
@@ -28,11 +30,11 @@ class LogLevel:
     """The level below which events are dropped; may be changed while running.
 
     Attributes:
-        count: is told the level of each event that is not dropped.
+        count: called with the level of each event that is not dropped.
     """
 
     name: str = "info"
-    count: Callable[[str], None] = _uncounted
+    count: Callable[[str], None] = lambda _level: None
 
     def set(self, name: str) -> None:
         """Drop events below `name` from now on.
@@ -44,8 +46,8 @@ class LogLevel:
         self.name = name
 
     def __call__(self, _logger: Any, method: str, event: EventDict) -> EventDict:
-        """Drop an event that is below the level (a structlog processor)."""
-        level = _short(method)
+        """Add the level to an event, or drop the event (a structlog processor)."""
+        level = event["level"] = _LEVEL_OF_METHOD.get(method, method)
         if LEVELS[level] < LEVELS[self.name]:
             raise structlog.DropEvent
         self.count(level)
@@ -69,7 +71,6 @@ def configure_logs(
     structlog.configure(
         processors=[
             log_level,
-            _add_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
             structlog.processors.format_exc_info,
             structlog.processors.EventRenamer("msg"),
@@ -124,23 +125,8 @@ class _LibraryEvents(logging.Handler):
 
 
 def _on_one_row(_logger: Any, _method: str, line: Any) -> str:
-    """Return an event that is one row of a file and steers no terminal.
-
-    What clients send, as names and addresses, is in it.
-    """
+    """Escape newlines and control characters: events quote what clients sent."""
     return "".join(
         char if char.isprintable() else char.encode("unicode_escape").decode()
         for char in line
     )
-
-
-def _short(method: str) -> str:
-    """Return our name of a structlog method: `warning` is `warn`."""
-    if method in {"critical", "exception"}:
-        return "error"
-    return {"warning": "warn", "notset": "debug"}.get(method, method)
-
-
-def _add_level(_logger: Any, method: str, event: EventDict) -> EventDict:
-    event["level"] = _short(method)
-    return event

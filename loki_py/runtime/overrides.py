@@ -5,24 +5,26 @@ last good limits stay in force, and the metric and the log say so.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
-from prometheus_client import CollectorRegistry, Counter, Gauge
+from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, parse_overrides
 from loki_py.encoding.text import text_of
 from loki_py.errors import ConfigInvalid
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.reloading import failure_text
-from loki_py.runtime.tasks import end_task
+from loki_py.runtime.tasks import TaskService
 
 UNHEEDED = "limit is not heeded as in Loki"
 
 _log = logger_of("overrides")
 
 
-class FileOverrides:
+class FileOverrides(TaskService):
     """The limits in force: defaults, and what the files say per tenant.
 
     Where several files name a tenant, the last one wins. A tenant's `Limits`
@@ -30,7 +32,7 @@ class FileOverrides:
 
     Args:
         paths: none means that every tenant has the defaults.
-        check: raises ConfigInvalid for limits that are no good for those who use them.
+        check: raises ConfigInvalid for limits that a component cannot work with.
     """
 
     def __init__(
@@ -47,31 +49,23 @@ class FileOverrides:
         self._period_s = period_ns / 1e9
         self._check = check
         self._texts: tuple[str, ...] = ()
-        self._tenants: Mapping[str, Limits] = {}
-        self._task: asyncio.Task[None] | None = None
-        self._succeeded = Gauge(
-            "loki_runtime_config_last_reload_successful",
+        self.tenants: Mapping[str, Limits] = {}
+        new = Metrics(registry, "loki_runtime_config_")
+        self._succeeded = new.gauge(
+            "last_reload_successful",
             "Whether the last runtime-config reload attempt was successful.",
-            registry=registry,
         )
-        self._succeeded_at = Gauge(
-            "loki_runtime_config_last_reload_success_timestamp_seconds",
+        self._succeeded_at = new.gauge(
+            "last_reload_success_timestamp_seconds",
             "When the runtime-config was last read successfully.",
-            registry=registry,
         )
-        self._failures = Counter(
-            "loki_runtime_config_reload_failures",
-            "Reload attempts of the runtime-config that failed.",
-            registry=registry,
+        self._failures = new.counter(
+            "reload_failures", "Reload attempts of the runtime-config that failed."
         )
 
     def limits_of(self, tenant: str) -> Limits:
-        """Return the tenant's limits, the defaults where it has none."""
-        return self._tenants.get(tenant, self.defaults)
-
-    @property
-    def tenants(self) -> Mapping[str, Limits]:
-        return self._tenants
+        """Return the tenant's limits, the defaults if it has none."""
+        return self.tenants.get(tenant, self.defaults)
 
     def load(self) -> None:
         """Read the files and put their limits in force, all or none.
@@ -79,11 +73,11 @@ class FileOverrides:
         Raises: ConfigInvalid, naming the file. Whatever is raised, the metric says 0.
         """
         try:
-            texts = tuple(self._read(path) for path in self._paths)
+            texts = tuple(_read(path) for path in self._paths)
             if texts != self._texts:
-                self._tenants = self._parse(texts)
+                self.tenants = self._parse(texts)
                 self._texts = texts
-                _tell_remarks(self._tenants)
+                _tell_remarks(self.tenants)
         except Exception:
             self._succeeded.set(0)
             self._failures.inc()
@@ -94,59 +88,50 @@ class FileOverrides:
     async def start(self) -> None:
         """Read the files once, then again every period.
 
-        Raises: ConfigInvalid where the first reading fails or the defaults are bad.
+        Raises: ConfigInvalid if the first reading fails or the defaults are bad.
         """
-        try:
+        with _errors_at("limits_config."):
             self._check(self.defaults)
-        except ConfigInvalid as error:
-            raise ConfigInvalid(f"limits_config.{error}") from None
         for name, remark in self.defaults.remarks().items():
             _log.warning(UNHEEDED, key=f"limits_config.{name}", why=remark)
         self.load()
-        if self._paths:
-            self._task = asyncio.create_task(self._reload_forever())
+        await super().start()
 
-    async def stop(self) -> None:
-        task, self._task = self._task, None
-        await end_task(task)
-
-    async def _reload_forever(self) -> None:
-        while True:
+    async def _run(self) -> None:
+        while self._paths:
             await asyncio.sleep(self._period_s)
             try:
                 self.load()
-            except Exception as error:  # noqa: BLE001  # told; the next file may be good
+            except Exception as error:  # noqa: BLE001  # the file may be fixed
                 _log.error("overrides are not reloaded", error=failure_text(error))
-
-    def _read(self, path: Path) -> str:
-        try:
-            return text_of(path.read_bytes())
-        except OSError as error:
-            raise ConfigInvalid(f"{path}: {error.strerror}") from None
-        except ValueError as error:
-            raise ConfigInvalid(f"{path}: {error}") from None
 
     def _parse(self, texts: Sequence[str]) -> Mapping[str, Limits]:
         tenants: dict[str, Limits] = {}
         for path, text in zip(self._paths, texts, strict=True):
-            try:
-                found = parse_overrides(text, self.defaults)
-                for tenant, limits in found.items():
-                    self._check_of(tenant, limits)
-                tenants.update(found)
-            except (ValueError, ConfigInvalid) as error:
-                raise ConfigInvalid(f"{path}: {error}") from None
+            with _errors_at(f"{path}: "):
+                for tenant, limits in parse_overrides(text, self.defaults).items():
+                    with _errors_at(f"overrides.{tenant}: "):
+                        self._check(limits)
+                    tenants[tenant] = limits
         return tenants
 
-    def _check_of(self, tenant: str, limits: Limits) -> None:
-        try:
-            self._check(limits)
-        except ConfigInvalid as error:
-            raise ConfigInvalid(f"overrides.{tenant}: {error}") from None
+
+@contextmanager
+def _errors_at(place: str) -> Iterator[None]:
+    """Raise errors as ConfigInvalid, with the place in front of their text."""
+    try:
+        yield
+    except (OSError, ValueError, ConfigInvalid) as error:
+        raise ConfigInvalid(f"{place}{getattr(error, 'strerror', error)}") from None
+
+
+def _read(path: Path) -> str:
+    with _errors_at(f"{path}: "):
+        return text_of(path.read_bytes())
 
 
 def _tell_remarks(tenants: Mapping[str, Limits]) -> None:
-    """Tell, once for each limit, of those that do less than in Loki."""
+    """Warn once about each limit that does less than it does in Loki."""
     tenants_of: dict[tuple[str, str], list[str]] = {}
     for tenant, limits in tenants.items():
         for remark in limits.remarks().items():

@@ -1,23 +1,24 @@
-"""Files that are looked at again and again while the process runs."""
+"""Read files again periodically while the process runs."""
 
 import asyncio
 import traceback
 from collections.abc import Callable, Mapping
 
-from prometheus_client import CollectorRegistry, Counter, Gauge
+from prometheus_client import CollectorRegistry
 
 from loki_py.errors import ConfigInvalid
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import end_task
+from loki_py.runtime.metrics import Metrics
+from loki_py.runtime.tasks import TaskService
 
 _log = logger_of("reloading")
 
 
 def failure_text(error: Exception) -> str:
-    """Return what the log says of a file that was not loaded.
+    """Return the log text for a file that was not loaded.
 
-    Of a failure that was not foreseen only its kind and place: its text may hold
-    what stands in the file.
+    For an unexpected error that is only its type and place, because its text may quote
+    secrets from the file.
     """
     if isinstance(error, ConfigInvalid):
         return str(error)
@@ -25,11 +26,10 @@ def failure_text(error: Exception) -> str:
     return f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
 
 
-class Reloader:
-    """Calls each `load` at the start and then every period; owns one task.
+class Reloader(TaskService):
+    """Calls each `load` at the start and then every period.
 
-    A `load` that raises ends the start; later it changes nothing, and the metric
-    and the log say so.
+    If a `load` raises at the start, the start fails. Later it is logged and counted.
     """
 
     def __init__(
@@ -41,59 +41,41 @@ class Reloader:
     ) -> None:
         self._loads = loads
         self._period_s = period_ns / 1e9
-        self._task: asyncio.Task[None] | None = None
-        self._succeeded = Gauge(
-            "loki_py_reload_successful",
+        new = Metrics(registry, "loki_py_reload_")
+        self._succeeded = new.gauge(
+            "successful",
             "Whether the last reading of the files was successful.",
-            ("what",),
-            registry=registry,
+            "what",
         )
-        self._succeeded_at = Gauge(
-            "loki_py_reload_success_timestamp_seconds",
+        self._succeeded_at = new.gauge(
+            "success_timestamp_seconds",
             "When the files were last read successfully.",
-            ("what",),
-            registry=registry,
+            "what",
         )
-        self._failures = Counter(
-            "loki_py_reload_failures",
-            "Readings of the files that failed.",
-            ("what",),
-            registry=registry,
+        self._failures = new.counter(
+            "failures", "Readings of the files that failed.", "what"
         )
 
     async def start(self) -> None:
-        """Load everything once, then again every period.
+        for what in self._loads:
+            self._load(what)
+        await super().start()
 
-        Raises: ConfigInvalid where the first loading fails.
-        """
-        for what, load in self._loads.items():
-            self._load(what, load)
-        if self._loads:
-            self._task = asyncio.create_task(self._reload_forever())
+    async def _run(self) -> None:
+        while self._loads:
+            await asyncio.sleep(self._period_s)
+            for what in self._loads:
+                try:
+                    self._load(what)
+                except Exception as error:  # noqa: BLE001  # the file may be fixed
+                    _log.error("not reloaded", what=what, error=failure_text(error))
 
-    async def stop(self) -> None:
-        task, self._task = self._task, None
-        await end_task(task)
-
-    def reload(self) -> None:
-        """Load everything once more; failures are told, not raised."""
-        for what, load in self._loads.items():
-            try:
-                self._load(what, load)
-            except Exception as error:  # noqa: BLE001  # told; the next file may be good
-                _log.error("not reloaded", what=what, error=failure_text(error))
-
-    def _load(self, what: str, load: Callable[[], None]) -> None:
+    def _load(self, what: str) -> None:
         try:
-            load()
+            self._loads[what]()
         except Exception:
             self._succeeded.labels(what).set(0)
             self._failures.labels(what).inc()
             raise
         self._succeeded.labels(what).set(1)
         self._succeeded_at.labels(what).set_to_current_time()
-
-    async def _reload_forever(self) -> None:
-        while True:
-            await asyncio.sleep(self._period_s)
-            self.reload()

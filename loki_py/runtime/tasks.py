@@ -1,10 +1,11 @@
-"""Tasks beside others: how long they pause after failures, how they end; long calls."""
+"""Background tasks: owning and ending them, backoff after failures, long calls."""
 
 import asyncio
 import random
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from concurrent.futures import Future
 from typing import Any, TypeVar
 
 BACKOFF_S_MIN = 0.1
@@ -16,8 +17,8 @@ def backoff_s(
 ) -> float:
     """Return how long to wait after so many failures in a row.
 
-    Twice as long each time, and between half and all of it, so that processes do not
-    come back together.
+    The pause doubles each time. Up to half of it is left out at random, so that
+    processes do not all retry at once.
     """
     longest = min(min_s * 2.0 ** min(failures, 32), max_s)
     return random.uniform(longest / 2, longest)  # noqa: S311  # no secret
@@ -45,34 +46,38 @@ class Tasks(set[asyncio.Task[None]]):
         task.add_done_callback(self.discard)
 
 
+class TaskService(ABC):
+    """A service that runs `_run` in a task from `start` to `stop`."""
+
+    _task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        self._task = asyncio.create_task(self._run(), name=type(self).__name__)
+
+    async def stop(self) -> None:
+        task, self._task = self._task, None
+        await end_task(task)
+
+    @abstractmethod
+    async def _run(self) -> None: ...
+
+
 T = TypeVar("T")
 
 
 async def in_own_thread(function: Callable[[], T], *, name: str) -> T:
-    """Return what the function returns; it may block, for long.
+    """Call a function that may block for long, on a daemon thread.
 
-    Who awaits it may be cancelled at any time. The thread then ends alone, and the
-    process does not wait for it.
+    If the caller is cancelled, the thread runs on, and the process may exit without it.
     """
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[T] = loop.create_future()
-
-    def finish(result: T | None, failure: BaseException | None) -> None:
-        if done.cancelled():
-            return
-        if failure is not None:
-            done.set_exception(failure)
-        else:
-            done.set_result(result)  # type: ignore[arg-type]  # of a call that returned
+    done: Future[T] = Future()
+    done.set_running_or_notify_cancel()
 
     def run() -> None:
-        result, failure = None, None
         try:
-            result = function()
+            done.set_result(function())
         except BaseException as error:  # noqa: BLE001  # raised where it is awaited
-            failure = error
-        with suppress(RuntimeError):  # the loop is closed: nobody waits any more
-            loop.call_soon_threadsafe(finish, result, failure)
+            done.set_exception(error)
 
     threading.Thread(target=run, name=name, daemon=True).start()
-    return await done
+    return await asyncio.wrap_future(done)

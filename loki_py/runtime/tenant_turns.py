@@ -1,4 +1,4 @@
-"""Turns at what only a few may do at once, handed out fairly among tenants."""
+"""A semaphore whose turns are handed out fairly among tenants."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -32,7 +32,7 @@ class TenantTurns:
     async def turn(self, tenant: str) -> AsyncIterator[None]:
         """Wait for the tenant's turn, and hold it.
 
-        Raises: LimitExceeded where too many of the tenant wait.
+        Raises: LimitExceeded if too many of the tenant's requests wait.
         """
         await self._wait(tenant)
         try:

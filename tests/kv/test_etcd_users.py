@@ -20,7 +20,7 @@ class Root:
 
     async def ask(self, method, **fields):
         request = getattr(rpc, f"Auth{method.removeprefix('Auth')}Request")(**fields)
-        await self._kv._channel.call(
+        await self._kv.call(
             lambda channel, metadata: getattr(rpc.AuthStub(channel), method)(
                 request, metadata=metadata
             )

@@ -45,7 +45,7 @@ class EtcdCase:
         from aetcd import rpc
 
         listing = await self.kv.read("/")
-        channel, _ = await self.kv._channel.connected()
+        channel, _ = await self.kv.connected()
         request = rpc.CompactionRequest(revision=listing.revision)
         await rpc.KVStub(channel).Compact(request)
 

@@ -172,7 +172,7 @@ async def test_tokens_taken_meanwhile_are_replaced(born, clock):
     first = await joined(born())
     clock.advance((SETTINGS.lease_s + 1) * NS_PER_S)
     thief = born("thief")
-    thief._desc = type(thief.desc)(
+    thief.desc = type(thief.desc)(
         "thief", "there:1", InstanceState.PENDING, tokens=first.desc.tokens[:3]
     )
     await joined(thief)

@@ -296,7 +296,7 @@ async def test_next_endpoint_serves_where_the_first_does_not(etcd, tmp_path):
 async def test_user_signs_in_and_signs_in_again(etcd):
     plain = EtcdKv(EtcdConfig(endpoints=(etcd.endpoint,)))
     await plain.write({"/a": b"1"})
-    channel, _ = await plain._channel.connected()
+    channel, _ = await plain.connected()
     auth = rpc.AuthStub(channel)
     await auth.RoleAdd(rpc.AuthRoleAddRequest(name="root"))
     await auth.UserAdd(rpc.AuthUserAddRequest(name="root", password="secret"))
@@ -310,7 +310,7 @@ async def test_user_signs_in_and_signs_in_again(etcd):
     )
     kv = EtcdKv(settings)
     assert (await kv.read("/a")).entries["/a"].value == b"1"
-    kv._channel._metadata = (("token", "of.yesterday"),)
+    kv._metadata = (("token", "of.yesterday"),)
     assert (await kv.read("/a")).entries["/a"].value == b"1"
     watch = kv.watch("/a", after_revision=1)
     assert await anext(watch) is not None

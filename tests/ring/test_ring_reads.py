@@ -8,7 +8,6 @@ from loki_py.ring.replication import (
     ReadOutcome,
     ReadSet,
     ReadTracker,
-    acks_needed,
     lost_domains_max,
     quorum_of,
     read_set,
@@ -28,11 +27,6 @@ def tracker_of(asked, *, missing=(), rf=3, zone_aware=False):
 @pytest.mark.parametrize(("count", "quorum"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3)])
 def test_quorum_is_the_smallest_majority(count, quorum):
     assert quorum_of(count) == quorum
-
-
-def test_missing_replicas_still_count_in_a_quorum():
-    assert acks_needed(chosen_count=2, replication_factor=3) == 2
-    assert acks_needed(chosen_count=1, replication_factor=3) == 2
 
 
 @pytest.mark.parametrize("replication_factor", range(1, 8))
