@@ -2,5 +2,5 @@
 
 Reading order: `merge`, `plan`; what does I/O: `output`, `day`, `cleaning`. `jobs` is
 done in the process that `process` starts; `days` says what is due for a day, `service`
-looks after all days, `metrics` counts.
+looks after all days.
 """

@@ -1,8 +1,8 @@
 """Delete objects that no query needs any more: replaced ones, and leftovers.
 
-Queries that run may still read them, so they stay for a grace period. An index file
-goes after its packs and before the file that replaced it: whatever remains after a
-crash is found again, and is not taken for data.
+Running queries may still read them, so they stay for a grace period. An index file is
+deleted after its packs and before the file that replaced it. So after a crash we find
+the remains again, and queries still know to ignore them.
 
 Blocking.
 """
@@ -37,7 +37,6 @@ class FileFacts:
 
     @classmethod
     def of(cls, file: IndexFile) -> "FileFacts":
-        """Return the facts of a file."""
         oldest, newest = file.chunks["from"].min(), file.chunks["through"].max()
         return cls(
             frozenset(file.replaces),
@@ -56,11 +55,7 @@ def living(files: Mapping[str, FileFacts]) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Cleaner:
-    """Deletes what is not needed any more.
-
-    Attributes:
-        grace_ns: how long replaced objects stay, because queries may read them.
-    """
+    """Deletes objects that have not been needed for `grace_ns`."""
 
     store: ObjectStore
     clock: Clock
@@ -101,10 +96,10 @@ class Cleaner:
     def delete_unnamed(self, place: TenantDay, files: Mapping[str, FileFacts]) -> int:
         """Delete packs that no index file has named for the grace period.
 
-        They are of flushes and merges that were interrupted. How long is measured by
-        this process, because a clock that jumps must not make a pack old whose index
-        file is just being written. A day without any index file is left alone: more
-        probably the index was lost.
+        Interrupted flushes and merges leave them. We measure the period on our own
+        monotonic clock: a jump of the wall clock must not age a pack whose index file
+        is about to be written. A day without any index file is left alone, because its
+        index was probably lost.
         """
         if not files:
             return 0

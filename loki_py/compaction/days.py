@@ -1,6 +1,6 @@
 """Bring one tenant's day up to date: merge it, then delete what was replaced.
 
-What can not be read is set aside, so that the rest of the day is merged without it.
+Unreadable files are set aside, so that the rest of the day is merged without it.
 
 Blocking; used by one thread at a time.
 """
@@ -36,7 +36,7 @@ class Work:
     problem: str = ""
 
     def __bool__(self) -> bool:
-        """Whether there is anything to tell."""
+        """Whether there is anything to report."""
         return bool(self.merged or self.deleted or self.problem)
 
 
@@ -45,9 +45,9 @@ class _Day:
     """What is known of a day.
 
     Attributes:
-        files: its index files by key, but for damaged ones.
+        files: its index files by key, except damaged ones.
         aside: why index files are not merged, by key: they are damaged, or their packs.
-        merged: the index files that count, and the removals, after the last merge.
+        merged: the live index files, and the removals, after the last merge.
         done: the index files and removals with which nothing was left to do.
     """
 
@@ -63,11 +63,7 @@ class _Day:
 
 
 class Days:
-    """All days that this process looks after.
-
-    Args:
-        merging: has the merger.
-    """
+    """All days that this process looks after."""
 
     def __init__(
         self,
@@ -100,7 +96,7 @@ class Days:
         """Return whether the day with these index files needs nothing.
 
         Args:
-            is_old: take it for done if it looks so.
+            is_old: if the day is not known yet, assume a single file is merged.
         """
         day = self._days.get(place)
         if day is None:
@@ -118,7 +114,7 @@ class Days:
         for place in self._days.keys() - set(places):
             del self._days[place]
 
-    def bring_up_to_date(
+    def update(
         self, place: TenantDay, keys: frozenset[str], removing: Removing, work: Work
     ) -> None:
         """Do what is due for the day with these index files; notes it in `work`.
@@ -127,9 +123,9 @@ class Days:
         """
         day = self._days.setdefault(place, _Day())
         self._learn(day, keys)
-        if day.merged != (self._countable(day), removing):
+        if day.merged != (self._mergeable(day), removing):
             self._merge_all(place, day, removing, work)
-            day.merged = self._countable(day), removing
+            day.merged = self._mergeable(day), removing
         waits = True
         if day.is_known:
             work.deleted += self._cleaner.delete_replaced(day.files)
@@ -143,7 +139,7 @@ class Days:
     def _merge_all(
         self, place: TenantDay, day: _Day, removing: Removing, work: Work
     ) -> None:
-        """Merge what counts, in several steps if there is much of it."""
+        """Merge the live index files, in several steps if there are many."""
         for _ in range(len(day.files)):  # each merge leaves fewer
             outcome = self._merge(place, day, removing)
             if outcome is None:
@@ -152,18 +148,14 @@ class Days:
             if self._on_merged is not None:
                 self._on_merged(place.tenant, outcome.index_key, outcome.index)
             self._learn(day, {*day.files, outcome.index_key})
-            if len(self._countable(day)) == 1:
+            if len(self._mergeable(day)) == 1:
                 return
 
     def _merge(self, place: TenantDay, day: _Day, removing: Removing) -> Outcome | None:
-        """Merge what counts and can be read; None if nothing is to be done."""
-        while keys := self._countable(day):
-            files = [day.files[key] for key in keys]
-            if (
-                len(files) == 1
-                and files[0].replaces
-                and not removing.concerns(files[0])
-            ):
+        """Merge the live files that can be read; None if nothing is to be done."""
+        while keys := self._mergeable(day):
+            first = day.files[keys[0]]
+            if len(keys) == 1 and first.replaces and not removing.concerns(first):
                 return None
             try:
                 return self._merging.ask(
@@ -174,8 +166,8 @@ class Days:
         return None
 
     @staticmethod
-    def _countable(day: _Day) -> list[str]:
-        """Return the index files that count and can be merged, oldest first."""
+    def _mergeable(day: _Day) -> list[str]:
+        """Return the live index files that can be merged, oldest first."""
         return [key for key in living(day.files) if key not in day.aside]
 
     def _learn(self, day: _Day, keys: Iterable[str]) -> None:

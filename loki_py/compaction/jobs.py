@@ -1,4 +1,4 @@
-"""What the process that merges is asked: all of it can be sent to another process.
+"""The jobs of the merge process; their arguments and results can be pickled.
 
 Blocking.
 """
@@ -18,7 +18,7 @@ from loki_py.model.values import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Removing:
-    """What is to be removed of a tenant's packs.
+    """The entries to remove from a tenant's packs.
 
     Attributes:
         requests: delete requests that can not be cancelled any more.
@@ -32,7 +32,7 @@ class Removing:
     now_ns: int = 0
 
     def since(self, through_ns: int) -> "Removing":
-        """Return it without requests that were made until then."""
+        """Return a copy with only the requests made after this time."""
         left = tuple(each for each in self.requests if each.created_ns > through_ns)
         return replace(self, requests=left)
 
@@ -49,7 +49,7 @@ class Removing:
         )
 
     def removals(self) -> Removals:
-        """Return what it is for entries."""
+        """Return the rules that are applied to entries."""
         requests = tuple(map(removal_of, self.requests))
         return Removals(requests, self.retention, self.now_ns)
 
@@ -75,9 +75,9 @@ def facts_of(merger: DayMerger, keys: Iterable[str]) -> Mapping[str, FileFacts |
 
 
 def are_without(merger: DayMerger, keys: Iterable[str], removing: Removing) -> bool:
-    """Return whether the packs of a day's index files have nothing of some requests.
+    """Return whether the packs of a day's index files are free of deleted entries.
 
-    Files that can not be read may have anything.
+    False if an index file cannot be read.
     """
     try:
         files = {key: decode_index_file(merger.store.get(key)) for key in keys}

@@ -1,9 +1,9 @@
 """Decide which packs of a tenant's day are merged, and which stay as they are.
 
-Rows are divided by the UTC day of their time, so that a whole pack can expire: late
-and early entries make a day of writing hold several days of rows. Packs that one index
-file names have no rows between those of each other, because whoever wrote them sorted
-all of their rows first. So only days of rows with packs of several files are merged.
+Because of late and early entries, the packs written on one day can hold rows of several
+days. A merge divides rows by the UTC day of their timestamp, so that whole packs can
+expire. The packs of one index file do not overlap, because their writer sorted all rows
+first. So a day of rows is merged only if packs of several index files cover it.
 
 Pure.
 """
@@ -16,14 +16,13 @@ import numpy.typing as npt
 import polars as pl
 
 from loki_py.chunks.sorting import file_order_of
+from loki_py.config.units import DAY_NS
 from loki_py.index.files import IndexFile, PackEntry, PackRef
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.removals import StreamRemovals
 from loki_py.model.runs import StreamRuns
 from loki_py.model.values import dataclass
-
-DAY_NS = 86_400_000_000_000
 
 SPANS_MAX = 400
 """If a day of writing has rows of more days than this, some share a pack."""
@@ -50,13 +49,11 @@ class StoredPack:
 
     @property
     def runs(self) -> StreamRuns:
-        """When each stream has rows."""
         names = ("stream", "from", "through")
         return StreamRuns(*(self.chunks[name].to_numpy() for name in names))
 
     @property
     def rows(self) -> int:
-        """Rows of its chunks."""
         return int(self.chunks["rows"].sum())
 
 
@@ -97,7 +94,7 @@ class Stored:
 def stored_of(files: Sequence[IndexFile]) -> Stored:
     """Return what the files describe.
 
-    Raises: CorruptData where labels are not canonical.
+    Raises: CorruptData if labels are not canonical.
     """
     texts = {text for file in files for text in file.labels.to_pylist()}
     streams = sorted((labels_of_canonical(text) for text in texts), key=file_order_of)
@@ -130,7 +127,7 @@ class Merge:
 
     @property
     def files_count(self) -> int:
-        """From how many index files the packs are: so many have to be read at once."""
+        """The number of the packs' index files; as many packs are read at once."""
         return len({pack.file for pack in self.packs})
 
 
@@ -150,11 +147,7 @@ class Plan:
 
 
 def plan_of(stored: Stored, removals: StreamRemovals) -> Plan:
-    """Return what to do with the packs.
-
-    Args:
-        removals: what is deleted or expired, over `stored.streams`.
-    """
+    """Return what to do with the packs; `removals` refers to `stored.streams`."""
     packs, touched, rows_gone = _without_gone(stored.packs, removals)
     if not packs:
         return Plan((), (), rows_gone)
@@ -186,9 +179,9 @@ def plan_of(stored: Stored, removals: StreamRemovals) -> Plan:
 def _without_gone(
     packs: Sequence[StoredPack], removals: StreamRemovals
 ) -> tuple[list[StoredPack], list[bool], int]:
-    """Return the packs less the chunks that go as a whole.
+    """Return the packs without the chunks that are removed entirely.
 
-    Beside them: whether any of a pack's rows may be removed, and how many went.
+    Also returns whether each pack may lose rows, and the rows of those chunks.
     """
     if not removals.removals:
         return list(packs), [False] * len(packs), 0
@@ -228,7 +221,7 @@ def _merging_spans(packs: Sequence[StoredPack], covered: _Mask) -> _Mask:
 def _passes(covered: _Mask, merging: _Mask) -> Iterator[list[int]]:
     """Yield the spans that are merged together, ascending.
 
-    Neighbours are, if at least half of the next span's packs are read anyway.
+    A span joins the ones before it if at least half of its packs are read anyway.
     """
     spans: list[int] = []
     chosen = np.zeros(len(covered), np.bool_)

@@ -1,4 +1,4 @@
-"""The process that merges, as the compactor uses it.
+"""Run the compactor's jobs in a child process.
 
 Merging takes memory and the interpreter's lock for minutes. In a process of its own,
 with low priority, it holds up neither pushes nor queries; and when it ends, the system
@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, cast
 
 from loki_py.compaction.day import DayMerger
 from loki_py.errors import Unavailable
@@ -21,26 +21,22 @@ COMMAND = (sys.executable, "-m", "loki_py.app.merge_process")
 
 
 class Merging(Protocol):
-    """Has a merger, wherever that is."""
+    """Runs functions with a `DayMerger`, usually in another process."""
 
     def ask(self, question: Callable[[DayMerger], T]) -> T:
-        """Return what a function answers that is given the merger. Blocking.
+        """Call a function with the merger and return its result. Blocking.
 
-        Raises: what it raises; Unavailable where the merger was lost.
+        Raises: what it raises; Unavailable if the process died.
         """
         ...
 
     def end(self) -> None:
-        """Give memory back; the next question begins anew. From any thread."""
+        """End the process, from any thread; the next `ask` starts a new one."""
         ...
 
 
 class MergeProcess:
-    """Starts the process with the first question after an end.
-
-    Args:
-        settings: what the process makes its merger of.
-    """
+    """A `Merging`; its process builds the merger from `settings`."""
 
     def __init__(self, settings: object) -> None:
         self._settings = settings
@@ -48,7 +44,6 @@ class MergeProcess:
         self._lock = threading.Lock()
 
     def ask(self, question: Callable[[DayMerger], T]) -> T:
-        """Have the process answer; see `Merging`."""
         process = self._running()
         assert process.stdin is not None
         assert process.stdout is not None
@@ -61,11 +56,9 @@ class MergeProcess:
             raise Unavailable("the process that merges was lost") from None
         if isinstance(found, Exception):
             raise found
-        answer: T = found
-        return answer
+        return cast("T", found)
 
     def end(self) -> None:
-        """End the process, whatever it does."""
         with self._lock:
             process, self._process = self._process, None
         if process is not None:

@@ -1,44 +1,43 @@
 """Keep the closed days of all tenants merged, and delete what no query needs any more.
 
-What there is to do is found out from the object store alone, so nothing is lost with
-this process. Two compactors that both think they own a day cost work, never data.
+The work follows from the object store alone, so a crash loses nothing. If two
+compactors both think they own a day, they waste work but lose no data.
 
 Owns one task; the work is done on threads, and in the process that merges.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from dataclasses import field
 from datetime import datetime
 from functools import partial
-from operator import methodcaller
+
+from prometheus_client import CollectorRegistry
 
 from loki_py.compaction.day import Outcome, TenantDay
 from loki_py.compaction.days import Days, Work
 from loki_py.compaction.jobs import Removing, are_without
-from loki_py.compaction.metrics import CompactorMetrics
 from loki_py.compaction.process import Merging
+from loki_py.config.units import DAY_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.model.object_keys import ObjectKind, parts_of_key
 from loki_py.model.removals import Removals
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import end_task
 from loki_py.storage.abc import ObjectStore
 
-DAY_NS = 86_400_000_000_000
-
 RECENT_NS = 7 * DAY_NS
-"""Days that are older, and have one index file, are taken for merged after a start."""
+"""After a start, older days that have a single index file are assumed to be merged."""
 
 log = logger_of("compactor")
 
 
 OnRemoved = Callable[[str, Removing, int], None]
-"""Called with a tenant, and what was removed of all that was written until a time.
-
-Only the compactor that owns the day "" of the tenant tells."""
+"""Called with a tenant, delete requests, and a time: no pack written until then has
+their entries any more. Only the compactor that owns the tenant's day "" calls it."""
 
 OnReplaced = Callable[[str, Collection[str]], Awaitable[None]]
 """Called with a tenant and packs whose entries are in others now."""
@@ -46,10 +45,10 @@ OnReplaced = Callable[[str, Collection[str]], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class CompactionSettings:
-    """When to do what.
+    """When the compactor works.
 
     Attributes:
-        interval_ns: how often it is looked what is due; 0 for only when asked.
+        interval_ns: how often to look for work; 0 works only on request.
         closed_ns: how long after its end a day is closed.
     """
 
@@ -59,7 +58,7 @@ class CompactionSettings:
 
 @dataclass(frozen=True, slots=True)
 class _Removed:
-    """What is to be gone of a tenant after a round.
+    """The deletions that a round carries out for a tenant.
 
     Attributes:
         through_ns: days that were written until then are closed.
@@ -73,7 +72,7 @@ class _Removed:
 
 @dataclass(slots=True)
 class Rounds:
-    """What a compactor does, and what it did last.
+    """The compactor's progress, for its status page.
 
     Attributes:
         due: days that wait.
@@ -86,82 +85,93 @@ class Rounds:
     done: Mapping[TenantDay, Work] = field(default_factory=dict)
 
 
+class CompactorMetrics:
+    """Everything the compactor counts; each attribute is one metric."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        new = Metrics(registry, "loki_compactor_")
+        counter, gauge = new.counter, new.gauge
+        self.running = gauge("running", "1 while days are merged, else 0.")
+        self.last_success = gauge(
+            "last_successful_run_timestamp_seconds",
+            "When all that was due had been looked at.",
+        )
+        self.failures = counter("failures_total", "Days to be tried again.")
+        self.merges = counter("merges_total", "Merges published.")
+        self.entries = counter("entries_total", "Entries written by merges.")
+        self.line_bytes = counter(
+            "line_bytes_total", "Bytes of lines written by merges."
+        )
+        self.duplicates = counter("duplicates_total", "Duplicates dropped by merges.")
+        self.removed = counter(
+            "removed_entries_total", "Deleted and expired entries dropped by merges."
+        )
+        self.deleted_objects = counter(
+            "deleted_objects_total", "Objects deleted that no query needed any more."
+        )
+
+
+@dataclass(slots=True, eq=False)
 class Compactor:
     """Merges days, one at a time.
 
-    Args:
-        merging: has the merger.
-        days: what is known of each day.
-        owns: tells whether a day is ours to look after.
+    Attributes:
+        owns: returns whether this compactor is responsible for a day.
         removing_of: returns what is to be removed of a tenant at a time; blocking.
     """
 
-    def __init__(
-        self,
-        store: ObjectStore,
-        merging: Merging,
-        days: Days,
-        settings: CompactionSettings,
-        clock: Clock,
-        metrics: CompactorMetrics,
-        *,
-        owns: Callable[[TenantDay], bool],
-        removing_of: Callable[[str, int], Removing],
-        on_replaced: OnReplaced | None = None,
-        on_removed: OnRemoved | None = None,
-    ) -> None:
-        self._store = store
-        self._merging = merging
-        self._days = days
-        self._settings = settings
-        self._clock = clock
-        self._metrics = metrics
-        self._owns = owns
-        self._removing_of = removing_of
-        self._on_replaced = on_replaced
-        self._on_removed = on_removed
-        self._removed: dict[str, _Removed] = {}
-        self._told: dict[str, frozenset[str]] = {}
-        self._one_at_a_time = asyncio.Lock()
-        self._is_stopping = False
-        self._task: asyncio.Task[None] | None = None
-        self.rounds = Rounds()
+    store: ObjectStore
+    merging: Merging
+    days: Days
+    settings: CompactionSettings
+    clock: Clock
+    metrics: CompactorMetrics
+    owns: Callable[[TenantDay], bool]
+    removing_of: Callable[[str, int], Removing]
+    on_removed: OnRemoved
+    on_replaced: OnReplaced | None = None
+    rounds: Rounds = field(default_factory=Rounds)
+    _removed: dict[str, _Removed] = field(default_factory=dict)
+    _told: dict[str, frozenset[str]] = field(default_factory=dict)
+    _one_at_a_time: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _is_stopping: bool = False
+    _task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Begin to look for work."""
-        if self._settings.interval_ns:
+        if self.settings.interval_ns:
             self._task = asyncio.create_task(self._run(), name="compactor")
 
     async def stop(self) -> None:
-        """Break off what is being merged; the next compactor begins it again."""
+        """Abort the running merge; the next compactor begins it again."""
         self._is_stopping = True
         while self._one_at_a_time.locked():
-            await asyncio.to_thread(self._merging.end)
+            await asyncio.to_thread(self.merging.end)
             await asyncio.sleep(0.01)
         await end_task(self._task)
 
     def aside(self) -> Mapping[TenantDay, list[str]]:
         """Return why some data is not merged, by day."""
-        return self._days.aside()
+        return self.days.aside()
 
     async def run(self, *, closed: bool = False) -> Mapping[TenantDay, Work]:
         """Do all that is due; return what was done.
 
         Args:
-            closed: take all that is flushed for closed.
+            closed: treat all days as closed, including today.
 
-        Raises: Unavailable where the object store cannot be listed.
+        Raises: Unavailable if the object store cannot be listed.
         """
         async with self._one_at_a_time:
-            self._days.look_again()
-            return await self._round(self._clock.now_ns(), closed=closed)
+            self.days.look_again()
+            return await self._round(self.clock.now_ns(), closed=closed)
 
     async def _run(self) -> None:
         while True:
-            await asyncio.sleep(self._settings.interval_ns / 1e9)
-            # What expires during a day goes at its end, or a little would be written
-            # again and again.
-            today_ns = self._clock.now_ns() // DAY_NS * DAY_NS
+            await asyncio.sleep(self.settings.interval_ns / 1e9)
+            # Expired entries are removed once a day. Otherwise each round would rewrite
+            # packs for the few entries that expired since the last one.
+            today_ns = self.clock.now_ns() // DAY_NS * DAY_NS
             try:
                 async with self._one_at_a_time:
                     await self._round(today_ns, closed=False)
@@ -175,7 +185,7 @@ class Compactor:
     ) -> Mapping[TenantDay, Work]:
         """Bring all days that are due up to date."""
         done: dict[TenantDay, Work] = {}
-        self._metrics.running.set(1)
+        self.metrics.running.set(1)
         try:
             due = await asyncio.to_thread(self._find_due, expired_ns, closed=closed)
             for number, (place, (keys, removing)) in enumerate(due.items()):
@@ -190,51 +200,45 @@ class Compactor:
             await asyncio.to_thread(self._delete_patterns, expired_ns)
         finally:
             self.rounds.running, self.rounds.due = None, ()
-            self._metrics.running.set(0)
-            await asyncio.to_thread(self._merging.end)
-        self._metrics.last_success.set(self._clock.now_ns() / 1e9)
+            self.metrics.running.set(0)
+            await asyncio.to_thread(self.merging.end)
+        self.metrics.last_success.set(self.clock.now_ns() / 1e9)
         return done
 
     def _find_due(
         self, expired_ns: int, *, closed: bool
     ) -> dict[TenantDay, tuple[frozenset[str], Removing]]:
         """Return the days that need work, with their index files. Blocking."""
-        now_ns = self._clock.now_ns()
+        now_ns = self.clock.now_ns()
         found: dict[TenantDay, tuple[frozenset[str], Removing]] = {}
         seen: set[TenantDay] = set()
-        for folder in self._store.folders(""):
-            days = self._keys_of(folder, "index")
-            if not days:
-                continue
-            tenant = next(iter(days)).tenant
-            removing = self._removing_of(tenant, expired_ns)
+        for tenant, days in self._tenants("index"):
+            removing = self.removing_of(tenant, expired_ns)
             through_ns = now_ns
             others = []
             for place, keys in days.items():
                 end_ns = _end_ns_of(place.day)
-                is_closed = closed or end_ns + self._settings.closed_ns <= now_ns
+                is_closed = closed or end_ns + self.settings.closed_ns <= now_ns
                 if not is_closed:
                     through_ns = min(through_ns, end_ns - DAY_NS)
                     continue
-                if not self._owns(place):
+                if not self.owns(place):
                     others.append(keys)
                     continue
                 seen.add(place)
                 is_old = end_ns + RECENT_NS < now_ns
-                if not self._days.is_done(place, keys, removing, is_old=is_old):
+                if not self.days.is_done(place, keys, removing, is_old=is_old):
                     found[place] = keys, removing
-            if self._owns(TenantDay(tenant, "")):
+            if self.owns(TenantDay(tenant, "")):
                 self._removed[tenant] = _Removed(removing, through_ns, others)
-        self._days.keep_only(seen)
+        self.days.keep_only(seen)
         return found
 
     def _tell_removed(self, done: Mapping[TenantDay, Work]) -> None:
-        """Tell what is gone of tenants of whom nothing is left to do. Blocking."""
+        """Report the finished delete requests of tenants that are done. Blocking."""
         removed, self._removed = self._removed, {}
-        if self._on_removed is None:
-            return
         unfinished = {place.tenant for place, work in done.items() if work.problem}
-        unfinished.update(place.tenant for place in self._days.aside())
+        unfinished.update(place.tenant for place in self.days.aside())
         for tenant in removed.keys() - unfinished:
             each = removed[tenant]
             told = self._told.get(tenant, frozenset())
@@ -245,65 +249,59 @@ class Compactor:
             ]
             new = Removing(tuple(each for each in closed if each.id not in told))
             if new and all(self._are_without(keys, new) for keys in each.others):
-                self._on_removed(tenant, new, each.through_ns)
+                self.on_removed(tenant, new, each.through_ns)
                 self._told[tenant] = frozenset(request.id for request in closed)
 
     def _are_without(self, keys: frozenset[str], removing: Removing) -> bool:
-        return self._merging.ask(partial(are_without, keys=keys, removing=removing))
+        return self.merging.ask(partial(are_without, keys=keys, removing=removing))
 
     def _delete_patterns(self, expired_ns: int) -> None:
         """Delete the patterns of days of which no line is left. Blocking."""
-        for folder in self._store.folders(""):
-            days = self._keys_of(folder, "patterns")
-            if not days:
-                continue
-            removing = self._removing_of(next(iter(days)).tenant, expired_ns)
-            removals = removing.removals()
+        for tenant, days in self._tenants("patterns"):
+            removals = self.removing_of(tenant, expired_ns).removals()
             for place, keys in days.items():
-                if self._owns(place) and _is_gone(place.day, removals):
+                if self.owns(place) and _is_gone(place.day, removals):
                     for key in keys:
-                        self._store.delete(key)
-                    self._metrics.deleted_objects.inc(len(keys))
+                        self.store.delete(key)
+                    self.metrics.deleted_objects.inc(len(keys))
 
-    def _keys_of(
-        self, folder: str, kind: ObjectKind
-    ) -> Mapping[TenantDay, frozenset[str]]:
-        """Return the objects of a tenant and kind by the day in their key."""
-        days: dict[TenantDay, set[str]] = {}
-        for key in self._store.list(f"{folder}/{kind}/"):
-            if (parts := parts_of_key(key)) and _is_day(parts.day):
-                days.setdefault(TenantDay(parts.tenant, parts.day), set()).add(key)
-        return {place: frozenset(keys) for place, keys in days.items()}
+    def _tenants(
+        self, kind: ObjectKind
+    ) -> Iterator[tuple[str, dict[TenantDay, frozenset[str]]]]:
+        """Yield each tenant that has objects of a kind, with their keys by day."""
+        for folder in self.store.folders(""):
+            days: dict[TenantDay, set[str]] = {}
+            for key in self.store.list(f"{folder}/{kind}/"):
+                if (parts := parts_of_key(key)) and _is_day(parts.day):
+                    days.setdefault(TenantDay(parts.tenant, parts.day), set()).add(key)
+            if days:
+                tenant = next(iter(days)).tenant
+                yield tenant, {place: frozenset(keys) for place, keys in days.items()}
 
     async def _work_on(
         self, place: TenantDay, keys: frozenset[str], removing: Removing, work: Work
     ) -> None:
-        """Bring a day up to date; what fails is told, and tried again next time."""
+        """Bring a day up to date; a failure is logged, and the next round retries."""
         if self._is_stopping:
             raise NotReady("the compactor is stopping")
-        started_ns = self._clock.monotonic_ns()
-        bring = methodcaller("bring_up_to_date", place, keys, removing, work)
+        started_ns = self.clock.monotonic_ns()
+        day_log = log.bind(tenant=place.tenant, day=place.day)
         try:
-            await asyncio.to_thread(bring, self._days)
+            await asyncio.to_thread(self.days.update, place, keys, removing, work)
         except (LokiError, OSError) as error:
             work.problem = str(error)
-            self._metrics.failures.inc()
-            log.warning(
-                "day not compacted",
-                tenant=place.tenant,
-                day=place.day,
-                reason=str(error),
-            )
-        seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
+            self.metrics.failures.inc()
+            day_log.warning("day not compacted", reason=str(error))
+        seconds = (self.clock.monotonic_ns() - started_ns) / 1e9
         for merged in work.merged:
             self._tell(place, merged, seconds)
-            if self._on_replaced is not None:
-                await self._on_replaced(place.tenant, merged.replaced_packs)
-        self._metrics.deleted_objects.inc(work.deleted)
+            if self.on_replaced is not None:
+                await self.on_replaced(place.tenant, merged.replaced_packs)
+        self.metrics.deleted_objects.inc(work.deleted)
 
     def _tell(self, place: TenantDay, merged: Outcome, seconds: float) -> None:
         """Count and log a merge."""
-        metrics = self._metrics
+        metrics = self.metrics
         metrics.merges.inc()
         metrics.entries.inc(merged.rows)
         metrics.line_bytes.inc(merged.line_bytes)
