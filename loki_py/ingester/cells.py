@@ -6,8 +6,6 @@ requested: once for a file, and for a head whenever it has new entries.
 Blocking, for several worker threads at once. The cache is bounded.
 """
 
-import threading
-from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -23,6 +21,7 @@ from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.cells import SHIFT_MIN, Cells, added, at_most, cells_of, shift_of
 from loki_py.model.scan import Columns
 from loki_py.model.values import dataclass
+from loki_py.runtime.lru import Lru
 
 KEPT_CELLS_MAX = 2_000_000
 """Cells in the cache, 28 bytes each."""
@@ -64,17 +63,15 @@ class CellBook:
     """The cells of one ingester."""
 
     def __init__(self) -> None:
-        self._kept: OrderedDict[_Key, tuple[int, Cells]] = OrderedDict()
-        self._kept_cells = 0
+        self._kept = Lru[tuple[int, Cells]](KEPT_CELLS_MAX)
         self._joined: dict[str, _Key] = {}
-        self._lock = threading.Lock()
 
     def cells_of(self, held: Held, cells_max: int) -> Cells | None:
         """Return the cells of what was found; streams are positions in `wanted`.
 
-        Slices that the scan cuts are counted whole. They are so long that there
-        are at most `cells_max` cells, or the longest. None where a block is
-        damaged: reading the file reports that.
+        Slices at the edges of the scan are counted whole. Slices are made longer until
+        there are at most `cells_max` cells, if possible. Returns None if a block is
+        damaged; the query reports that when it reads the block.
         """
         try:
             found = [self._of_files(held)]
@@ -92,18 +89,17 @@ class CellBook:
             if len(head):
                 sought.append((("head", held.tenant, number), len(head)))
         cells_count = 0
-        with self._lock:
-            for key, rows in sought:
-                kept = self._kept.get(key)
-                if kept is None or rows not in {None, kept[0]}:
-                    return False
-                cells_count += len(kept[1])
+        for key, rows in sought:
+            kept = self._kept.get(key)
+            if kept is None or rows not in {None, kept[0]}:
+                return False
+            cells_count += len(kept[1])
         return cells_count <= CELLS_AT_ONCE_MAX
 
     def _of_files(self, held: Held) -> Cells:
         """Return the cells of all files together, by ref; the last ones are kept."""
         key = _files_key(held)
-        kept = self._find(key)
+        kept = self._kept.get(key)
         if kept is not None:
             return kept[1]
         parts = []
@@ -111,18 +107,15 @@ class CellBook:
             cells = self._of_file(held.tenant, local)
             parts.append(replace(cells, stream=part.refs[cells.stream]))
         cells = _by_stream(added(parts))
+        self._kept.drop(self._joined.get(held.tenant))
+        self._joined[held.tenant] = key
         self._keep(key, len(cells), cells)
-        with self._lock:
-            former = self._joined.get(held.tenant, key)
-            self._joined[held.tenant] = key
-            if former != key:
-                self._drop(former)
         return cells
 
     def _of_file(self, tenant: str, local: LocalFile) -> Cells:
         """Return the cells of a tenant's part of a file, by position there."""
         key = ("file", tenant, local.generation)
-        kept = self._find(key)
+        kept = self._kept.get(key)
         if kept is not None:
             return kept[1]
         parts = local.file.select(tenant, None, start_ns=FIRST_NS, end_ns=LAST_NS)
@@ -139,7 +132,7 @@ class CellBook:
         A head only grows at its end, so its cached cells stay valid.
         """
         rows = len(held)
-        kept = self._find(key)
+        kept = self._kept.get(key)
         if kept is not None and kept[0] > rows:
             # Another query came later and was faster; its count is too high.
             return added([cells_of(batch) for batch in _behind(held, 0)])
@@ -151,26 +144,8 @@ class CellBook:
         self._keep(key, rows, cells)
         return cells
 
-    def _find(self, key: _Key) -> tuple[int, Cells] | None:
-        with self._lock:
-            kept = self._kept.get(key)
-            if kept is not None:
-                self._kept.move_to_end(key)
-            return kept
-
     def _keep(self, key: _Key, rows: int, cells: Cells) -> None:
-        with self._lock:
-            self._drop(key)
-            self._kept[key] = rows, cells
-            self._kept_cells += len(cells) + ENTRY_CELLS
-            while self._kept_cells > KEPT_CELLS_MAX:
-                self._drop(next(iter(self._kept)))
-
-    def _drop(self, key: _Key) -> None:
-        """Forget cells; the lock is held."""
-        former = self._kept.pop(key, None)
-        if former is not None:
-            self._kept_cells -= len(former[1]) + ENTRY_CELLS
+        self._kept.put(key, (rows, cells), len(cells) + ENTRY_CELLS)
 
 
 def _files_key(held: Held) -> _Key:

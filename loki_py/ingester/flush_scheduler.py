@@ -10,9 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from enum import Enum
 
 from loki_py.config.schema import IngesterConfig
+from loki_py.config.units import DAY_NS
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import BlockStore, FlushRecord, LocalFile
-from loki_py.ingester.flusher import Flusher, FlushOutcome, new_ulid
+from loki_py.ingester.flusher import Flusher, FlushOutcome
 from loki_py.ingester.generation import IngesterState
 from loki_py.ingester.handover import (
     Successors,
@@ -22,7 +23,6 @@ from loki_py.ingester.handover import (
 )
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.labels import LabelSet
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import end_task
@@ -37,48 +37,6 @@ class FlushReason(Enum):
     FORCED = "forced"
 
 
-@dataclass(frozen=True, slots=True)
-class Unflushed:
-    """The unflushed block files of a tenant.
-
-    Attributes:
-        line_bytes: sum of line lengths.
-        created_ns: wall clock at which the oldest of the blocks was cut.
-        appended_ns: wall clock at the tenant's last append.
-    """
-
-    line_bytes: int
-    created_ns: int
-    appended_ns: int
-
-
-@dataclass(frozen=True, slots=True)
-class FlushPolicy:
-    """Flush a tenant's blocks together, so that objects stay few and large.
-
-    Attributes:
-        pack_target_bytes: flush when this many bytes of lines wait.
-        idle_ns_max: flush when nothing was appended for longer.
-        age_ns_max: flush when the oldest block waits for longer.
-    """
-
-    pack_target_bytes: int
-    idle_ns_max: int
-    age_ns_max: int
-
-    def reason_to_flush(
-        self, unflushed: Unflushed, *, now_ns: int
-    ) -> FlushReason | None:
-        """Return why the blocks must be flushed now, or None to let them wait."""
-        if unflushed.line_bytes >= self.pack_target_bytes:
-            return FlushReason.FULL
-        if now_ns - unflushed.appended_ns > self.idle_ns_max:
-            return FlushReason.IDLE
-        if now_ns - unflushed.created_ns > self.age_ns_max:
-            return FlushReason.MAX_AGE
-        return None
-
-
 OnFlushed = Callable[[str, str, bytes], None]
 """Called with tenant, index key and index bytes once a flush is durable."""
 
@@ -89,55 +47,21 @@ HOT_FILES_MIN = 128
 """This many hot files are allowed however small the hot tier is: a quiet store cuts a
 file every five minutes. Each costs every query some microseconds, and a start 1 ms."""
 
-DAY_NS = 86_400_000_000_000
 REPLACED_LOOK_NS = 600_000_000_000
-"""How often it is looked which flushes of former days were merged."""
+"""How often to check which flushes of earlier days a compactor has merged."""
 
 log = logger_of("ingester")
 
 
-@dataclass(frozen=True, slots=True)
-class FlushBounds:
-    """The settings of the scheduler.
-
-    Attributes:
-        check_ns: how often it checks what to flush.
-        hot_bytes_max: block files that stay after their flush.
-        retain_ns: how long they stay at least.
-        stream_idle_ns: idle streams without entries are forgotten after this.
-    """
-
-    check_ns: int
-    hot_bytes_max: int
-    retain_ns: int
-    stream_idle_ns: int
-
-    @property
-    def hot_files_max(self) -> int:
-        """How many block files stay after their flush."""
-        return max(HOT_FILES_MIN, self.hot_bytes_max // HOT_FILE_BYTES)
-
-    @classmethod
-    def of(cls, config: IngesterConfig) -> "FlushBounds":
-        """Return the bounds that the configuration sets."""
-        return cls(
-            config.flush_check_ns,
-            config.hot_tier_bytes_max,
-            config.chunk_retain_ns,
-            config.chunk_idle_ns,
-        )
-
-
 class FlushScheduler:
-    """Decides by `FlushPolicy`, acts by `Flusher`. Called on the event loop."""
+    """Flushes a tenant's block files together, so that objects stay few and large."""
 
     def __init__(
         self,
         state: IngesterState,
         blocks: BlockStore,
         flusher: Flusher,
-        policy: FlushPolicy,
-        bounds: FlushBounds,
+        config: IngesterConfig,
         *,
         clock: Clock,
         metrics: IngesterMetrics,
@@ -146,8 +70,7 @@ class FlushScheduler:
         self._state = state
         self._blocks = blocks
         self._flusher = flusher
-        self._policy = policy
-        self._bounds = bounds
+        self._config = config
         self._clock = clock
         self._metrics = metrics
         self._on_flushed = on_flushed
@@ -170,26 +93,19 @@ class FlushScheduler:
         Args:
             successors: get chunks that are small; what they refuse is uploaded.
 
-        Raises: Unavailable where the object store refuses.
+        Raises: Unavailable if the object store refuses.
         """
         for tenant in list(self._state.tables):
             await self._flush(tenant, FlushReason.FORCED, successors)
         await self._keep_bounds()
 
     async def let_go(self, tenant: str, replaced: Collection[str]) -> None:
-        """Drop hot parts of which packs were replaced: others have their entries.
-
-        Queries would have to compare both.
-        """
+        """Drop hot parts whose packs were merged, or queries would read both."""
         async with self._one_at_a_time:
-            since_ns = self._clock.now_ns() - self._bounds.retain_ns
+            since_ns = self._clock.now_ns() - self._config.chunk_retain_ns
             for record in list(self._blocks.records.values()):
-                is_replaced = not set(record.packs).isdisjoint(replaced)
-                if (
-                    record.tenant == tenant
-                    and is_replaced
-                    and record.flushed_ns <= since_ns
-                ):
+                may_go = record.tenant == tenant and record.flushed_ns <= since_ns
+                if may_go and not set(record.packs).isdisjoint(replaced):
                     self._drop(record)
             await self._remove_unused()
 
@@ -211,7 +127,7 @@ class FlushScheduler:
 
     async def _run(self) -> None:
         while True:
-            await asyncio.sleep(self._bounds.check_ns / 1e9)
+            await asyncio.sleep(self._config.flush_check_ns / 1e9)
             try:
                 await self.flush_due()
             except Exception:
@@ -241,12 +157,14 @@ class FlushScheduler:
         files = self._blocks.unflushed(tenant)
         if not files:
             return None
-        unflushed = Unflushed(
-            sum(local.parts[tenant].line_bytes for local in files),
-            min(local.created_ns for local in files),
-            self._state.appended_ns[tenant],
-        )
-        return self._policy.reason_to_flush(unflushed, now_ns=self._clock.now_ns())
+        config, now_ns = self._config, self._clock.now_ns()
+        if sum(f.parts[tenant].line_bytes for f in files) >= config.pack_bytes_target:
+            return FlushReason.FULL
+        if now_ns - self._state.appended_ns[tenant] > config.chunk_idle_ns:
+            return FlushReason.IDLE
+        if now_ns - min(local.created_ns for local in files) > config.chunk_age_ns_max:
+            return FlushReason.MAX_AGE
+        return None
 
     async def _flush(
         self, tenant: str, reason: FlushReason, successors: Successors | None = None
@@ -260,7 +178,7 @@ class FlushScheduler:
             if successors is not None:
                 elsewhere = await handed_over(tenant, files, successors)
                 if elsewhere == streams_of(tenant, files):
-                    await self._note_handed_over(tenant, files)
+                    await self._note(record_of(tenant, files, self._clock.now_ns()))
                     self._metrics.chunks_sent.inc(len(elsewhere))
                     return
             outcome = await self._try_flush(tenant, files, elsewhere)
@@ -282,16 +200,11 @@ class FlushScheduler:
             seconds=round(seconds, 3),
         )
 
-    async def _note_handed_over(self, tenant: str, files: Sequence[LocalFile]) -> None:
-        now_ns = self._clock.now_ns()
-        record = record_of(tenant, files, ulid=new_ulid(now_ns), now_ns=now_ns)
-        await self._note(record)
-
     async def _note(self, record: FlushRecord) -> None:
-        """Remember a flush; also after a restart, if the disk takes its record.
+        """Remember a flush, and write its record to disk if that is possible.
 
-        Without it the next start flushes the same once more, and reading drops
-        the duplicates: worse would be to keep what fills the disk.
+        Without the record, the next start flushes the same files again and queries drop
+        the duplicates. That is better than keeping files on a full disk.
         """
         try:
             await asyncio.to_thread(self._blocks.write_record, record)
@@ -321,7 +234,7 @@ class FlushScheduler:
             now_ns = self._clock.now_ns()
             self._drop_hot(now_ns)
             await self._remove_unused()
-        idle_ns = now_ns - self._bounds.stream_idle_ns
+        idle_ns = now_ns - self._config.chunk_idle_ns
         for tenant, table in self._state.tables.items():
             removed = table.remove_unused(appended_before_ns=idle_ns)
             if removed:
@@ -341,13 +254,13 @@ class FlushScheduler:
 
     def _drop_hot(self, now_ns: int) -> None:
         """Drop damaged files once their readable part is flushed, and excess files."""
-        bounds, hot = self._bounds, self._blocks.hot_files()
+        bytes_max, hot = self._config.hot_tier_bytes_max, self._blocks.hot_files()
+        count_max = max(HOT_FILES_MIN, bytes_max // HOT_FILE_BYTES)
         hot_bytes, hot_count = sum(local.file.file_bytes for local in hot), len(hot)
         for record in sorted(self._blocks.records.values(), key=lambda r: r.ulid):
-            if now_ns - record.flushed_ns < bounds.retain_ns:
+            if now_ns - record.flushed_ns < self._config.chunk_retain_ns:
                 break
-            is_within = hot_bytes <= bounds.hot_bytes_max
-            is_within &= hot_count <= bounds.hot_files_max
+            is_within = hot_bytes <= bytes_max and hot_count <= count_max
             if is_within and not self._blocks.has_damage(record):
                 continue
             for local in self._drop(record):

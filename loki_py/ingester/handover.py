@@ -22,10 +22,11 @@ from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns
 from loki_py.model.values import dataclass
+from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 
 DUPLICATES_UNCOUNTED = 1
-"""Not known, since the files were not compared: there may be duplicates."""
+"""Not 0, because the files were not compared and may contain duplicates."""
 
 _log = logger_of("ingester")
 
@@ -114,12 +115,10 @@ def batches_of(
                 yield batch
 
 
-def record_of(
-    tenant: str, files: Sequence[LocalFile], *, ulid: str, now_ns: int
-) -> FlushRecord:
+def record_of(tenant: str, files: Sequence[LocalFile], now_ns: int) -> FlushRecord:
     """Return the record of a hand-over of everything: a flush that wrote no pack."""
     return FlushRecord(
-        ulid=ulid,
+        ulid=new_ulid(now_ns),
         tenant=tenant,
         generations=tuple(local.generation for local in files),
         packs=(),

@@ -27,8 +27,6 @@ from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.flush_scheduler import (
-    FlushBounds,
-    FlushPolicy,
     FlushScheduler,
     OnFlushed,
 )
@@ -130,8 +128,7 @@ class Ingester:
             self._state,
             self._blocks,
             self._flusher,
-            _flush_policy_of(config),
-            FlushBounds.of(config),
+            config,
             clock=clock,
             metrics=metrics,
             on_flushed=self._tell_flushed,
@@ -424,12 +421,6 @@ class Ingester:
                 quarantined_bytes=stats.quarantined_bytes,
             )
         return segment_max
-
-
-def _flush_policy_of(config: IngesterConfig) -> FlushPolicy:
-    return FlushPolicy(
-        config.pack_bytes_target, config.chunk_idle_ns, config.chunk_age_ns_max
-    )
 
 
 def _wal_of(settings: IngesterSettings, disk: Disk | None) -> Log:

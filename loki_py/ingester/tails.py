@@ -8,6 +8,7 @@ dropped, so a slow reader never delays a push.
 import asyncio
 from collections.abc import Sequence
 from dataclasses import field
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -40,7 +41,7 @@ class _Room:
 
 
 class Tail:
-    """A queue of what came for one reader; implements `Following`."""
+    """The queue of new entries for one reader; implements `Following`."""
 
     def __init__(self, group: "_Group", room: _Room) -> None:
         self._group = group
@@ -57,7 +58,6 @@ class Tail:
         """Return at once: it began when it was made."""
 
     async def arrivals(self) -> Arrivals:
-        """Return what came since the last call; wait while that is nothing."""
         await self._news.wait()
         self._news.clear()
         found = Arrivals(self._batches, self._dropped, self._dropped_count)
@@ -67,7 +67,6 @@ class Tail:
         return found
 
     def close(self) -> None:
-        """Take no more."""
         if not self._closed:
             self._closed = True
             self._room.used_bytes -= self._bytes
@@ -75,7 +74,7 @@ class Tail:
             self._group.remove(self)
 
     def offer(self, batch: EntryBatch, size_bytes: int) -> None:
-        """Queue a batch, or drop it where there is no room; one always has room."""
+        """Queue a batch, or drop it if there is no room; an empty queue takes any."""
         has_room = (
             self._bytes + size_bytes <= QUEUE_BYTES_MAX
             and self._room.used_bytes + size_bytes <= QUEUES_BYTES_MAX
@@ -104,7 +103,7 @@ class _Group:
 
     Attributes:
         streams: label sets of matching streams that had entries; only grows.
-        local_of_ref: int32 by ref, position in `streams`, -1 where none.
+        local_of_ref: int32 by ref, position in `streams`, -1 if not followed.
     """
 
     def __init__(self, tenant: "_TenantTails", matchers: Sequence[Matcher]) -> None:
@@ -126,13 +125,13 @@ class _Group:
 
     def follow(self, ref: int, labels: LabelSet, capacity: int) -> None:
         """Take the entries of a stream from now on."""
-        self._make_room(capacity)
+        self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
         self.local_of_ref[ref] = len(self.streams)
         self.streams.append(labels)
 
     def publish(self, piece: EntryBatch, capacity: int) -> None:
         """Hand the rows of followed streams to every tail."""
-        self._make_room(capacity)
+        self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
         local = self.local_of_ref[piece.stream]
         rows = np.flatnonzero(local >= 0)
         found = piece if len(rows) == len(piece) else piece.take(rows)
@@ -152,11 +151,6 @@ class _Group:
         for tail in self.tails:
             tail.offer(batch, size_bytes)
 
-    def _make_room(self, capacity: int) -> None:
-        if capacity > len(self.local_of_ref):
-            more = np.full(2 * capacity - len(self.local_of_ref), -1, np.int32)
-            self.local_of_ref = np.concatenate((self.local_of_ref, more))
-
 
 @dataclass(slots=True)
 class _TenantTails:
@@ -165,8 +159,8 @@ class _TenantTails:
     Attributes:
         state: uint8 by ref, whether a tail follows the stream, if known.
         groups_of: the groups that follow a stream, by ref.
-        groups_by_pair: the groups that only streams with this label can match;
-            under None those that others can.
+        groups_by_pair: the groups by a label pair that their matchers require; those
+            that require none are under None.
         table, removals: the tenant's streams, and how many were removed; when one of
             them changes, refs may mean other streams.
     """
@@ -220,11 +214,11 @@ class _TenantTails:
                 self._look_at(ref, table)
             states = self.state[refs]
         touched = {
-            id(group): group
+            group: None
             for ref in refs[states == _FOLLOWED].tolist()
             for group in self.groups_of[ref]
         }
-        for group in touched.values():
+        for group in touched:
             group.publish(piece, table.capacity)
 
     def _settle(self, table: StreamTable) -> None:
@@ -234,9 +228,7 @@ class _TenantTails:
             self.groups_of.clear()
             for group in self.groups.values():
                 group.forget_streams()
-        if table.capacity > len(self.state):
-            more = np.full(2 * table.capacity - len(self.state), _UNKNOWN, np.uint8)
-            self.state = np.concatenate((self.state, more))
+        self.state = _grown(self.state, table.capacity, _UNKNOWN)
 
     def _look_at(self, ref: int, table: StreamTable) -> None:
         """Find the tails of a stream that has had no entries since the start."""
@@ -257,11 +249,17 @@ class _TenantTails:
 
 
 def _pair_of(matchers: Sequence[Matcher]) -> tuple[str, str] | None:
-    """Return a label that every matching stream has; None where none is known."""
+    """Return a label that every matching stream has; None if none is known."""
     for matcher in matchers:
         if matcher.type is MatchType.EQUAL and matcher.value:
             return matcher.name, matcher.value
     return None
+
+
+def _grown(array: npt.NDArray[Any], capacity: int, fill: int) -> npt.NDArray[Any]:
+    if capacity <= len(array):
+        return array
+    return np.pad(array, (0, 2 * capacity - len(array)), constant_values=fill)
 
 
 class Tails:
@@ -274,10 +272,10 @@ class Tails:
     def follow(
         self, tenant: str, matchers: Sequence[Matcher], table: StreamTable | None
     ) -> Tail:
-        """Return the queue of what comes from now on.
+        """Return a queue that gets the matching entries from now on.
 
         Args:
-            table: the tenant's streams; None where it has none yet.
+            table: the tenant's streams; None if it has none yet.
         """
         self._tenants = {t: found for t, found in self._tenants.items() if found.groups}
         tails = self._tenants.setdefault(tenant, _TenantTails())
