@@ -21,9 +21,8 @@ from loki_py.app.ruler import ruler_brings
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.days import Days
 from loki_py.compaction.jobs import Removing
-from loki_py.compaction.metrics import CompactorMetrics
 from loki_py.compaction.process import MergeProcess
-from loki_py.compaction.service import CompactionSettings, Compactor
+from loki_py.compaction.service import CompactionSettings, Compactor, CompactorMetrics
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.due import Due, DueRemovals

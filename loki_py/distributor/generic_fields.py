@@ -5,6 +5,7 @@ labels, else in its metadata, else in its line, JSON or logfmt.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import TypeAlias
 
 import numpy as np
@@ -26,18 +27,15 @@ Fields: TypeAlias = Mapping[str, Sequence[str]]
 
 
 class GenericFields:
-    """Finds fields; keeps what it made for the fields that tenants ask for."""
-
-    _KEPT_MAX = 64
+    """Finds fields; caches the parsers for each list of sources."""
 
     def __init__(self) -> None:
-        self._parsers: dict[tuple[str, ...], list[Pipeline]] = {}
+        self._parsers_of = lru_cache(maxsize=64)(_new_parsers)
 
     def with_fields(self, batch: EntryBatch, wanted: Fields) -> EntryBatch:
         """Return the batch with the fields, where entries do not have them already.
 
         Args:
-            batch: the entries.
             wanted: the names of metadata, and for each its sources in order.
         """
         for name, sources in wanted.items():
@@ -52,7 +50,7 @@ class GenericFields:
     def _in_lines(
         self, batch: EntryBatch, known: Texts | None, sources: Sequence[str]
     ) -> list[Texts]:
-        """Return what the lines of entries without the field say."""
+        """Parse the lines of entries that lack the field; return the values found."""
         rows = np.arange(len(batch))
         if known is not None:
             rows = np.flatnonzero(null_mask_of(known))
@@ -72,14 +70,6 @@ class GenericFields:
             for parser in self._parsers_of(tuple(sources))
             for found in _parsed(parser, asked, len(sources))
         ]
-
-    def _parsers_of(self, sources: tuple[str, ...]) -> list[Pipeline]:
-        parsers = self._parsers.get(sources)
-        if parsers is None:
-            if len(self._parsers) >= self._KEPT_MAX:
-                self._parsers.clear()
-            parsers = self._parsers[sources] = _new_parsers(sources)
-        return parsers
 
 
 _NO_STREAMS = (LabelSet.of({}),)
@@ -108,7 +98,7 @@ def _new_parsers(sources: Sequence[str]) -> list[Pipeline]:
 def _path_of(source: str) -> str | None:
     """Return where a field is in JSON: `a.b` is in an object, `a-b` is a key.
 
-    None where no path leads to it.
+    None if no path leads to it.
     """
     for path in (source, f"[{quote(source)}]"):
         try:
@@ -126,7 +116,7 @@ def _parsed(parser: Pipeline, batch: EntryBatch, count: int) -> list[Texts]:
 
 
 def _text_of(values: pl.Series) -> Texts:
-    """Return values as a column; an empty one is none."""
+    """Return values as a column; empty ones become null."""
     column = values.to_arrow().cast(pa.large_string())
     if isinstance(column, pa.ChunkedArray):
         column = column.combine_chunks()
@@ -134,7 +124,7 @@ def _text_of(values: pl.Series) -> Texts:
 
 
 def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
-    """Return what labels and metadata say."""
+    """Return the values of the sources in labels, then those in metadata."""
     stream = pa.array(batch.stream)
     found = []
     for source in sources:
@@ -146,6 +136,6 @@ def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
 
 
 def _joined(columns: Sequence[Texts | None]) -> Texts | None:
-    """Return the first value of each row; None where there are no columns."""
+    """Return the first value of each row; None if there are no columns."""
     given = [column for column in columns if column is not None]
     return pc.coalesce(*given) if given else None

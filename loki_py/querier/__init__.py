@@ -2,7 +2,7 @@
 
 Reading order: `stats`, `shared_ranges`, `requests`; `limits`, `selectors`, `texts`;
 `pack_units`, `overlap`, `small_units`, `merge`, `kept_units`; `plan_leaf`; `volume` and
-`detected_fields` (what Grafana asks beside queries), `tail_entries` and `tail_hold`
+`detected_fields` (what Grafana asks beside queries), `tail_entries`
 (tails); `kept_objects`, `result_cache`; then what does I/O: `leaf_run`, `memory`,
 `executor`, `summed_units`, `filter_search`, `store_reader`, `index_repair`,
 `replicated_feed`, `served_leaves`, `sources`, `query_shards`, `federation`, `service`,

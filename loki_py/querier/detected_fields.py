@@ -6,6 +6,7 @@ A line is taken for JSON if it parses as such, else for logfmt. Pure.
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import field
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -30,7 +31,6 @@ DEPTH_MAX = 100
 PIECE_ROWS = 250
 """Lines that are looked at together."""
 
-_INT64_DIGITS = 19
 
 _ERRORS = {"__error__", "__error_details__", "__preserve_error__"}
 _INT = re.compile(r"[+-]?[0-9]+")
@@ -38,8 +38,7 @@ _FLOAT = re.compile(
     r"[+-]?(?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?|nan)",
     re.IGNORECASE,
 )
-_BOOLEANS = {"1", "t", "T", "TRUE", "true", "True", "0", "f", "F", "FALSE", "false"}
-_BOOLEANS |= {"False"}
+_BOOLEANS = {"t", "T", "TRUE", "true", "True", "f", "F", "FALSE", "false", "False"}
 _NOT_IN_NAMES = re.compile(r"[^a-zA-Z0-9_]")
 
 
@@ -76,23 +75,22 @@ class SampledEntry:
 
 
 def fields_of(sample: Streams, *, count_max: int) -> dict[str, Field]:
-    """Return the fields by name, at most `count_max`.
-
-    Args:
-        sample: with its labels categorised.
-        count_max: how many fields to return.
-    """
+    """Return up to `count_max` fields of a sample whose labels are categorised."""
     found: dict[str, Field] = {}
     paths: dict[str, Sequence[str]] = {}
     last: dict[str, str] = {}
     for entry in entries_of(sample):
         if entry.parser == JSON:
             paths |= _paths_in(entry.line)
-        last |= (*entry.metadata, *entry.parsed)
-        for name, value in entry.metadata:
-            _note(found, name, value, "", count_max)
-        for name, value in entry.parsed:
-            _note(found, name, value, entry.parser, count_max)
+        for parser, pairs in (("", entry.metadata), (entry.parser, entry.parsed)):
+            for name, value in pairs:
+                if name not in found and len(found) < count_max:
+                    found[name] = Field()
+                if each := found.get(name):
+                    last[name] = value
+                    each.values[value] = None
+                    if parser and parser not in each.parsers:
+                        each.parsers.append(parser)
     for name, each in found.items():
         each.kind = kind_of(last[name])
         if JSON in each.parsers:
@@ -114,7 +112,7 @@ def values_of(sample: Streams, name: str, *, count_max: int) -> list[str]:
 
 def kind_of(value: str) -> str:
     """Return what a value looks like, the narrowest of Loki's types."""
-    if _INT.fullmatch(value) and _is_int64(value):
+    if _INT.fullmatch(value) and -(2**63) <= Decimal(value) < 2**63:
         return "int"
     if _FLOAT.fullmatch(value):
         return "float"
@@ -127,11 +125,6 @@ def kind_of(value: str) -> str:
             continue
         return kind
     return "string"
-
-
-def _is_int64(digits: str) -> bool:
-    short = len(digits.lstrip("+-0")) <= _INT64_DIGITS
-    return short and -(2**63) <= int(digits) < 2**63
 
 
 def entries_of(sample: Streams) -> Iterator[SampledEntry]:
@@ -158,18 +151,9 @@ def _entries_in(sample: Streams, start: int, end: int) -> Iterator[SampledEntry]
             if _has_error(labels):
                 labels, parser = (), ""
         own = categories.parsed[int(categories.parsed_index[start + row])]
-        yield SampledEntry(
-            line,
-            categories.structured_metadata[
-                int(categories.structured_metadata_index[start + row])
-            ],
-            tuple(
-                pair
-                for pair in dict.fromkeys((*own, *labels))
-                if pair[0] not in _ERRORS
-            ),
-            parser,
-        )
+        at = int(categories.structured_metadata_index[start + row])
+        parsed = tuple(p for p in dict.fromkeys((*own, *labels)) if p[0] not in _ERRORS)
+        yield SampledEntry(line, categories.structured_metadata[at], parsed, parser)
 
 
 def _has_error(labels: Labels) -> bool:
@@ -179,11 +163,7 @@ def _has_error(labels: Labels) -> bool:
 def _parsed(
     sample: Streams, lines: Sequence[str], stream: Rows, parser: str
 ) -> list[Labels]:
-    """Return the labels that a parser finds in each line.
-
-    Args:
-        stream: ascending, by line.
-    """
+    """Return the labels that a parser finds in each line; `stream` is ascending."""
     if not lines:
         return []
     next_piece()
@@ -211,19 +191,6 @@ def _parsed(
     ):
         found[time_ns] = data.categories.parsed[index]
     return found
-
-
-def _note(
-    found: dict[str, Field], name: str, value: str, parser: str, count_max: int
-) -> None:
-    each = found.get(name)
-    if each is None:
-        if len(found) >= count_max:
-            return
-        each = found[name] = Field()
-    if parser and parser not in each.parsers:
-        each.parsers.append(parser)
-    each.values[value] = None
 
 
 def _paths_in(line: str) -> dict[str, Sequence[str]]:

@@ -42,11 +42,7 @@ def labels_of(tenant: str, labels: LabelSet) -> LabelSet:
 def chosen(
     tenant: str, matchers: Sequence[Matcher]
 ) -> tuple[list[str], tuple[Matcher, ...]]:
-    """Return the tenants that the matchers select, and the matchers for their streams.
-
-    Args:
-        tenant: one tenant, or several with `|` between them.
-    """
+    """Return the tenants of `a|b` that are selected, and the matchers for streams."""
     tenants = [
         one
         for one in tenant.split(SEPARATOR)
@@ -98,7 +94,6 @@ class TenantUnit(WrappedUnit):
         return f"{self.shown.tenant}/{self.unit.origin}"
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Return the unit's rows."""
         batch = self.unit.read(columns, stats)
         return replace(batch, streams=self.shown.of(batch.streams))
 
@@ -114,7 +109,6 @@ class FederatedSources(Sources):
         *,
         stops_early: bool,
     ) -> Selected:
-        """Return the units of the selected tenants; see Sources."""
         if SEPARATOR not in tenant:
             return await Sources.select(self, tenant, scan, stops_early=stops_early)
         tenants, matchers = chosen(tenant, scan.matchers)
@@ -140,7 +134,6 @@ class FederatedSources(Sources):
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> set[LabelSet]:
-        """Return the label sets of the selected tenants; see Sources."""
         if SEPARATOR not in tenant:
             return await Sources.series(
                 self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -161,7 +154,6 @@ class FederatedSources(Sources):
     async def label_names(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> set[str]:
-        """Return the label names of the selected tenants; see Sources."""
         if SEPARATOR not in tenant:
             return await Sources.label_names(
                 self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -178,7 +170,6 @@ class FederatedSources(Sources):
         start_ns: int,
         end_ns: int,
     ) -> set[str]:
-        """Return the values of a label in the selected tenants; see Sources."""
         if SEPARATOR not in tenant:
             return await Sources.label_values(
                 self, tenant, name, matchers, start_ns=start_ns, end_ns=end_ns
@@ -195,12 +186,10 @@ class FederatedOverrides:
 
     @property
     def defaults(self) -> Limits:
-        """The limits of tenants without limits of their own."""
         return self.overrides.defaults
 
     @property
     def tenants(self) -> Mapping[str, Limits]:
-        """The tenants that have limits of their own."""
         return self.overrides.tenants
 
     def limits_of(self, tenant: str) -> Limits:

@@ -10,6 +10,7 @@ Owns a task for each instance and one that looks after them; `close` ends them.
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
 
 import numpy as np
 import numpy.typing as npt
@@ -19,6 +20,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Arrivals, EntryFeed, Following, InstanceLost
 from loki_py.model.digests import keys_of
 from loki_py.model.matchers import Matcher
+from loki_py.model.values import dataclass
 from loki_py.replicas.source import ReadRing
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadTracker
@@ -40,31 +42,17 @@ _log = logger_of("querier")
 _Keys = npt.NDArray[np.uint64]
 
 
+@dataclass(frozen=True, slots=True)
 class ReplicatedFeed:
     """The new entries of all ingesters of a ring."""
 
-    def __init__(
-        self,
-        ring: ReadRing,
-        feed_of: Callable[[InstanceDesc], EntryFeed],
-        *,
-        replication_factor: int,
-        zone_aware: bool,
-    ) -> None:
-        self.ring = ring
-        self.feed_of = feed_of
-        self._replication_factor = replication_factor
-        self._zone_aware = zone_aware
+    ring: ReadRing
+    feed_of: Callable[[InstanceDesc], EntryFeed]
+    replication_factor: int
+    zone_aware: bool
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        """Return a subscription to new entries; see `EntryFeed.tail`."""
         return _ReplicatedFollowing(self, tenant, matchers)
-
-    def tracker(self) -> ReadTracker:
-        """Return a tracker that decides whether enough ingesters are followed."""
-        return ReadTracker(
-            self.ring.read_set(), self._replication_factor, self._zone_aware
-        )
 
 
 class _Recent:
@@ -114,25 +102,15 @@ class _ReplicatedFollowing:
         self._task = asyncio.create_task(self._keep_following(), name="tail")
 
     async def begun(self) -> None:
-        """Return when enough ingesters are followed.
-
-        Raises: QuorumNotReached.
-        """
-        try:
+        with suppress(TimeoutError):
             async with asyncio.timeout(BEGIN_S_MAX):
-                while (outcome := self._tracked().outcome) is ReadOutcome.PENDING:
+                while self._tracked().outcome is ReadOutcome.PENDING:
                     self._changed.clear()
                     await self._changed.wait()
-        except TimeoutError:
-            outcome = ReadOutcome.LOST
-        if outcome is ReadOutcome.LOST:
+        if self._tracked().outcome is not ReadOutcome.WHOLE:
             raise QuorumNotReached(self._tracked().reason_lost())
 
     async def arrivals(self) -> Arrivals:
-        """Return what arrived since the last call; wait if that is nothing.
-
-        Raises: QuorumNotReached if too few ingesters are followed.
-        """
         await self._news.wait()
         if self._error is not None:
             raise self._error
@@ -144,7 +122,6 @@ class _ReplicatedFollowing:
         return found
 
     def close(self) -> None:
-        """Stop following."""
         self._task.cancel()
         for task in self._tasks.values():
             task.cancel()
@@ -161,15 +138,16 @@ class _ReplicatedFollowing:
                 return
 
     def _look_after(self) -> None:
-        asked = {i.instance_id: i for i in self._feed.ring.read_set().asked}
-        for name in [n for n, task in self._tasks.items() if task.done()]:
-            del self._tasks[name]
-        for name, instance in asked.items():
-            if name not in self._tasks:
-                self._tasks[name] = asyncio.create_task(self._follow(instance))
+        self._tasks = {n: task for n, task in self._tasks.items() if not task.done()}
+        for one in self._feed.ring.read_set().asked:
+            if one.instance_id not in self._tasks:
+                self._tasks[one.instance_id] = asyncio.create_task(self._follow(one))
 
     def _tracked(self) -> ReadTracker:
-        tracker = self._feed.tracker()
+        feed = self._feed
+        tracker = ReadTracker(
+            feed.ring.read_set(), feed.replication_factor, feed.zone_aware
+        )
         for instance in tracker.instances.asked:
             name = instance.instance_id
             if name in self._live:
@@ -181,15 +159,16 @@ class _ReplicatedFollowing:
     async def _follow(self, instance: InstanceDesc) -> None:
         """Follow one instance until it is lost."""
         name = instance.instance_id
-        following = self._feed.feed_of(instance).tail(self._tenant, self._matchers)
         try:
-            async with asyncio.timeout(BEGIN_S_MAX):
-                await following.begun()
-            self._failed.pop(name, None)
-            self._live.add(name)
-            self._changed.set()
-            while True:
-                await self._take(name, await following.arrivals())
+            feed = self._feed.feed_of(instance)
+            with closing(feed.tail(self._tenant, self._matchers)) as following:
+                async with asyncio.timeout(BEGIN_S_MAX):
+                    await following.begun()
+                self._failed.pop(name, None)
+                self._live.add(name)
+                self._changed.set()
+                while True:
+                    await self._take(name, await following.arrivals())
         except TimeoutError:
             self._failed[name] = InstanceLost(name, "did not begin in time")
         except LokiError as error:
@@ -200,7 +179,6 @@ class _ReplicatedFollowing:
         finally:
             self._live.discard(name)
             self._changed.set()
-            following.close()
 
     async def _take(self, name: str, arrivals: Arrivals) -> None:
         for batch in arrivals.batches:

@@ -57,7 +57,7 @@ class ServedLeaves:
         question: LeafQuestion,
         take: Callable[[Any], None],
     ) -> ReadStats:
-        """Give what a leaf makes of the units' rows to `take`; see `LeafRunner`.
+        """Evaluate a leaf and pass its partial results to `take`; see `LeafRunner`.
 
         Raises: QueryInvalid, DataUnreadable, Unavailable.
         """
@@ -131,7 +131,7 @@ class _Samples(PlanLeaf):
 
 
 class _Unwatched:
-    """What is read counts where the query was asked."""
+    """Checks no limits: the querier that got the query does that."""
 
     def note(self, stats: ReadStats) -> None:
         """Let the query go on."""

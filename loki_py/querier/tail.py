@@ -12,10 +12,10 @@ from contextlib import contextmanager
 from dataclasses import field
 
 import numpy as np
-from prometheus_client import CollectorRegistry, Gauge
-from prometheus_client import Counter as Total
+from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.logql import ast
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
@@ -31,14 +31,15 @@ from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.tail_entries import (
     NOTHING,
+    Hold,
     Overlap,
     frame_bounds,
     in_order,
     joined,
     merged,
 )
-from loki_py.querier.tail_hold import Hold
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.metrics import Metrics
 
 GATHER_S = 0.05
 """How long new entries are collected after a frame; the first one does not wait."""
@@ -48,8 +49,6 @@ OVERLAP_NS = 30_000_000_000
 
 REACHED_DURATION = "reached tail max duration limit"
 ONLY_SELECTORS = "only log selector is supported"
-
-_NS_PER_S = 1_000_000_000
 
 
 class TailEnded(LokiError):
@@ -94,20 +93,11 @@ class TailMetrics:
     """Metrics of tails, under Loki's names."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self.active = Gauge(
-            "loki_querier_tail_active",
-            "Tails that are open.",
-            registry=registry,
-        )
-        self.bytes = Total(
-            "loki_querier_tail_bytes_total",
-            "Line bytes sent to tails.",
-            registry=registry,
-        )
-        self.dropped = Total(
-            "loki_querier_tail_dropped_entries_total",
-            "Entries dropped because a tail's reader was slow.",
-            registry=registry,
+        new = Metrics(registry, "loki_querier_tail_")
+        self.active = new.gauge("active", "Tails that are open.")
+        self.bytes = new.counter("bytes_total", "Line bytes sent to tails.")
+        self.dropped = new.counter(
+            "dropped_entries_total", "Entries dropped because a tail's reader was slow."
         )
 
 
@@ -200,9 +190,7 @@ class Tail:
             hold = Hold(request.delay_ns)
             while True:
                 arrivals = await self._next(following, hold, deadline_ns)
-                now_ns = service.clock.now_ns()
-                hold.add(arrivals.batches, now_ns=now_ns)
-                due = hold.take_due(now_ns=now_ns)
+                due = hold.take_due(arrivals.batches, service.clock.now_ns())
                 entries = await self._evaluated(evaluator, due)
                 if service.clock.monotonic_ns() < overlap_end_ns:
                     entries = overlap.without_known(entries)
@@ -220,15 +208,14 @@ class Tail:
         Raises: TailEnded at the deadline.
         """
         clock = self._service.clock
-        left_s = (deadline_ns - clock.monotonic_ns()) / _NS_PER_S
-        due_s = hold.due_in_s(now_ns=clock.now_ns())
-        wait_s = left_s if due_s is None else min(left_s, due_s)
+        left_ns = deadline_ns - clock.monotonic_ns()
+        if left_ns <= 0:
+            raise TailEnded(REACHED_DURATION)
+        wait_ns = min(left_ns, hold.due_in_ns(clock.now_ns()))
         try:
-            async with asyncio.timeout(max(wait_s, 0)):
+            async with asyncio.timeout(wait_ns / NS_PER_S):
                 return await following.arrivals()
         except TimeoutError:
-            if clock.monotonic_ns() >= deadline_ns:
-                raise TailEnded(REACHED_DURATION) from None
             return Arrivals(())
 
     async def _backlog(self) -> TailEntries:
@@ -243,7 +230,7 @@ class Tail:
             query=request.query,
             start_ns=request.start_ns,
             end_ns=end_ns,
-            step_ns=_NS_PER_S,
+            step_ns=NS_PER_S,
             limit=request.limit,
             categorized=request.categorized,
         )
@@ -262,8 +249,6 @@ class Tail:
         )
 
     def _noted(self, arrivals: Arrivals) -> Sequence[Dropped]:
-        if not arrivals.dropped_count:
-            return ()
         self._service.metrics.dropped.inc(arrivals.dropped_count)
         return [
             Dropped(batch.streams[stream].pairs, timestamp_ns)

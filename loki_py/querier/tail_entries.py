@@ -1,22 +1,21 @@
-"""Sort, merge and divide the entries of a tail, and drop duplicates. Pure."""
+"""Delay, sort, merge and divide the entries of a tail, and drop duplicates. Pure."""
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.logql.exec.tail_leaf import TailEntries
-from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.results import Categories, Indices, Labels, Streams
 
 FRAME_ENTRIES_MAX = 100
 FRAME_LINE_BYTES_MAX = 256 << 10
 """Line bytes of a frame, unless one line is longer: clients accept 1 MiB."""
 
-_Key: TypeAlias = tuple[Labels, Labels, Labels, int, str]
 
 NOTHING = TailEntries(
     (), np.zeros(0, np.int64), np.zeros(0, np.int64), pa.nulls(0, pa.large_string())
@@ -47,18 +46,11 @@ def merged(parts: Sequence[TailEntries]) -> TailEntries:
     if len(parts) == 1:
         return parts[0]
     categories = None
-    if all(part.categories is not None for part in parts):
-        known = [part.categories for part in parts if part.categories is not None]
-        metadata, metadata_index = _stacked(
-            [
-                (each.structured_metadata, each.structured_metadata_index)
-                for each in known
-            ]
-        )
-        parsed, parsed_index = _stacked(
-            [(each.parsed, each.parsed_index) for each in known]
-        )
-        categories = Categories(metadata, metadata_index, parsed, parsed_index)
+    known = [part.categories for part in parts if part.categories is not None]
+    if len(known) == len(parts):
+        metadata = [(c.structured_metadata, c.structured_metadata_index) for c in known]
+        parsed = [(c.parsed, c.parsed_index) for c in known]
+        categories = Categories(*_stacked(metadata), *_stacked(parsed))
     labels, index = _stacked([(part.labels, part.labels_index) for part in parts])
     times = np.concatenate([part.timestamp_ns for part in parts])
     lines = pa.concat_arrays([part.line for part in parts])
@@ -78,11 +70,7 @@ def _stacked(
 
 
 def frame_bounds(line_bytes: npt.NDArray[np.int64]) -> Iterator[tuple[int, int]]:
-    """Yield [start, end) of each frame.
-
-    Args:
-        line_bytes: the size of each line.
-    """
+    """Yield [start, end) of each frame, given the size of each line."""
     ends = np.cumsum(line_bytes)
     start = 0
     while start < len(ends):
@@ -115,24 +103,48 @@ class Overlap:
         return entries.take(np.flatnonzero(keep))
 
 
-def _keys(entries: TailEntries) -> Iterator[_Key]:
-    blank: list[Labels] = [()] * len(entries)
-    metadata, parsed = blank, blank
-    categories = entries.categories
-    if categories is not None:
-        metadata = _picked(
-            categories.structured_metadata, categories.structured_metadata_index
-        )
-        parsed = _picked(categories.parsed, categories.parsed_index)
-    return zip(
-        _picked(entries.labels, entries.labels_index),
-        metadata,
-        parsed,
-        entries.timestamp_ns.tolist(),
-        entries.line.to_pylist(),
-        strict=True,
-    )
+def _keys(entries: TailEntries) -> Iterator[tuple[object, ...]]:
+    """Return time, line and all labels of each entry."""
+    tables = [(entries.labels, entries.labels_index)]
+    if (more := entries.categories) is not None:
+        tables.append((more.structured_metadata, more.structured_metadata_index))
+        tables.append((more.parsed, more.parsed_index))
+    labels = ([table[i] for i in index.tolist()] for table, index in tables)
+    times, lines = entries.timestamp_ns.tolist(), entries.line.to_pylist()
+    return zip(times, lines, *labels, strict=True)
 
 
-def _picked(labels: Sequence[Labels], index: Indices) -> list[Labels]:
-    return [labels[i] for i in index.tolist()]
+HELD_BYTES_MAX = 16 << 20
+"""Line bytes of delayed entries; beyond it, all are sent at once."""
+
+
+class Hold:
+    """Delays each entry until its timestamp is `delay_ns` ago.
+
+    If the timestamp is in the future, the time of arrival counts instead.
+    """
+
+    def __init__(self, delay_ns: int) -> None:
+        self._delay_ns = delay_ns
+        self._held: list[tuple[EntryBatch, Timestamps]] = []
+
+    def take_due(self, new: Sequence[EntryBatch], now_ns: int) -> Sequence[EntryBatch]:
+        """Add new entries; remove and return those that are due."""
+        if not self._delay_ns:
+            return new
+        held, self._held = self._held, []
+        held += [(b, np.minimum(b.timestamp_ns, now_ns) + self._delay_ns) for b in new]
+        if sum(batch.total_line_bytes() for batch, _ in held) > HELD_BYTES_MAX:
+            return [batch for batch, _ in held]
+        taken = []
+        for batch, due_ns in held:
+            due = due_ns <= now_ns
+            if due.any():
+                taken.append(batch.filter(due))
+            if not due.all():
+                self._held.append((batch.filter(~due), due_ns[~due]))
+        return taken
+
+    def due_in_ns(self, now_ns: int) -> float:
+        """Return how long it is until the next entry is due."""
+        return min((int(due.min()) - now_ns for _, due in self._held), default=math.inf)

@@ -12,8 +12,7 @@ from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.day import DayMerger, TenantDay
 from loki_py.compaction.days import Days
 from loki_py.compaction.jobs import Removing
-from loki_py.compaction.metrics import CompactorMetrics
-from loki_py.compaction.service import CompactionSettings, Compactor
+from loki_py.compaction.service import CompactionSettings, Compactor, CompactorMetrics
 from loki_py.deletion.requests import DeleteRequest
 from loki_py.model.object_keys import pattern_key, ulid_of
 from loki_py.model.removals import Retention

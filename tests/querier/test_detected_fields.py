@@ -100,3 +100,7 @@ def test_sample_of_nothing_has_no_fields():
 )
 def test_kind_is_the_narrowest_that_fits(value, kind):
     assert kind_of(value) == kind
+
+
+def test_number_with_more_zeros_in_front_than_python_converts_is_an_int():
+    assert kind_of("0" * 5_000 + "7") == "int"

@@ -98,6 +98,21 @@ async def test_tail_without_two_does_not_begin(cluster):
     tail.close()
 
 
+async def test_ingester_that_refuses_a_tail_at_once_counts_as_lost(cluster):
+    """The one in our own process does so while it is not serving."""
+
+    def refuse(*_):
+        raise DOWN
+
+    for ingester in cluster.ingesters[:2]:
+        ingester.tail = refuse
+    tail = cluster.feed.tail("t", ())
+
+    with pytest.raises(QuorumNotReached, match=cluster.instances[0].instance_id):
+        await tail.begun()
+    tail.close()
+
+
 async def test_tail_ends_when_two_are_lost(cluster):
     """What could miss entries from now on says so."""
     tail = cluster.feed.tail("t", ())

@@ -240,6 +240,17 @@ async def test_tail_ends_when_its_time_is_over(executor):
             await asyncio.wait_for(anext(frames), 5)
 
 
+async def test_busy_tail_ends_when_its_time_is_over_too(executor):
+    """It never has to wait for entries, so no wait times out."""
+    cell = Cell(executor, BACKLOG)
+    async with cell.frames(ALL) as frames:
+        await rows_of(frames)
+        cell.clock.advance(3_600 * S)
+        cell.feed.tell(BACKLOG)
+        with pytest.raises(TailEnded, match="max duration"):
+            await asyncio.wait_for(anext(frames), 5)
+
+
 async def test_metric_query_is_ended_not_refused(executor):
     cell = Cell(executor, BACKLOG)
     async with cell.frames(f"rate({ALL}[1m])") as frames:
