@@ -12,7 +12,7 @@ NAME = "__Host-loki_py"
 """With this prefix, browsers take the cookie only from us, and for no other host."""
 
 KEPT_S = 30 * 86_400
-"""How long a browser keeps a token that nobody forgets."""
+"""How long a browser keeps a token unless its user logs out."""
 
 _RULES = "; Path=/; Secure; HttpOnly; SameSite=Strict"
 _TOKEN = re.compile(r"[A-Za-z0-9._~+/=-]{1,4000}")
@@ -33,7 +33,7 @@ def authorization_of(headers: RawHeaders) -> str:
     """Return the `Authorization` of a request, or what the cookie stands for.
 
     `api.sites` has refused pages of other sites, except those that our settings name.
-    They may ask for themselves, but not as the reader of our own page.
+    These need a token of their own: the cookie counts only for our own pages.
 
     Raises: ValidationFailed if a header has several different values.
     """

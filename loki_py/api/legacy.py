@@ -1,11 +1,12 @@
 """The shapes of the old API below `/api/prom`: labels as text, times as RFC 3339."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from loki_py.api.encode import encode_json
 from loki_py.config.units import print_time
 from loki_py.errors import RequestRejected
+from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.labels import quote
 from loki_py.model.results import Data, Labels, Streams
 
@@ -26,22 +27,20 @@ def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
             "rpc error: code = Code(400) desc = legacy endpoints only support streams"
             " result type"
         )
-    rows = legacy_rows(data.timestamp_ns.tolist(), data.line.to_pylist())
     edges = data.offsets.tolist()
-    streams = [
-        {"labels": labels_text(labels), "entries": rows[start:end]}
-        for labels, start, end in zip(data.labels, edges[:-1], edges[1:], strict=True)
-    ]
+    streams = legacy_streams(data, zip(data.labels, edges[:-1], edges[1:], strict=True))
     return encode_json({"streams": streams, "stats": stats}) + b"\n"
 
 
-def legacy_rows(
-    timestamps_ns: Sequence[int], lines: Sequence[str]
-) -> list[dict[str, str]]:
-    """Return the entries of a stream."""
+def legacy_streams(
+    entries: Streams | TailEntries, runs: Iterable[tuple[Labels, int, int]]
+) -> list[dict[str, Any]]:
+    """Return a stream for each run of entries, given by labels, start and end."""
+    pairs = zip(entries.timestamp_ns.tolist(), entries.line.to_pylist(), strict=True)
+    rows = [{"ts": print_time(at, fraction=True), "line": line} for at, line in pairs]
     return [
-        {"ts": print_time(at_ns, fraction=True), "line": line}
-        for at_ns, line in zip(timestamps_ns, lines, strict=True)
+        {"labels": labels_text(labels), "entries": rows[start:end]}
+        for labels, start, end in runs
     ]
 
 

@@ -21,7 +21,7 @@ from loki_py.api.context import RECHECK_S, StandingRight
 from loki_py.api.dependencies import Tenant, component
 from loki_py.api.encode import CATEGORIZE_LABELS, encode_json, shown_categories
 from loki_py.api.errors import TEXT_HEADERS, failure_of
-from loki_py.api.legacy import labels_text, legacy_rows
+from loki_py.api.legacy import labels_text, legacy_streams
 from loki_py.api.parameters import LIMIT_DEFAULT, AnyTimes, Limit, LogQl, parse_integer
 from loki_py.api.query import wants_categories
 from loki_py.api.requests import LokiRequest
@@ -227,7 +227,7 @@ def encode_legacy_frame(frame: TailFrame) -> bytes:
     """Return the frame as `/api/prom/tail` sends it."""
     entries = frame.entries
     told = {
-        "streams": [] if entries is None else _legacy_streams(entries),
+        "streams": [] if entries is None else legacy_streams(entries, _runs(entries)),
         "dropped_entries": [
             {
                 "timestamp": print_time(each.timestamp_ns, fraction=True),
@@ -248,14 +248,6 @@ def _streams(entries: TailEntries) -> list[dict[str, Any]]:
     values = list(zip(*columns, strict=True))
     return [
         {"stream": dict(labels), "values": values[start:end]}
-        for labels, start, end in _runs(entries)
-    ]
-
-
-def _legacy_streams(entries: TailEntries) -> list[dict[str, Any]]:
-    rows = legacy_rows(entries.timestamp_ns.tolist(), entries.line.to_pylist())
-    return [
-        {"labels": labels_text(labels), "entries": rows[start:end]}
         for labels, start, end in _runs(entries)
     ]
 

@@ -37,8 +37,10 @@ def parse_tenants(header: str) -> tuple[str, ...]:
     """
     if not header:
         raise TenantInvalid("no org id", status=401)
-    tenants = {_checked(text) for text in header.split(SEPARATOR)}
-    return tuple(sorted(tenants))
+    tenants = [text.partition(":")[0] for text in header.split(SEPARATOR)]
+    for tenant in tenants:
+        check_tenant(tenant)
+    return tuple(sorted(set(tenants)))
 
 
 def parse_tenant(header: str) -> str:
@@ -47,12 +49,6 @@ def parse_tenant(header: str) -> str:
     if len(tenants) > 1:
         raise TenantInvalid("multiple org IDs present")
     return tenants[0]
-
-
-def _checked(text: str) -> str:
-    tenant = text.partition(":")[0]
-    check_tenant(tenant)
-    return tenant
 
 
 @dataclass(slots=True)

@@ -1,4 +1,4 @@
-"""`/`: the page to read logs on, whose files are in `ui/`, and who reads there."""
+"""`/`: the web page, whose files are in `ui/`; `/session`: its login."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -61,8 +61,8 @@ def page_files() -> PageFiles:
         if each.name.rpartition(".")[2] in TYPES
     }
     digest = sha256(b"".join(bodies[name] for name in sorted(bodies))).hexdigest()[:16]
-    # Browsers ask for these at once, not for each when another one needs it; first for
-    # those that show the first lines.
+    # Preloaded, so that browsers need no round trip for each level of imports. The
+    # modules that show the first lines come first.
     modules = "\n".join(
         f'<link rel="modulepreload" href="ui/{digest}/{name}">'
         for name in _needed_by(["reading.js", "app.js"], bodies)

@@ -1,5 +1,6 @@
 """Construct the ruler of a process, and run its queries."""
 
+import asyncio
 from pathlib import Path
 
 from loki_py.app.parts import Brought, Parts
@@ -19,8 +20,8 @@ from loki_py.ruler.store import RuleStore
 from loki_py.ruler.templates import Surroundings
 from loki_py.ruler.trial import RuleTrials, RunCost
 
-SHARED_TIMES_MAX = 16
-"""Evaluations whose ranges are kept for the next rule."""
+SHARED_TIMES_MAX, SHARED_S = 16, 60.0
+"""Evaluations whose ranges are kept for the next rule, and for how long at most."""
 
 _TRIAL_TAGS = {"source": "rule-trial"}
 
@@ -36,7 +37,10 @@ class RuleAnswers:
         self._shared: dict[tuple[str, int], SharedRanges] = {}
 
     async def ask(self, tenant: str, query: str, at_ns: int) -> Data:
-        shared = self._shared.setdefault((tenant, at_ns), SharedRanges())
+        shared = self._shared.get(key := (tenant, at_ns))
+        if shared is None:
+            shared = self._shared[key] = SharedRanges()
+            asyncio.get_running_loop().call_later(SHARED_S, self._shared.pop, key, None)
         while len(self._shared) > SHARED_TIMES_MAX:
             del self._shared[next(iter(self._shared))]
         request = InstantRequest(

@@ -9,17 +9,18 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.api.access import Guard
 from loki_py.api.audit import AuditLog
+from loki_py.api.context import ApiContext
 from loki_py.api.errors import Headers
 from loki_py.api.sites import Sites
 from loki_py.api.tenants import Tenancy
 from loki_py.api.tokens import JwtVerifier, TokenBook
 from loki_py.app.member_settings import is_clustered
 from loki_py.config.schema import Config
-from loki_py.model.values import dataclass
 from loki_py.runtime.certificates import ExpiryWatch, ServerCertificates
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lifecycle import Service
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.metrics import RequestMetrics
 from loki_py.runtime.reloading import Reloader
 
 _PAGES = (
@@ -42,24 +43,6 @@ _log = logger_of("security")
 TLS_HEADERS: Headers = (("strict-transport-security", "max-age=31536000"),)
 
 
-@dataclass(frozen=True, slots=True)
-class Security:
-    """The parts of one process's security.
-
-    Attributes:
-        guard: checks tokens; None if security is off.
-        headers: added to every answer.
-        certificates: None without TLS.
-        services: read key and certificate files again.
-    """
-
-    guard: Guard | None
-    audit: AuditLog
-    headers: Headers
-    certificates: ServerCertificates | None
-    services: Mapping[str, Service]
-
-
 def sites_of(config: Config, address: str) -> Sites:
     """Return which web pages may send requests to a listener.
 
@@ -75,14 +58,19 @@ def sites_of(config: Config, address: str) -> Sites:
     )
 
 
-def security_of(
-    config: Config, tenancy: Tenancy, clock: Clock, registry: CollectorRegistry
-) -> Security:
-    """Return the parts that the settings ask for.
+def api_of(
+    config: Config,
+    clock: Clock,
+    registry: CollectorRegistry,
+    is_running: Callable[[], bool],
+) -> tuple[ApiContext, ServerCertificates | None, Mapping[str, Service]]:
+    """Return what all routes share, our certificates, and what reloads their files.
 
     Raises: ConfigInvalid if a certificate cannot be used.
     """
     settings, tls = config.security, config.server.http_tls_config
+    several = config.querier.takes_several_tenants
+    tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
     for key, why in open_doors(config):
         _log.warning(why, setting=key)
     loads: dict[str, Callable[[], None]] = {}
@@ -111,7 +99,11 @@ def security_of(
             loads, period_ns=settings.reload_ns, registry=registry
         )
     audit = AuditLog(settings.audit_file, clock)
-    return Security(guard, audit, headers, certificates, services)
+    metrics, gzips = RequestMetrics(registry), config.frontend.compress_responses
+    context = ApiContext(
+        tenancy, clock, metrics, is_running, gzips, guard, audit, headers
+    )
+    return context, certificates, services
 
 
 def open_doors(config: Config) -> Iterator[tuple[str, str]]:

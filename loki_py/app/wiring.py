@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 from prometheus_client import CollectorRegistry, Gauge
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from loki_py.api.context import ApiContext, Process, Tenancy
+from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
 from loki_py.api.ring_pages import Rings, RingView
 from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import clustered, is_clustered
 from loki_py.app.parts import Brought, Hooks, Parts, instance_id_of
-from loki_py.app.security import security_of, sites_of
+from loki_py.app.security import api_of, sites_of
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
 from loki_py.model.values import dataclass
@@ -25,7 +25,7 @@ from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.lifecycle import Lifecycle, ReadinessCheck, Service
 from loki_py.runtime.logs import LogLevel
-from loki_py.runtime.metrics import RequestMetrics, log_events_counter, new_registry
+from loki_py.runtime.metrics import log_events_counter, new_registry
 from loki_py.runtime.overrides import FileOverrides
 
 if TYPE_CHECKING:
@@ -111,25 +111,13 @@ def wire(config: Config, log_level: LogLevel) -> Wired:
         registry=registry,
         check=check_retention,
     )
-    several = config.querier.takes_several_tenants
-    tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
-    security = security_of(config, tenancy, clock, registry)
-    context = ApiContext(
-        tenancy,
-        clock,
-        RequestMetrics(registry),
-        lambda: lifecycle.is_running,
-        config.frontend.compress_responses,
-        security.guard,
-        security.audit,
-        security.headers,
+    context, certificates, reloading = api_of(
+        config, clock, registry, lambda: lifecycle.is_running
     )
-    parts = Parts(
-        config, roles, clock, registry, overrides, context, security.certificates
-    )
+    parts = Parts(config, roles, clock, registry, overrides, context, certificates)
     brought = _brought(parts)
-    services = {**security.services, **_shared_services(parts), **brought.services}
-    lifecycle = Lifecycle(services, brought.checks)
+    services = {**reloading, **_shared_services(parts), **brought.services}
+    lifecycle: Lifecycle = Lifecycle(services, brought.checks)
     process = Process(config, version, registry, lifecycle, log_level, parts.flush)
     asked = {**brought.asked, "process": process}
     listener = partial(_listener_of, process, context, asked)
@@ -137,7 +125,7 @@ def wire(config: Config, log_level: LogLevel) -> Wired:
     if config.server.admin_listen_address:
         admin = listener(has - {"page"}, {}, is_first=False)
     app = listener(has, brought.pushes, is_first=True)
-    return Wired(app, lifecycle, security.certificates, admin, "page" in has)
+    return Wired(app, lifecycle, certificates, admin, "page" in has)
 
 
 def _brought(parts: Parts) -> Brought:

@@ -5,6 +5,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from pydantic import SecretStr
+
 from loki_py.client.connection import (
     Connections,
     RequestFailed,
@@ -82,18 +84,14 @@ class Receiver:
 def alertmanager_server(
     url: str, client: AlertmanagerClientConfig, *, tenant: str, timeout_ns: int
 ) -> Server:
-    """Return an Alertmanager as the settings describe it. Reads files.
-
-    Raises: OSError, ValueError.
-    """
+    """Return an Alertmanager's address and credentials, for a `Receiver`."""
     basic = client.basic_auth_username, client.basic_auth_password.get_secret_value()
     return Server(
         url,
         tenant=tenant,
         auth=basic if basic[0] else None,
         headers=_headers_of(
-            client.type,
-            client.credentials.get_secret_value() or _text_of(client.credentials_file),
+            client.type, _secret(client.credentials, client.credentials_file)
         ),
         ca_file=client.tls_ca_path or None,
         certificate=certificate_of(client.tls_cert_path, client.tls_key_path),
@@ -106,17 +104,11 @@ def alertmanager_server(
 def remote_write_server(
     client: RemoteWriteClientConfig, *, tenant: str | None
 ) -> Server:
-    """Return a receiver of series as the settings describe it. Reads files.
-
-    Args:
-        tenant: None if requests do not name it.
-
-    Raises: OSError, ValueError.
-    """
+    """Return the same for remote writes; `tenant` is None if requests name none."""
     basic, auth = client.basic_auth, client.authorization
-    password = basic.password.get_secret_value() or _text_of(basic.password_file)
-    token = client.bearer_token.get_secret_value() or _text_of(client.bearer_token_file)
-    credentials = auth.credentials.get_secret_value() or _text_of(auth.credentials_file)
+    password = _secret(basic.password, basic.password_file)
+    token = _secret(client.bearer_token, client.bearer_token_file)
+    credentials = _secret(auth.credentials, auth.credentials_file)
     own = {
         name: value
         for name, value in client.headers.items()
@@ -147,9 +139,9 @@ def _headers_of(kind: str, credentials: str) -> Mapping[str, str]:
     return headers
 
 
-def _text_of(path: str) -> str:
-    """Return what a file with a secret holds, "" for no file."""
-    return Path(path).read_text().strip() if path else ""
+def _secret(given: SecretStr, path: str) -> str:
+    """Return a secret from the settings, or else from its file; "" if there is none."""
+    return given.get_secret_value() or (Path(path).read_text().strip() if path else "")
 
 
 LOOKUP_S_MAX = 5.0

@@ -40,17 +40,18 @@ def check_steps(steps: Sequence[RelabelConfig]) -> None:
 def _take(step: RelabelConfig, labels: dict[str, str]) -> bool:
     """Take one step; return whether the labels are kept."""
     text = step.separator.join(labels.get(name, "") for name in step.source_labels)
+    matches = _compiled(step.regex).fullmatch
     match step.action:
-        case "keep":
-            return _matched(step, text) is not None
-        case "drop":
-            return _matched(step, text) is None
-        case "keepequal":
-            return text == labels.get(step.target_label, "")
-        case "dropequal":
-            return text != labels.get(step.target_label, "")
+        case "keep" | "drop":
+            return bool(matches(text)) == (step.action == "keep")
+        case "keepequal" | "dropequal":
+            is_equal = text == labels.get(step.target_label, "")
+            return is_equal == (step.action == "keepequal")
         case "replace":
-            _replace(step, text, labels)
+            found = matches(text)
+            name = with_groups(step.target_label, found) if found else ""
+            if NAME_PATTERN.fullmatch(name):
+                labels[name] = with_groups(step.replacement, found)
         case "lowercase":
             labels[step.target_label] = text.lower()
         case "uppercase":
@@ -66,26 +67,13 @@ def _take(step: RelabelConfig, labels: dict[str, str]) -> bool:
 
 def _take_names(step: RelabelConfig, labels: dict[str, str]) -> None:
     """Take a step that looks at the names of labels."""
-    matched = {name: _matched(step, name) for name in labels}
-    for name, found in matched.items():
+    for name in list(labels):
+        found = _compiled(step.regex).fullmatch(name)
         if step.action == "labelmap":
             if found is not None:
                 labels[with_groups(step.replacement, found)] = labels[name]
         elif (found is not None) == (step.action == "labeldrop"):
             del labels[name]
-
-
-def _replace(step: RelabelConfig, text: str, labels: dict[str, str]) -> None:
-    found = _matched(step, text)
-    if found is None:
-        return
-    name = with_groups(step.target_label, found)
-    if NAME_PATTERN.fullmatch(name):
-        labels[name] = with_groups(step.replacement, found)
-
-
-def _matched(step: RelabelConfig, text: str) -> "re2._Match | None":
-    return _compiled(step.regex).fullmatch(text)
 
 
 @lru_cache(maxsize=_REGEXPS_MAX)

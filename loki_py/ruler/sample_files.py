@@ -95,15 +95,12 @@ class SampleFiles:
                 left.rename(self._closed_path(int(left.stem), count, newest_ms))
             else:
                 left.unlink()
-        found = []
-        for path in self._folder.iterdir():
-            name = _CLOSED.fullmatch(path.name)
-            if name:
-                number, count, newest_ms = map(int, name.groups())
-                size = path.stat().st_size
-                found.append((number, Closed(path, count, newest_ms, size)))
-        found.sort(key=lambda each: each[0])
-        self.closed = deque(closed for _, closed in found)
+        names = [_CLOSED.fullmatch(path.name) for path in self._folder.iterdir()]
+        found = sorted(tuple(map(int, name.groups())) for name in names if name)
+        paths = ((self._closed_path(*each), each) for each in found)
+        self.closed = deque(
+            Closed(p, n, ms, p.stat().st_size) for p, (_, n, ms) in paths
+        )
         self._closed_bytes = sum(each.size for each in self.closed)
         self._number = found[-1][0] if found else 0
 
@@ -162,7 +159,7 @@ class SampleFiles:
 def read_parts(path: Path) -> Sequence[Part]:
     """Return the samples of a file; what is damaged is logged and left out.
 
-    A torn end is no damage: its samples were not kept yet when the process was killed.
+    A torn end is not logged: the process was killed before that write returned.
     """
     parts = []
     for item in iter_frames_or_damage(path.read_bytes(), seed=0):

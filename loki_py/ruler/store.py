@@ -128,7 +128,7 @@ VERSIONS_KEPT = 5
 """Of each group, the newest one included."""
 
 READS_MAX = 10
-"""How often a group is looked for that changes while it is read."""
+"""Attempts to read a group that is replaced between listing and reading."""
 
 _HASH_CHARS = 32
 
@@ -147,8 +147,6 @@ def newest_of(keys: Iterable[str]) -> Mapping[str, str]:
 
 
 class StoredGroup(msgspec.Struct, frozen=True, kw_only=True):
-    """An object in the store."""
-
     namespace: str
     group: RuleGroup
     version: int = VERSION
@@ -171,7 +169,9 @@ class RuleStore:
 
     def tenants(self) -> Sequence[str]:
         """Return all tenants, including those that have logs but no groups."""
-        stored = map(unquote, self._store.folders(""))
+        stored = set(map(unquote, self._store.folders("")))
+        for gone in self._read.keys() - stored:
+            self._read.pop(gone, None)
         return sorted({*stored, *self._files.tenants()})
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:

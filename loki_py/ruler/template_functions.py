@@ -44,45 +44,31 @@ def _shown(number: float) -> str:
     return f"{number:.4g}" if math.isfinite(number) else print_float(number)
 
 
-def _scaled(number: float, prefixes: str, factor: float) -> tuple[float, str]:
+def _scaled(number: float, factor: int = 1000, suffix: str = "") -> str:
     """Return a number with the first prefix that brings it near 1, if one does."""
-    used = ""
-    for prefix in prefixes:
-        if (abs(number) < factor) if factor > 1 else (abs(number) >= 1):
-            break
-        used = prefix
-        number /= factor
-    return number, used
-
-
-def _humanized(value: Value) -> str:
-    number = _number(value)
     if number == 0 or not math.isfinite(number):
         return _shown(number)
-    if abs(number) >= 1:
-        scaled, prefix = _scaled(number, _LARGE, 1000)
-    else:
-        scaled, prefix = _scaled(number, _SMALL, 1 / 1000)
-    return _shown(scaled) + prefix
+    prefixes, step = (_LARGE, factor) if abs(number) >= 1 else (_SMALL, 1 / factor)
+    used = ""
+    for prefix in prefixes:
+        if (abs(number) < factor) if step > 1 else (abs(number) >= 1):
+            break
+        used = prefix + suffix
+        number /= step
+    return _shown(number) + used
 
 
 def _humanized_1024(value: Value) -> str:
     number = _number(value)
-    if abs(number) <= 1 or not math.isfinite(number):
-        return _shown(number)
-    scaled, prefix = _scaled(number, "kMGTPEZY", 1024)
-    return f"{_shown(scaled)}{prefix}i" if prefix else _shown(scaled)
+    return _scaled(number, 1024, "i") if abs(number) > 1 else _shown(number)
 
 
 def _humanized_duration(value: Value) -> str:
     number = _number(value)
     if not math.isfinite(number):
         return _shown(number)
-    if 0 < abs(number) < 1:
-        scaled, prefix = _scaled(number, _SMALL, 1 / 1000)
-        return f"{_shown(scaled)}{prefix}s"
     if abs(number) < 60:
-        return f"{_shown(number)}s"
+        return f"{_scaled(number)}s"
     minutes, seconds = divmod(int(abs(number)), 60)
     hours, minutes = divmod(minutes, 60)
     days, hours = divmod(hours, 24)
@@ -174,7 +160,7 @@ ALERT_FUNCTIONS = {
         "a", lambda one: _of_sample(one, "Labels").get("__value__", "")
     ),
     "sortByLabel": Signature("sa", _sorted_by),
-    "humanize": Signature("a", _humanized),
+    "humanize": Signature("a", lambda value: _scaled(_number(value))),
     "humanize1024": Signature("a", _humanized_1024),
     "humanizeDuration": Signature("a", _humanized_duration),
     "humanizePercentage": Signature("a", lambda v: f"{_shown(_number(v) * 100)}%"),

@@ -47,23 +47,17 @@ def _faults_of(rule: Rule, group: str) -> Iterator[str]:
         kind = "record" if rule.record else "alert"
         where = f"for {kind} '{rule.name}' in group '{group}'"
         yield f"could not parse expression {where}: {error}"
-    if rule.record:
-        yield from _record_faults_of(rule)
+    if rule.record and (rule.annotations or rule.for_ns):
+        key = "annotations" if rule.annotations else "for"
+        yield f"invalid field '{key}' in recording rule"
     yield from _name_faults_of(rule)
     if rule.alert:
         yield from _template_faults_of(rule)
 
 
-def _record_faults_of(rule: Rule) -> Iterator[str]:
-    if rule.annotations:
-        yield "invalid field 'annotations' in recording rule"
-    if rule.for_ns:
-        yield "invalid field 'for' in recording rule"
-    if not _SERIES_NAME.fullmatch(rule.record):
-        yield f"invalid recording rule name: {rule.record}"
-
-
 def _name_faults_of(rule: Rule) -> Iterator[str]:
+    if rule.record and not _SERIES_NAME.fullmatch(rule.record):
+        yield f"invalid recording rule name: {rule.record}"
     for name in rule.labels:
         if not NAME_PATTERN.fullmatch(name) or name == "__name__":
             yield f"invalid label name: {name}"
@@ -89,12 +83,11 @@ def check_counts(group: RuleGroup, limits: Limits, *, groups_count: int) -> None
 
     Raises: ValidationFailed.
     """
-    _check_count("rules per rule group", len(group.rules), limits.rules_per_group_max)
-    _check_count("rule groups", groups_count, limits.rule_groups_max)
-
-
-def _check_count(what: str, count: int, limit: int) -> None:
-    if 0 < limit < count:
-        raise ValidationFailed(
-            f"per-user {what} limit (limit: {limit} actual: {count}) exceeded"
-        )
+    for what, count, limit in (
+        ("rules per rule group", len(group.rules), limits.rules_per_group_max),
+        ("rule groups", groups_count, limits.rule_groups_max),
+    ):
+        if 0 < limit < count:
+            raise ValidationFailed(
+                f"per-user {what} limit (limit: {limit} actual: {count}) exceeded"
+            )

@@ -137,3 +137,14 @@ def test_other_versions_and_damaged_groups_are_refused():
     for bad in (whole[:-1], b"[]", whole[:-1] + b',"version":2}'):
         with pytest.raises(CorruptData):
             decode_group(bad)
+
+
+def test_groups_that_another_process_deleted_with_their_tenant_are_not_kept():
+    objects = MemoryStore()
+    ours, other = RuleStore(objects), RuleStore(objects)
+    other.put("t", "ns", RuleGroup("g"), now_ns=1)
+    assert ours.groups("t")
+    other.delete("t", "ns", "g")
+
+    assert ours.tenants() == []
+    assert ours._read == {}

@@ -2,35 +2,8 @@
 
 import re
 from collections.abc import Iterator
-from enum import Enum
 
 from loki_py.model.values import dataclass
-
-
-class Kind(Enum):
-    TEXT = "text"
-    LEFT = "{{"
-    RIGHT = "}}"
-    SPACE = "space"
-    IDENTIFIER = "identifier"
-    KEYWORD = "keyword"
-    FIELD = "field"
-    VARIABLE = "variable"
-    DOT = "."
-    NIL = "nil"
-    BOOL = "bool"
-    NUMBER = "number"
-    CHAR_CONSTANT = "char constant"
-    STRING = "string"
-    PIPE = "|"
-    DECLARE = ":="
-    ASSIGN = "="
-    LEFT_PARENTHESIS = "("
-    RIGHT_PARENTHESIS = ")"
-    CHAR = "char"
-    ERROR = "error"
-    END = "EOF"
-
 
 KEYWORDS = frozenset(
     {
@@ -45,21 +18,23 @@ class Item:
     """One item.
 
     Attributes:
-        text: as written; for an ERROR what is wrong.
+        kind: a group of `_INSIDE`; `text`, `keyword`, `bool`, `nil`, `error`, `EOF`; or
+            the item itself if it is punctuation.
+        text: as written; for an error what is wrong.
         at: offset in the source.
         line: from 1.
     """
 
-    kind: Kind
+    kind: str
     text: str
     at: int
     line: int
 
     def __str__(self) -> str:
         """As parse errors show it."""
-        if self.kind is Kind.END:
+        if self.kind == "EOF":
             return "EOF"
-        if self.kind is Kind.KEYWORD:
+        if self.kind == "keyword":
             return f"<{self.text}>"
         from_quote = self.text.replace("\\", "\\\\").replace('"', '\\"')
         if len(self.text) > 10:
@@ -75,22 +50,17 @@ _RIGHT = re.compile(r"\}\}|[ \t\r\n]-\}\}[ \t\r\n]*")
 # What may stand in an action, by kind. A blank before `-}}` belongs to that.
 _INSIDE = re.compile(
     r"""
-    (?P<SPACE>[ \t\r\n]+?(?=[ \t\r\n]-\}\})|[ \t\r\n]+)
-  | (?P<DECLARE>:=)
-  | (?P<ASSIGN>=)
-  | (?P<PIPE>\|)
-  | (?P<LEFT_PARENTHESIS>\()
-  | (?P<RIGHT_PARENTHESIS>\))
-  | (?P<STRING>"(?:[^"\\\n]|\\[^\n])*"|`[^`]*`)
-  | (?P<CHAR_CONSTANT>'(?:[^'\\\n]|\\[^\n])*')
-  | (?P<VARIABLE>\$\w*)
-  | (?P<FIELD>\.(?!\d)\w*)
-  | (?P<NUMBER>(?=[+\-.\d])[+-]?(?:
+    (?P<space>[ \t\r\n]+?(?=[ \t\r\n]-\}\})|[ \t\r\n]+)
+  | (?P<string>"(?:[^"\\\n]|\\[^\n])*"|`[^`]*`)
+  | (?P<char_constant>'(?:[^'\\\n]|\\[^\n])*')
+  | (?P<variable>\$\w*)
+  | (?P<field>\.(?!\d)\w*)
+  | (?P<number>(?=[+\-.\d])[+-]?(?:
         0[xX][0-9a-fA-F_]*(?:\.[0-9a-fA-F_]*)?(?:[pP][+-]?[0-9_]+)?
       | 0[oO][0-7_]* | 0[bB][01_]*
       | [0-9_]*(?:\.[0-9_]*)?(?:[eE][+-]?[0-9_]+)?)i?)
-  | (?P<IDENTIFIER>\w+)
-  | (?P<CHAR>[!-~])
+  | (?P<identifier>\w+)
+  | (?::=|[!-~])
     """,
     re.VERBOSE,
 )
@@ -102,9 +72,9 @@ _UNCLOSED = {
 }
 """Errors for characters that are valid only as the beginning of a longer item."""
 
-_WORDS = {"true": Kind.BOOL, "false": Kind.BOOL, "nil": Kind.NIL}
-_WORDS |= dict.fromkeys(KEYWORDS, Kind.KEYWORD)
-_NAMES = {Kind.VARIABLE, Kind.FIELD, Kind.IDENTIFIER}
+_WORDS = {"true": "bool", "false": "bool", "nil": "nil"}
+_WORDS |= dict.fromkeys(KEYWORDS, "keyword")
+_NAMES = {"variable", "field", "identifier"}
 _NAME_END = re.compile(r"[ \t\r\n.,|:()]|\}\}|\Z")
 """What may follow a name."""
 
@@ -121,7 +91,7 @@ class Lexer:
         self._depth = 0
 
     def items(self) -> Iterator[Item]:
-        """Yield the items, END last; an ERROR item ends them early."""
+        """Yield the items, `EOF` last; an `error` ends them early."""
         source = self._source
         try:
             while left := _LEFT.search(source, self._at):
@@ -129,21 +99,21 @@ class Lexer:
                 text = source[self._at : left.start()]
                 end = self._at + len(text.rstrip(_BLANKS) if trims else text)
                 if end > self._at:
-                    yield self._item(Kind.TEXT, end)
+                    yield self._item("text", end)
                 self._move(left.start())
                 if is_comment:
                     self._skip_comment(left.end() - 2)
                     continue
-                yield self._item(Kind.LEFT, self._at + 2)
+                yield self._item("{{", self._at + 2)
                 self._move(left.end())
                 yield from self._action()
             if self._at < len(source):
-                yield self._item(Kind.TEXT, len(source))
-            yield self._item(Kind.END, self._at)
+                yield self._item("text", len(source))
+            yield self._item("EOF", self._at)
         except _Wrong as wrong:
-            yield Item(Kind.ERROR, str(wrong), self._at, self._line)
+            yield Item("error", str(wrong), self._at, self._line)
 
-    def _item(self, kind: Kind, end: int) -> Item:
+    def _item(self, kind: str, end: int) -> Item:
         item = Item(kind, self._source[self._at : end], self._at, self._line)
         self._move(end)
         return item
@@ -169,7 +139,7 @@ class Lexer:
             yield self._inside()
         if self._depth:
             raise _Wrong("unclosed left paren")
-        yield Item(Kind.RIGHT, "}}", self._at, self._line)
+        yield Item("}}", "}}", self._at, self._line)
         self._move(right.end())
 
     def _inside(self) -> Item:
@@ -178,23 +148,23 @@ class Lexer:
         if found is None:
             raise _Wrong(f"unrecognized character in action: {_code(source[at])}")
         text, end = found.group(), found.end()
-        kind = Kind[found.lastgroup or ""]
+        kind = found.lastgroup or text
         after = source[end : end + 1]
-        if kind is Kind.CHAR and text in _UNCLOSED:
+        if kind in _UNCLOSED:
             raise _Wrong(_UNCLOSED[text])
-        if kind is Kind.LEFT_PARENTHESIS:
+        if kind == "(":
             self._depth += 1
-        if kind is Kind.RIGHT_PARENTHESIS:
+        if kind == ")":
             if not self._depth:
                 raise _Wrong("unexpected right paren")
             self._depth -= 1
-        if kind is Kind.NUMBER and (after == "_" or after.isalnum()):
+        if kind == "number" and (after == "_" or after.isalnum()):
             raise _Wrong(f'bad number syntax: "{text}{after}"')
         if kind in _NAMES and not _NAME_END.match(source, end):
             raise _Wrong(f"bad character {_code(after)}")
-        if kind is Kind.IDENTIFIER:
+        if kind == "identifier":
             kind = _WORDS.get(text, kind)
-        return self._item(Kind.DOT if text == "." else kind, end)
+        return self._item("." if text == "." else kind, end)
 
 
 def _code(char: str) -> str:

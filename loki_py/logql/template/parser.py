@@ -7,14 +7,14 @@ from contextlib import suppress
 from loki_py.logql.literals import QUOTED_PREFIX, TextInvalid, parse_float, unquote
 from loki_py.logql.template import nodes
 from loki_py.logql.template.errors import TemplateInvalid
-from loki_py.logql.template.lexer import Item, Kind, Lexer
+from loki_py.logql.template.lexer import Item, Lexer
 
 DEPTH_MAX = 60
 """How deep parentheses and control structures may nest."""
 
 _OPERANDS = {
-    Kind.BOOL, Kind.CHAR_CONSTANT, Kind.DOT, Kind.FIELD, Kind.IDENTIFIER, Kind.NUMBER,
-    Kind.NIL, Kind.STRING, Kind.VARIABLE, Kind.LEFT_PARENTHESIS,
+    "bool", "char_constant", ".", "field", "identifier", "number",
+    "nil", "string", "variable", "(",
 }  # fmt: skip
 _BLOCK_ENDS = {"end", "else"}
 
@@ -34,7 +34,7 @@ class _Parser:
         self._functions = functions
         self._items: Iterator[Item] = Lexer(source).items()
         self._ahead: list[Item] = []
-        self._last = Item(Kind.END, "", 0, 1)
+        self._last = Item("EOF", "", 0, 1)
         self._variables = ["$"]
         self._ranges = 0
         self._depth = 0
@@ -57,7 +57,7 @@ class _Parser:
 
     def _next_solid(self) -> Item:
         item = self._next()
-        while item.kind is Kind.SPACE:
+        while item.kind == "space":
             item = self._next()
         return item
 
@@ -70,13 +70,13 @@ class _Parser:
         return TemplateInvalid(f"template: {self._name}:{self._last.line}: {message}")
 
     def _unexpected(self, item: Item, where: str) -> TemplateInvalid:
-        if item.kind is Kind.ERROR:
+        if item.kind == "error":
             return self._wrong(item.text)
         return self._wrong(f"unexpected {item} in {where}")
 
-    def _expect(self, kind: Kind, where: str) -> Item:
+    def _expect(self, kind: str, where: str) -> Item:
         item = self._next_solid()
-        if item.kind is not kind:
+        if item.kind != kind:
             raise self._unexpected(item, where)
         return item
 
@@ -90,16 +90,16 @@ class _Parser:
     def _list(self) -> tuple[tuple[nodes.Node, ...], Item | None]:
         """Return nodes up to the source's end, or up to `end` or `else`."""
         found: list[nodes.Node] = []
-        while (item := self._next()).kind is not Kind.END:
-            if item.kind is Kind.TEXT:
+        while (item := self._next()).kind != "EOF":
+            if item.kind == "text":
                 found.append(nodes.Text(item.text))
                 continue
-            if item.kind is not Kind.LEFT:
+            if item.kind != "{{":
                 raise self._unexpected(item, "input")
             word = self._next_solid()
-            if word.kind is Kind.KEYWORD and word.text in _BLOCK_ENDS:
+            if word.text in _BLOCK_ENDS:
                 return tuple(found), word
-            if word.kind is Kind.KEYWORD:
+            if word.kind == "keyword":
                 node = self._keyword(word)
                 found.extend([] if node is None else [node])
             else:
@@ -117,7 +117,7 @@ class _Parser:
         if word.text in {"if", "with", "range"}:
             return self._control(word.text)
         if word.text in {"break", "continue"}:
-            self._expect(Kind.RIGHT, f"{{{{{word.text}}}}}")
+            self._expect("}}", f"{{{{{word.text}}}}}")
             if not self._ranges:
                 raise self._wrong(f"{{{{{word.text}}}}} outside {{{{range}}}}")
             return nodes.Jump(word.text)
@@ -125,7 +125,7 @@ class _Parser:
             if self._depth:
                 raise self._unexpected(word, "command")
             name = self._template_name("define clause")
-            self._expect(Kind.RIGHT, "define clause")
+            self._expect("}}", "define clause")
             self._definitions[name] = self._defined("define clause")
             return None
         name = self._template_name(f"{word.text} clause")
@@ -133,13 +133,13 @@ class _Parser:
             pipe = self._pipeline("block clause")
             self._definitions[name] = self._defined("block clause")
             return nodes.Call(word.at, name, pipe)
-        if self._peek_solid().kind is Kind.RIGHT:
+        if self._peek_solid().kind == "}}":
             self._next_solid()
             return nodes.Call(word.at, name)
         return nodes.Call(word.at, name, self._pipeline("template clause"))
 
     def _template_name(self, where: str) -> str:
-        return self._string(self._expect(Kind.STRING, where))
+        return self._string(self._expect("string", where))
 
     def _defined(self, where: str) -> tuple[nodes.Node, ...]:
         variables, self._variables = self._variables, ["$"]
@@ -149,7 +149,7 @@ class _Parser:
         self._variables = variables
         if end.text != "end":
             raise self._wrong(f"unexpected {{{{else}}}} in {where}")
-        self._expect(Kind.RIGHT, "end")
+        self._expect("}}", "end")
         return body
 
     def _control(self, kind: str) -> nodes.Branch:
@@ -163,32 +163,32 @@ class _Parser:
         if end.text == "else":
             otherwise = self._otherwise(kind)
         else:
-            self._expect(Kind.RIGHT, "end")
+            self._expect("}}", "end")
         del self._variables[known:]
         self._depth -= 1
         return nodes.Branch(kind, pipe, body, otherwise)
 
     def _otherwise(self, kind: str) -> tuple[nodes.Node, ...]:
         word = self._next_solid()
-        if word.kind is Kind.KEYWORD and word.text == kind and kind in {"if", "with"}:
+        if word.text == kind and kind in {"if", "with"}:
             # `else if` shares the `end` of the whole.
             return (self._control(kind),)
-        if word.kind is not Kind.RIGHT:
+        if word.kind != "}}":
             raise self._unexpected(word, "else")
         body, end = self._block()
         if end.text != "end":
             raise self._wrong(f"expected end; found {{{{{end.text}}}}}")
-        self._expect(Kind.RIGHT, "end")
+        self._expect("}}", "end")
         return body
 
     # Pipelines.
 
-    def _pipeline(self, where: str, end: Kind = Kind.RIGHT) -> nodes.Pipe:
+    def _pipeline(self, where: str, end: str = "}}") -> nodes.Pipe:
         self._deeper()
         at = self._peek_solid().at
         variables, assigns = self._declarations(where)
         commands: list[nodes.Command] = []
-        while (item := self._next_solid()).kind is not end:
+        while (item := self._next_solid()).kind != end:
             if item.kind not in _OPERANDS:
                 raise self._unexpected(item, where)
             self._back(item)
@@ -207,15 +207,15 @@ class _Parser:
         names: list[str] = []
         while True:
             variable = self._peek_solid()
-            if variable.kind is not Kind.VARIABLE:
+            if variable.kind != "variable":
                 return tuple(names), False
             self._next_solid()
             after = self._next()
-            solid = after if after.kind is not Kind.SPACE else self._next_solid()
-            if solid.kind in {Kind.ASSIGN, Kind.DECLARE}:
+            solid = after if after.kind != "space" else self._next_solid()
+            if solid.kind in {"=", ":="}:
                 names.append(variable.text)
-                return tuple(names), solid.kind is Kind.ASSIGN
-            if solid.kind is not Kind.CHAR or solid.text != ",":
+                return tuple(names), solid.kind == "="
+            if solid.kind != ",":
                 self._back(solid)
                 if after is not solid:
                     self._back(after)
@@ -224,7 +224,7 @@ class _Parser:
             names.append(variable.text)
             if where != "range" or len(names) > 1:
                 raise self._wrong(f"too many declarations in {where}")
-            if self._peek_solid().kind is not Kind.VARIABLE:
+            if self._peek_solid().kind != "variable":
                 raise self._wrong("range can only initialize variables")
 
     def _command(self) -> nodes.Command:
@@ -235,11 +235,11 @@ class _Parser:
             if operand is not None:
                 operands.append(operand)
             item = self._next()
-            if item.kind is Kind.SPACE:
+            if item.kind == "space":
                 continue
-            if item.kind in {Kind.RIGHT, Kind.RIGHT_PARENTHESIS}:
+            if item.kind in {"}}", ")"}:
                 self._back(item)
-            elif item.kind is not Kind.PIPE:
+            elif item.kind != "|":
                 raise self._unexpected(item, "operand")
             break
         if not operands:
@@ -251,7 +251,7 @@ class _Parser:
         if operand is None:
             return None
         fields: list[Item] = []
-        while (item := self._next()).kind is Kind.FIELD:
+        while (item := self._next()).kind == "field":
             fields.append(item)
         self._back(item)
         if not fields:
@@ -267,30 +267,29 @@ class _Parser:
     def _term(self) -> nodes.Operand | None:  # noqa: C901 - one case a kind of item
         item = self._next_solid()
         match item.kind:
-            case Kind.IDENTIFIER:
+            case "identifier":
                 if item.text not in self._functions:
                     raise self._wrong(f'function "{item.text}" not defined')
                 return nodes.Function(item.at, item.text)
-            case Kind.DOT:
+            case ".":
                 return nodes.Variable(item.at, ".")
-            case Kind.NIL:
+            case "nil":
                 return nodes.Constant(item.at, "nil", None)
-            case Kind.VARIABLE:
+            case "variable":
                 if item.text not in self._variables:
                     raise self._wrong(f'undefined variable "{item.text}"')
                 return nodes.Variable(item.at, item.text)
-            case Kind.FIELD:
-                return nodes.Path(
-                    item.at, nodes.Variable(item.at, "."), (item.text[1:],)
-                )
-            case Kind.BOOL:
+            case "field":
+                dot = nodes.Variable(item.at, ".")
+                return nodes.Path(item.at, dot, (item.text[1:],))
+            case "bool":
                 return nodes.Constant(item.at, item.text, item.text == "true")
-            case Kind.NUMBER | Kind.CHAR_CONSTANT:
+            case "number" | "char_constant":
                 return self._number(item)
-            case Kind.STRING:
+            case "string":
                 return nodes.Constant(item.at, item.text, self._string(item))
-            case Kind.LEFT_PARENTHESIS:
-                return self._pipeline("parenthesized pipeline", Kind.RIGHT_PARENTHESIS)
+            case "(":
+                return self._pipeline("parenthesized pipeline", ")")
             case _:
                 self._back(item)
                 return None
@@ -308,7 +307,7 @@ class _Parser:
 
     def _number(self, item: Item) -> nodes.Constant:
         at, text = item.at, item.text
-        if item.kind is Kind.CHAR_CONSTANT:
+        if item.kind == "char_constant":
             with suppress(TextInvalid):
                 if len(char := unquote(text)) == 1:
                     return nodes.Constant(at, text, ord(char), ord(char), ord(char))
@@ -325,6 +324,6 @@ class _Parser:
 
 def _is_plain(operand: nodes.Operand) -> bool:
     """Return whether an operand is a constant or `.`."""
-    return isinstance(operand, nodes.Constant) or operand == nodes.Variable(
-        operand.at, "."
+    return isinstance(operand, nodes.Constant) or (
+        isinstance(operand, nodes.Variable) and operand.name == "."
     )
