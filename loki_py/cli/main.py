@@ -186,6 +186,9 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "version": version,
 }
 
+GROUPS = ["delete", "inspect", "index", "rules"]
+"""Commands with subcommands; each is the `app` of its module `…_commands`."""
+
 
 def command_line(name: str = "") -> typer.Typer:
     """Return the command line.
@@ -201,24 +204,19 @@ def command_line(name: str = "") -> typer.Typer:
         pretty_exceptions_enable=False,
         context_settings={"help_option_names": ["-h", "--help"]},
     )
-    if name not in COMMANDS:
-        _add_client_commands(app, name)
+    groups = [name] if name in GROUPS else []
+    if name not in COMMANDS and not groups:
+        from loki_py.cli import client_commands, options  # noqa: PLC0415
+
+        commands = client_commands.COMMANDS
+        for each in [name] if name in commands else commands:
+            app.command(each)(options.expanded(commands[each]))
+        groups = [] if name in commands else GROUPS
+    for each in groups:
+        app.add_typer(import_module(f"loki_py.cli.{each}_commands").app, name=each)
     for each, command in COMMANDS.items():
         app.command(each)(command)
     return app
-
-
-def _add_client_commands(app: typer.Typer, name: str) -> None:
-    from loki_py.cli import client_commands  # noqa: PLC0415  # see `command_line`
-    from loki_py.cli.options import expanded  # noqa: PLC0415
-
-    commands = client_commands.COMMANDS
-    for each in [name] if name in commands else commands:
-        app.command(each)(expanded(commands[each]))
-    if name not in commands:
-        for group in ("delete", "inspect", "index", "rules"):
-            module = import_module(f"loki_py.cli.{group}_commands")
-            app.add_typer(module.app, name=group)
 
 
 def speak_utf8() -> None:

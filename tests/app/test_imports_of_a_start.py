@@ -62,6 +62,8 @@ def test_plain_server_starts_without_what_others_need():
     ("name", "without"),
     [
         ("serve", {"http", "loki_py.client", "loki_py.cli.options", "pydantic"}),
+        ("delete", {"loki_py.cli.client_commands", "yaml", "numpy"}),
+        ("rules", {"loki_py.cli.client_commands", "pydantic", "numpy"}),
         ("query", {"loki_py.cli.delete_commands", "loki_py.config.schema", "numpy"}),
     ],
 )
