@@ -25,7 +25,7 @@ NOT_CHECKED = "not checked"
 def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
     """Yield the pack itself, its row groups, then its chunks.
 
-    Raises: CorruptData where header or footer are not a pack's.
+    Raises: CorruptData if header or footer are not a pack's.
     """
     footer = PackFooter.decode(buffer, object_bytes=len(buffer))
     yield {
@@ -47,7 +47,7 @@ def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
 def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
     """Yield the file itself, its tenants, its blocks, then its streams.
 
-    Raises: CorruptData where header, footer or trailer are not a block file's.
+    Raises: CorruptData if header, footer or trailer are not a block file's.
     """
     file = BlockFile(buffer)
     yield {

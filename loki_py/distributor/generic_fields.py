@@ -33,7 +33,7 @@ class GenericFields:
         self._parsers_of = lru_cache(maxsize=64)(_new_parsers)
 
     def with_fields(self, batch: EntryBatch, wanted: Fields) -> EntryBatch:
-        """Return the batch with the fields, where entries do not have them already.
+        """Return the batch with the fields, if entries do not have them already.
 
         Args:
             wanted: the names of metadata, and for each its sources in order.

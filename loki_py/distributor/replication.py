@@ -1,6 +1,6 @@
 """Which instances get which streams of a push, and when it is decided.
 
-Pure: the service sends, and brings the answers.
+Pure: `replicated` sends the parts and passes the answers in.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,11 +50,7 @@ class Routes:
 
 
 def route(batch: EntryBatch, tokens: Tokens, table: ReplicaTable) -> Routes:
-    """Return what goes where.
-
-    Args:
-        tokens: uint32 by position in `batch.streams`.
-    """
+    """Divide a batch among its owners; `tokens` has one for each of its `streams`."""
     assert len(tokens) == len(batch.streams)
     present = np.zeros(len(tokens), np.bool_)
     present[batch.stream] = True

@@ -7,8 +7,8 @@ Format (docs/formats/README.md):
 
 `length` counts the payload without the zeros. `payload_crc` is the CRC-32C of
 payload and zeros. `header_crc` is the CRC-32C of the 12 bytes before it,
-continued from `seed`, a number of the file's own: a frame of another file, or
-bytes of a log line that look like a frame, are no frame here.
+continued from `seed`, which differs from file to file. So neither a frame of another
+file nor a log line that looks like a frame passes as one.
 
 Because the header has a checksum of its own, a reader that meets a changed
 payload knows where the next frame starts, and one that meets a changed header
@@ -37,7 +37,7 @@ FRAME_PAYLOAD_BYTES_MAX = 256 << 20
 """No payload is longer; a length beyond it is refused before it is used."""
 
 FRAME_KIND_MIN = 1
-"""Kind 0 is never used, so that zeros are no frame."""
+"""Kind 0 is never used, so that zeros cannot pass as a frame."""
 
 FRAME_KIND_MAX = 255
 
@@ -64,14 +64,14 @@ class Frame(NamedTuple):
 
 
 class Damaged(NamedTuple):
-    """Bytes that are no good frame, between good ones or at the end.
+    """Bytes that are not a valid frame, between valid ones or at the end.
 
     Attributes:
         offset: where they start.
         end: where the next good frame, or the end of the bytes, is.
         reason: what is wrong, with numbers.
-        torn: the bytes end inside the frame or are all zeros: what a write
-            leaves that was cut off, and nothing follows.
+        torn: the bytes end inside the frame or are all zeros, as after an interrupted
+            write; no frame follows.
     """
 
     offset: int

@@ -32,13 +32,7 @@ _FOOTER_END = struct.Struct("<I4s")
 
 
 def with_check(parquet: "pa.Buffer", *, magic: bytes, what: str) -> bytes:
-    """Return the file with its check before the footer.
-
-    Args:
-        parquet: a Parquet file without one.
-        magic: eight bytes, the kind of file.
-        what: the kind of file, in words.
-    """
+    """Insert the check; `magic` marks the kind of file, `what` names it in errors."""
     start = _footer_start(parquet, what)
     head, footer = parquet.slice(0, start), parquet.slice(start)
     crc = crc32c(footer, seed=crc32c(head))

@@ -17,7 +17,7 @@ Row: TypeAlias = Mapping[str, Any]
 def index_rows(buffer: "pa.Buffer") -> Iterator[Row]:
     """Yield the file itself, the files it replaces, its packs, then its chunks.
 
-    Raises: CorruptData where the bytes are not a whole index file.
+    Raises: CorruptData if the bytes are not a whole index file.
     """
     file = decode_index_file(buffer)
     yield {

@@ -47,8 +47,8 @@ class Field:
     """One field of a sample.
 
     Attributes:
-        kind: what its last value looks like.
-        parsers: what found it; none for structured metadata.
+        kind: the type of its last value.
+        parsers: the parsers that found it; none for structured metadata.
         values: each distinct one, in the order seen.
         json_path: where in a JSON line it was found last.
     """
@@ -61,11 +61,11 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class SampledEntry:
-    """What one line of a sample has.
+    """The labels of one line of a sample.
 
     Attributes:
-        parsed: labels of the query's own parsers, and of the line.
-        parser: what the line was taken for; "" for neither.
+        parsed: found by the query's own parsers, and by `parser`.
+        parser: the one that could parse the line; "" if neither could.
     """
 
     line: str
@@ -128,13 +128,13 @@ def kind_of(value: str) -> str:
 
 
 def entries_of(sample: Streams) -> Iterator[SampledEntry]:
-    """Yield what each line has, stream by stream."""
+    """Yield the labels of each line, stream by stream."""
     for start in range(0, len(sample), PIECE_ROWS):
         yield from _entries_in(sample, start, min(start + PIECE_ROWS, len(sample)))
 
 
 def _entries_in(sample: Streams, start: int, end: int) -> Iterator[SampledEntry]:
-    """Yield what the lines [start, end) have."""
+    """Parse the lines [start, end) together."""
     categories = sample.categories
     assert categories is not None
     lines = sample.line.slice(start, end - start).to_pylist()

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
-from dataclasses import field, replace
+from dataclasses import field
 from typing import Any, Protocol
 
 import numpy as np
@@ -167,7 +167,8 @@ class RemoteUnit(ScanUnit):
     def shared(self, share: Share) -> "RemoteUnit | None":
         """Return a share of the unit; units of one share contain no entry twice."""
         runs = share.runs_of(self.runs)
-        return replace(self, runs=runs, share=share) if len(runs.stream) else None
+        whole = self.selection, self.number, self.desc, self.streams
+        return RemoteUnit(*whole, runs, share) if len(runs.stream) else None
 
     def digests(self, stats: ReadStats) -> Digests:  # noqa: ARG002
         with self.selection.fetched("Digests", self.share, unit=self.number) as (data,):

@@ -185,6 +185,6 @@ def _spans_of(doubtful: _Ints, shift: int) -> tuple[Spans, Spans]:
 
 
 def _cut(units: Sequence[ScanUnit], share: Share) -> list[ScanUnit]:
-    """Return the units' shares, where they have any."""
+    """Return the units' shares, if they have any."""
     cut = (unit.shared(share) for unit in units)
     return [unit for unit in cut if unit is not None]

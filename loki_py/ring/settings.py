@@ -77,11 +77,7 @@ class RingSettings:
 
 @dataclass(frozen=True, slots=True)
 class OwnInstance:
-    """Who we are in a ring.
-
-    Attributes:
-        tokens_count: 0 for rings in which nobody owns anything.
-    """
+    """This process in a ring; `tokens_count` is 0 if the ring only lists members."""
 
     instance_id: str
     address: str

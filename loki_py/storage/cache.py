@@ -19,7 +19,7 @@ from loki_py.runtime.lru import Lru
 from loki_py.runtime.metrics import Metrics
 
 FORMAT_VERSION = 1
-"""Of frames and keys; a new one leaves what older processes stored unread."""
+"""Part of frames and keys, so that a new version ignores the values of older ones."""
 
 KEY_BYTES = 16
 
@@ -37,15 +37,15 @@ class Cache(Protocol):
     """
 
     def get_many(self, keys: Sequence[bytes]) -> Mapping[bytes, bytes]:
-        """Return the values that are there, as they were found."""
+        """Return the values that are cached; the caller verifies them."""
         ...
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
-        """Store the values, now or soon or not at all."""
+        """Store the values, possibly in the background; they may be dropped."""
         ...
 
     def forget(self, keys: Sequence[bytes]) -> None:
-        """Drop the values where that can be done now."""
+        """Drop the values if that can be done now."""
         ...
 
 
@@ -69,7 +69,7 @@ def encode_value(key: bytes, payload: bytes) -> bytes:
 
 
 def decode_value(key: bytes, value: bytes) -> bytes | None:
-    """Return the payload, None where the value is not what was stored by `key`."""
+    """Return the payload, None if the value is not what was stored by `key`."""
     if len(value) < FRAME_BYTES:
         return None
     magic, stored_key, length, crc = _HEAD.unpack_from(value)
@@ -97,7 +97,7 @@ class EmbeddedCache(Lru[bytes]):
 
 
 class TieredCache:
-    """A near cache before a far one; what the far one had is kept near."""
+    """A near cache in front of a far one; hits of the far one are copied to it."""
 
     def __init__(self, near: Cache, far: Cache) -> None:
         self._near = near

@@ -146,7 +146,7 @@ def _finding(key: str) -> Iterator[None]:
 
 
 def _read_range(path: Path, key: str, offset: int, length: int) -> bytes:
-    """Return these bytes, fewer where the file ends."""
+    """Return these bytes, fewer if the file ends."""
     with _finding(key):
         # Searches read many short ranges, and a file object costs more than these.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -15,9 +15,9 @@ def metadata_columns(
     *,
     count: int,
 ) -> tuple[Mapping[str, "pa.LargeStringArray"], "pa.MapArray | None"]:
-    """Return a column of `count` rows per name, and the map of names beyond.
+    """Return a column of `count` rows per name, and a map column for the rest.
 
-    Of a name that a row has twice, the last value counts. The first
+    If a row has a name twice, the last value counts. The first
     METADATA_COLUMNS_MAX names get a column each.
     """
     if not len(names):
@@ -29,7 +29,11 @@ def metadata_columns(
     columns = {}
     for code, name in enumerate(encoded.dictionary[:METADATA_COLUMNS_MAX].to_pylist()):
         pairs = order[edges[code] : edges[code + 1]]
-        columns[name] = _column(rows[pairs], pairs, values, count=count)
+        pair_of = np.full(count, -1, np.int64)
+        pair_of[rows[pairs]] = pairs
+        missing = pair_of < 0
+        mask = missing if missing.any() else None
+        columns[name] = values.take(pa.array(pair_of, mask=mask))
     if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
         return columns, None
     beyond = order[edges[-1] :]
@@ -40,12 +44,3 @@ def metadata_columns(
         pa.array(offsets, pa.int32()), names.take(index), values.take(index)
     )
     return columns, rest.cast(REST_TYPE)
-
-
-def _column(
-    rows: Rows, pairs: Rows, values: "pa.LargeStringArray", *, count: int
-) -> "pa.LargeStringArray":
-    pair_of = np.full(count, -1, np.int64)
-    pair_of[rows] = pairs
-    missing = pair_of < 0
-    return values.take(pa.array(pair_of, mask=missing if missing.any() else None))

@@ -1,7 +1,6 @@
 """Answers to OTLP exports, in protobuf: google.rpc.Status, partial success.
 
-Written by hand: a handful of fields, for which the runtime's message classes
-would be made at every start.
+Written by hand, because importing the message classes would slow down every start.
 
 Pure: values in, bytes out.
 """
@@ -15,13 +14,7 @@ _RETRY_INFO_TYPE = b"type.googleapis.com/google.rpc.RetryInfo"
 def encode_status(
     text: str, *, code: int = 0, retry_after_ns: int | None = None
 ) -> bytes:
-    """Return a google.rpc.Status.
-
-    Args:
-        text: what the caller is told.
-        code: of gRPC; 0 is left out, as where the HTTP status says it.
-        retry_after_ns: when to try again, as a google.rpc.RetryInfo.
-    """
+    """Return a google.rpc.Status; over HTTP, gRPC's `code` is 0 and left out."""
     status = number_field(1, code) + bytes_field(2, text.encode())
     if retry_after_ns is None:
         return status
@@ -34,7 +27,7 @@ def encode_status(
 
 
 def encode_export_response(*, rejected_count: int = 0, text: str = "") -> bytes:
-    """Return an ExportLogsServiceResponse; nothing refused is no bytes."""
+    """Return an ExportLogsServiceResponse; it is empty if nothing was refused."""
     if not rejected_count:
         return b""
     return bytes_field(

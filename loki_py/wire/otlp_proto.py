@@ -294,7 +294,7 @@ class _RecordReader:
         return self._scattered(rows, texts)
 
     def _scattered(self, rows: Rows, texts: Texts) -> Texts:
-        """Return a value per record, null where `rows` does not name it."""
+        """Return a value per record, null if `rows` does not name it."""
         if len(rows) == self._count:
             return texts
         position = np.full(self._count, -1, np.int64)

@@ -4,7 +4,7 @@ _VARINT, _BYTES = 0, 2
 
 
 def number_field(field: int, value: int) -> bytes:
-    """Return a field with a number; nothing for 0, which is what it is without it."""
+    """Return a field with a number; nothing for 0, which is the default."""
     return varint(field << 3 | _VARINT) + varint(value) if value else b""
 
 
@@ -14,7 +14,7 @@ def bytes_field(field: int, value: bytes) -> bytes:
 
 
 def varint(value: int) -> bytes:
-    """Return a number that is not negative."""
+    """Encode a number that is not negative."""
     encoded = b""
     while value > 0x7F:
         encoded += bytes([value & 0x7F | 0x80])

@@ -5,7 +5,7 @@
     Label        := name=1: text  value=2: text
     Sample       := value=1: f64le  timestamp=2: varint            milliseconds
 
-Requests that follow each other are one request with the series of both. They are sent
+Two concatenated requests are a valid request with the series of both. They are sent
 compressed by snappy, as blocks without frames.
 """
 
@@ -29,11 +29,7 @@ _F64 = struct.Struct("<d")
 def encode_samples(
     samples: Iterable[tuple[Labels, float | None]], *, at_ms: int
 ) -> bytes:
-    """Return a request with one sample each of some series.
-
-    Args:
-        samples: labels and value; None where the series ends.
-    """
+    """Return a request with one sample per series; a value of None ends its series."""
     time = _TIME + varint(at_ms)
     head = _SAMPLE + varint(1 + _F64.size + len(time)) + _NUMBER
     rest_bytes = len(head) + _F64.size + len(time)
@@ -52,13 +48,11 @@ def compressed(request: bytes) -> bytes:
 
 
 def decompressed(body: bytes) -> bytes:
-    """Return what `compressed` was given."""
     return bytes(cramjam.snappy.decompress_raw(body))
 
 
 @lru_cache(maxsize=_LABELS_KEPT)
 def _encoded(labels: Labels) -> bytes:
-    """Return the labels of a series."""
     return b"".join(
         bytes_field(1, bytes_field(1, name.encode()) + bytes_field(2, value.encode()))
         for name, value in labels

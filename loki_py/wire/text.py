@@ -1,4 +1,4 @@
-"""Texts out of bytes that may not be UTF-8, and JSON that may hold half an emoji.
+"""Repair bytes that are not UTF-8, and JSON with unpaired surrogates.
 
 One bad character must not cost a client its batch: U+FFFD takes its place.
 """
@@ -32,7 +32,7 @@ def valid_utf8_of(data: bytes) -> bytes:
 def valid_json_of(body: bytes) -> bytes:
     """Return JSON with U+FFFD for bytes and escapes that are no characters.
 
-    Where nothing is to be replaced, the body is returned as it is.
+    A valid body comes back unchanged.
     """
     body = valid_utf8_of(body)
     # Without escaped backslashes, each that is left begins an escape.
@@ -56,12 +56,7 @@ def valid_json_of(body: bytes) -> bytes:
 
 
 def decode_json(body: bytes, decode: Callable[[bytes], T]) -> T:
-    """Return what `decode` makes of a body, or of its valid form if that differs.
-
-    Only a body that does not decode is looked at.
-
-    Raises: as `decode`.
-    """
+    """Decode a body; if that fails because of invalid characters, repair and retry."""
     try:
         return decode(body)
     except msgspec.ValidationError:

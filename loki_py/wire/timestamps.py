@@ -24,7 +24,7 @@ class NotTimestamp(ValueError):
 def parse_timestamps(texts: Sequence[str]) -> Timestamps:
     """Return the nanoseconds that decimal texts spell, int64.
 
-    Raises: NotTimestamp with Loki's text where one is not an int64.
+    Raises: NotTimestamp with Loki's text if one is not an int64.
     """
     column = pa.array(texts, pa.string())
     # Arrow would read hexadecimal digits, too.
