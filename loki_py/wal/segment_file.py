@@ -14,6 +14,11 @@ from loki_py.model.values import dataclass
 from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_header
 
 SEGMENT_SUFFIX = ".wal"
+
+CACHED_BYTES_MAX = 1 << 20
+"""Synced bytes leave the page cache in such steps. Only a replay reads them, and the
+next write gets pages that are still in the CPU's cache."""
+
 _NUMBER_DIGITS = 10
 _WRITEV_BUFFERS_MAX = 1024
 """More buffers in one call are refused by the kernel (IOV_MAX)."""
@@ -72,7 +77,15 @@ class SegmentFile:
         bytes: its length up to the last `keep`.
     """
 
-    __slots__ = ("_descriptor", "_disk", "_path", "_written", "bytes", "number")
+    __slots__ = (
+        "_descriptor",
+        "_disk",
+        "_path",
+        "_uncached",
+        "_written",
+        "bytes",
+        "number",
+    )
 
     def __init__(self, folder: Path, header: SegmentHeader, disk: Disk) -> None:
         """Make the file with its header, durably, under a name not yet there.
@@ -83,7 +96,7 @@ class SegmentFile:
         self._disk = disk
         self.number = header.number
         self.bytes = 0
-        self._written = 0
+        self._written = self._uncached = 0
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
         self._descriptor = os.open(self._path, flags, 0o644)
         try:
@@ -104,6 +117,10 @@ class SegmentFile:
     def sync(self) -> None:
         """Return once everything written is on disk."""
         self._disk.sync(self._descriptor)
+        end = self._written - self._written % CACHED_BYTES_MAX
+        if end > self._uncached:
+            self._uncached = end
+            os.posix_fadvise(self._descriptor, 0, end, os.POSIX_FADV_DONTNEED)
 
     def keep(self) -> None:
         """Take everything written so far as acknowledged."""
