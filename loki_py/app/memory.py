@@ -15,6 +15,7 @@ import sys
 
 _MALLOPT_TRIM_THRESHOLD = -1
 _MALLOPT_MMAP_THRESHOLD = -3
+_MALLOPT_ARENA_MAX = -8
 _HEAP_ALLOCATION_BYTES_MAX = 32 << 20
 _TRIM_BYTES = 64 << 20
 
@@ -42,6 +43,8 @@ def keep_freed_memory() -> None:
     if mallopt is not None:
         mallopt(_MALLOPT_MMAP_THRESHOLD, _HEAP_ALLOCATION_BYTES_MAX)
         mallopt(_MALLOPT_TRIM_THRESHOLD, _TRIM_BYTES)
+        # Else each thread has a heap of its own, and each heap keeps free memory.
+        mallopt(_MALLOPT_ARENA_MAX, 1)
 
 
 _UNUSED = {
