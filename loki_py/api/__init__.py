@@ -9,7 +9,7 @@ a process are listed in `app/routes.py`.
 Reading order: `front` is where requests arrive, with `sockets` and `sites`; `server`
 has the routes. `route` is what happens around each function: `context` lets the caller
 in (`access`, `tenants`, `tokens`, `audit`), `requests` reads the parameters, `errors`
-are turned into `answers`, and `sending` sends them. `encode`, `encode_streams`,
+are turned into `answers`, and `sending` sends them. `encode`,
 `numbers`, `stats`, `rule_status`, `legacy`, `ring_pages` and `pages` print results.
 `openapi` and `docs` describe it all. `web_page` serves the page to read logs on, which
 lies in `ui/`; `cookies` keeps its reader's token.

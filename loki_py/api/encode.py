@@ -4,7 +4,8 @@ As in Go's encoder, `<`, `>`, `&` and the two Unicode line separators are escape
 that answers can be embedded in a web page.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -12,16 +13,27 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.api.numbers import points_of, seconds_of, text_of, texts_of
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import Rows, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
     Categories,
     Data,
-    Labels,
     Matrix,
     Scalar,
     Streams,
     Vector,
 )
+
+PIECED_ROWS_MIN = 5_000
+"""Log results with more rows are sent in pieces while they are encoded."""
+
+PIECE_ROWS = 2_000
+PIECE_BYTES = 1 << 20
+"""A piece has at most so many rows, and ends with the line that exceeds these bytes."""
+
+_ESCAPE_BYTES = len(r"\u003c")
+_ENTRY_BYTES = len(f',["{-(2**63)}",""]')
 
 CATEGORIZE_LABELS = "categorize-labels"
 _ESCAPES = (
@@ -48,19 +60,35 @@ def encode_result(
     data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
 ) -> bytes:
     """Return the answer to a query or a range query."""
-    if isinstance(data, Matrix):
-        return _encoded_matrix(data, stats, warnings)
-    kind, shown = _shown(data)
-    told: dict[str, Any] = {"resultType": kind}
+    return b"".join(encode_pieces(data, stats, warnings))
+
+
+def encode_pieces(
+    data: Data,
+    stats: Mapping[str, Any],
+    warnings: Sequence[str] = (),
+    *,
+    piece_rows: int = PIECE_ROWS,
+) -> Iterator[bytes]:
+    """Yield the same answer in pieces, so that many lines need little memory."""
+    told: dict[str, Any] = {"resultType": type(data).__name__.lower()}
     if isinstance(data, Streams) and data.categories is not None:
         told["encodingFlags"] = [CATEGORIZE_LABELS]
-    told["result"] = shown
-    told["stats"] = stats
-    answer: dict[str, Any] = {"status": "success", "data": told}
+    yield b'{"status":"success","data":%b,"result":[' % encode_json(told)[:-1]
+    match data:
+        case Streams():
+            yield from _encoded_streams(data, piece_rows)
+        case Matrix():
+            yield _encoded_matrix(data)
+        case Vector():
+            yield encode_json(_shown_vector(data))[1:-1]
+        case Scalar():
+            seconds = seconds_of(np.array([data.timestamp_ns]))[0]
+            yield encode_json([seconds, text_of(data.value)])[1:-1]
+    end = b'],"stats":%b}' % encode_json(stats)
     if warnings:
-        answer["warnings"] = list(warnings)
-    encoded = encode_json(answer)
-    return encoded + b"\n" if kind == "streams" else encoded
+        end += b',"warnings":' + encode_json(list(warnings))
+    yield end + (b"}\n" if isinstance(data, Streams) else b"}")
 
 
 def encode_names(names: Sequence[str]) -> bytes:
@@ -79,57 +107,79 @@ def encode_series(series: Iterable[LabelSet]) -> bytes:
     return encode_json({"status": "success", "data": shown}) + b"\n"
 
 
-def _shown(data: Streams | Vector | Scalar) -> tuple[str, list[Any]]:
-    match data:
-        case Streams():
-            return "streams", _shown_streams(data)
-        case Vector():
-            return "vector", _shown_vector(data)
-        case Scalar():
-            seconds = seconds_of(np.array([data.timestamp_ns]))[0]
-            return "scalar", [seconds, text_of(data.value)]
+def _encoded_streams(data: Streams, piece_rows: int) -> Iterator[bytes]:
+    """Yield the JSON objects of the streams with commas between them, in pieces."""
+    edges: list[int] = data.offsets.tolist()
+    line_start = offsets_of(data.line)
+    start = 0
+    while start < len(data):
+        full = int(line_start.searchsorted(line_start[start] + PIECE_BYTES))
+        end = min(start + piece_rows, full, len(data))
+        text, at = _printed(data, slice(start, end))
+        parts: list[bytes | memoryview] = []
+        for stream in range(
+            bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
+        ):
+            first, last = edges[stream], edges[stream + 1]
+            values = text[at[max(first, start) - start] : at[min(last, end) - start]]
+            if first >= start:
+                labels = encode_json(dict(data.labels[stream]))
+                parts += (
+                    b',{"stream":' if first else b'{"stream":',
+                    labels,
+                    b',"values":[',
+                )
+                values = values[1:]
+            parts += values, b"]}" if last <= end else b""
+        yield b"".join(parts)
+        start = end
 
 
-def _shown_streams(streams: Streams) -> list[dict[str, Any]]:
-    timestamps: list[str] = pa.array(streams.timestamp_ns).cast(pa.string()).to_pylist()
-    columns: list[Iterable[Any]] = [timestamps, streams.line.to_pylist()]
-    if streams.categories is not None:
-        columns.append(shown_categories(streams.categories))
-    rows = list(zip(*columns, strict=True))
-    offsets = streams.offsets.tolist()
-    return [
-        {"stream": dict(labels), "values": rows[start:end]}
-        for labels, start, end in zip(
-            streams.labels, offsets[:-1], offsets[1:], strict=True
+def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
+    """Return the JSON of entries, each behind a comma, and their offsets in it."""
+    lines = data.line[rows]
+    count, text = len(lines), bytes_of(lines)
+    extra = text[:0]
+    extra_start = np.zeros(count + 1, np.int64)
+    if data.categories is not None:
+        shown, index = shown_categories(data.categories, rows)
+        column = pa.array(
+            [b"," + encode_json(each) for each in shown], pa.large_binary()
         )
-    ]
+        column = column.take(index)
+        extra, extra_start = bytes_of(column), offsets_of(column)
+    printed, start = run(
+        "print_entries",
+        count,
+        np.ascontiguousarray(data.timestamp_ns[rows]),
+        text,
+        offsets_of(lines),
+        extra,
+        extra_start,
+        Output(np.uint8, _ENTRY_BYTES * count + _ESCAPE_BYTES * len(text) + len(extra)),
+        Output(np.uint32, count + 1),
+    )
+    return printed.data, start
 
 
-def shown_categories(categories: Categories) -> list[dict[str, dict[str, str]]]:
-    """Return the third element of each value; equal ones are one object."""
-    known: dict[tuple[int, int], dict[str, dict[str, str]]] = {}
+def shown_categories(
+    categories: Categories, rows: slice = slice(None)
+) -> tuple[list[dict[str, dict[str, str]]], Rows]:
+    """Return the distinct third elements of entries, and which of them each one has."""
+    width = len(categories.parsed)
+    code = (
+        categories.structured_metadata_index[rows] * width
+        + categories.parsed_index[rows]
+    )
+    used, index = np.unique(code, return_inverse=True)
     shown = []
-    for pair in zip(
-        categories.structured_metadata_index.tolist(),
-        categories.parsed_index.tolist(),
-        strict=True,
-    ):
-        extra = known.get(pair)
-        if extra is None:
-            metadata = categories.structured_metadata[pair[0]]
-            parsed = categories.parsed[pair[1]]
-            extra = known[pair] = _shown_extra(metadata, parsed)
-        shown.append(extra)
-    return shown
-
-
-def _shown_extra(metadata: Labels, parsed: Labels) -> dict[str, dict[str, str]]:
-    extra = {}
-    if metadata:
-        extra["structuredMetadata"] = dict(metadata)
-    if parsed:
-        extra["parsed"] = dict(parsed)
-    return extra
+    for each in used.tolist():
+        kinds = {
+            "structuredMetadata": categories.structured_metadata[each // width],
+            "parsed": categories.parsed[each % width],
+        }
+        shown.append({kind: dict(labels) for kind, labels in kinds.items() if labels})
+    return shown, index
 
 
 def _shown_vector(vector: Vector) -> list[dict[str, Any]]:
@@ -140,20 +190,9 @@ def _shown_vector(vector: Vector) -> list[dict[str, Any]]:
     ]
 
 
-def _encoded_matrix(
-    matrix: Matrix, stats: Mapping[str, Any], warnings: Sequence[str]
-) -> bytes:
-    """Return the answer that a matrix is; points need no escapes."""
-    parts: list[bytes | memoryview] = [
-        b'{"status":"success","data":{"resultType":"matrix","result":['
-    ]
+def _encoded_matrix(matrix: Matrix) -> bytes:
+    parts: list[bytes | memoryview] = []
     for labels, points in zip(matrix.labels, points_of(matrix), strict=True):
-        parts += b'{"metric":', encode_json(dict(labels)), b',"values":['
-        parts += points, b"]}", b","
-    if len(parts) > 1:
-        parts.pop()
-    parts += b'],"stats":', encode_json(stats), b"}"
-    if warnings:
-        parts += b',"warnings":', encode_json(list(warnings))
-    parts.append(b"}")
-    return b"".join(parts)
+        parts += b",", b'{"metric":', encode_json(dict(labels))
+        parts += b',"values":[', points, b"]}"
+    return b"".join(parts[1:])

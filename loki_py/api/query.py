@@ -7,8 +7,7 @@ from fastapi import APIRouter, Depends, Query
 
 from loki_py.api.answers import Answer, encoded_result, json_answer
 from loki_py.api.dependencies import PrintPretty, Queries, Tenants
-from loki_py.api.encode import CATEGORIZE_LABELS
-from loki_py.api.encode_streams import PIECED_ROWS_MIN, encode_pieces
+from loki_py.api.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_pieces
 from loki_py.api.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.parameters import (
     LIMIT_DEFAULT,

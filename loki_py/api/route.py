@@ -298,7 +298,7 @@ async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Resp
         raise
     finally:
         watch.cancel()
-        await asyncio.wait({watch})
+        await asyncio.sleep(0)  # it ends in this turn of the loop
 
 
 async def _disconnected(request: Request, task: "asyncio.Task[Any]") -> None:

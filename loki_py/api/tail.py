@@ -244,7 +244,8 @@ def _streams(entries: TailEntries) -> list[dict[str, Any]]:
     times = pa.array(entries.timestamp_ns).cast(pa.string()).to_pylist()
     columns: list[list[Any]] = [times, entries.line.to_pylist()]
     if entries.categories is not None:
-        columns.append(shown_categories(entries.categories))
+        shown, index = shown_categories(entries.categories)
+        columns.append([shown[each] for each in index.tolist()])
     values = list(zip(*columns, strict=True))
     return [
         {"stream": dict(labels), "values": values[start:end]}

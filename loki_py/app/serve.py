@@ -29,6 +29,7 @@ from loki_py.app.wiring import Wired, wire
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
+from loki_py.kernels.sandbox import compiled
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.lifecycle import Lifecycle
 from loki_py.runtime.logs import LogLevel, logger_of
@@ -157,9 +158,11 @@ async def _run(
 
 
 async def _make_routes(wired: Wired) -> None:
-    """Make the routes before a request needs them."""
+    """Compile the kernels and make the routes before a request needs them."""
+    kernels = asyncio.get_running_loop().run_in_executor(None, compiled)
     for listener in filter(None, (wired.app, wired.admin_app)):
         await listener.routes()
+    await kernels
 
 
 class _QuietServer(uvicorn.Server):

@@ -1,52 +1,65 @@
-"""The parts of blocks that a scan wants: which runs of rows of which blocks."""
+"""The parts of a block file that a scan wants: which runs of rows of which blocks.
 
-from collections.abc import Iterator, Sequence
-from typing import Any
+A run is the rows of one stream in one block; they are sorted by time.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, Literal, NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.runs import StreamRuns
+from loki_py.model.batch import Rows
 from loki_py.model.values import dataclass
 
-SELECTIONS_KEPT = 8
-"""Selections of one file that are remembered."""
+Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
+"""The columns of `blocks.RUNS_SCHEMA`, and `run`, each run's number in its file."""
 
-_Ints = npt.NDArray[np.int64]
+
+class PartSize(NamedTuple):
+    """Neighbouring blocks are one part until a column of their runs has this sum."""
+
+    column: Literal["rows", "line_bytes"]
+    sum_max: int
+
+
+BY_BLOCK = PartSize("rows", 0)
 
 
 @dataclass(frozen=True, slots=True)
 class BlockPart:
-    """The rows of one block that belong to wanted streams and a wanted time.
+    """The rows of some neighbouring blocks that belong to wanted streams and times.
 
     Attributes:
-        tenant: whose block it is.
-        block: position of the block in the file.
-        start_ns, end_ns: the wanted time, [start_ns, end_ns).
-        runs: the wanted runs; streams by position in `BlockFile.streams`.
-        run: int64, the number of each run in the file.
-        row_first, rows: int64, where each run lies in the block.
-        min_ns, max_ns: bounds of what comes back, max inclusive.
-        lines_crc: uint32, the CRC-32C of the lines of each run.
-        rows_max: at most this many rows come back, exactly so unless `is_cut`.
-        line_bytes: bytes of the lines of these runs, before time cuts them.
-        is_cut: whether some rows of the runs are outside the wanted time.
+        runs: the wanted runs, in file order; streams by position in
+            `BlockFile.streams`.
+        blocks: by position of a block in the file, which of `runs` it has.
+        min_ns, max_ns: the wanted times, as far as the runs reach; both included.
+        rows_max, line_bytes: the size of the whole runs.
+        is_cut: whether some rows of the runs are outside the wanted times.
     """
 
     tenant: str
-    block: int
-    start_ns: int
-    end_ns: int
-    runs: StreamRuns
-    run: _Ints
-    row_first: _Ints
-    rows: _Ints
-    lines_crc: npt.NDArray[np.uint32]
+    runs: Runs
+    blocks: Mapping[int, slice]
     min_ns: int
     max_ns: int
     rows_max: int
     line_bytes: int
     is_cut: bool
+
+    def by_block(self) -> "Sequence[BlockPart]":
+        return self._selected(None, BY_BLOCK)
+
+    def of_streams(self, wanted: npt.NDArray[np.bool_]) -> "BlockPart | None":
+        return next(iter(self._selected(wanted, PartSize("rows", self.rows_max))), None)
+
+    def _selected(
+        self, wanted: npt.NDArray[np.bool_] | None, size: PartSize
+    ) -> "Sequence[BlockPart]":
+        times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}
+        return parts_of(self.tenant, self.runs, wanted, size, **times)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,81 +75,62 @@ class TenantExtent:
     max_ns: int
 
 
-class Selections:
-    """The last few selections of a file; used by several threads without a lock.
-
-    People ask for the same streams again and again, and a file never changes.
-    """
-
-    def __init__(self) -> None:
-        self._kept: dict[tuple[Any, ...], Sequence[BlockPart]] = {}
-
-    def get(self, key: tuple[Any, ...]) -> Sequence[BlockPart] | None:
-        return self._kept.get(key)
-
-    def put(self, key: tuple[Any, ...], parts: Sequence[BlockPart]) -> None:
-        """Keep a selection; the one that was kept longest goes."""
-        kept = dict(list(self._kept.items())[-(SELECTIONS_KEPT - 1) :])
-        kept[key] = parts
-        # Threads that meet here lose one of their selections, nothing more.
-        self._kept = kept
-
-
 def parts_of(
     tenant: str,
-    runs: dict[str, npt.NDArray[Any]],
+    runs: Runs,
     wanted: npt.NDArray[np.bool_] | None,
+    size: PartSize,
     *,
     start_ns: int,
     end_ns: int,
 ) -> Sequence[BlockPart]:
-    """Return the parts that the wanted ones of these runs make up.
+    """Return the parts that the wanted runs make up.
 
     Args:
-        runs: sorted by block.
         wanted: bool by stream; None for all.
     """
     hit = (runs["max_ns"] >= start_ns) & (runs["min_ns"] < end_ns)
     if wanted is not None:
-        hit &= wanted[runs["stream"]]
-    if not hit.any():
+        hit &= wanted.take(runs["stream"])
+    rows = hit.nonzero()[0]
+    if not len(rows):
         return ()
-    if not hit.all():
-        runs = {name: values[hit] for name, values in runs.items()}
-    return tuple(_parts(tenant, runs, start_ns=start_ns, end_ns=end_ns))
-
-
-def _parts(
-    tenant: str, runs: dict[str, npt.NDArray[Any]], *, start_ns: int, end_ns: int
-) -> Iterator[BlockPart]:
-    """Yield the parts that these runs, sorted by block, make up."""
-    block = runs["block"]
-    starts = np.concatenate(([0], np.flatnonzero(block[1:] != block[:-1]) + 1))
-    ends = np.append(starts[1:], len(block))
-    low = np.maximum(np.minimum.reduceat(runs["min_ns"], starts), start_ns)
-    high = np.minimum(np.maximum.reduceat(runs["max_ns"], starts), end_ns - 1)
-    cut = (runs["min_ns"] < start_ns) | (runs["max_ns"] >= end_ns)
-    per_block = zip(
-        block[starts].tolist(),
-        starts.tolist(),
-        ends.tolist(),
-        low.tolist(),
-        high.tolist(),
-        np.add.reduceat(runs["rows"], starts).tolist(),
-        np.add.reduceat(runs["line_bytes"], starts).tolist(),
-        np.logical_or.reduceat(cut, starts).tolist(),
-        strict=True,
-    )
-    for number, a, b, *numbers in per_block:
-        yield BlockPart(
+    if len(rows) < len(hit):
+        runs = some_of(runs, rows)
+    parts = []
+    for edges in _grouped(runs, size):
+        first = edges[0]
+        own = some_of(runs, slice(first, edges[-1]))
+        min_ns, max_ns = int(own["min_ns"].min()), int(own["max_ns"].max())
+        spans = [slice(a - first, b - first) for a, b in pairwise(edges)]
+        part = BlockPart(
             tenant,
-            number,
-            start_ns,
-            end_ns,
-            StreamRuns(runs["stream"][a:b], runs["min_ns"][a:b], runs["max_ns"][a:b]),
-            runs["run"][a:b],
-            runs["row_first"][a:b],
-            runs["rows"][a:b],
-            runs["lines_crc"][a:b],
-            *numbers,
+            own,
+            {int(own["block"][span.start]): span for span in spans},
+            max(min_ns, start_ns),
+            min(max_ns, end_ns - 1),
+            int(own["rows"].sum()),
+            int(own["line_bytes"].sum()),
+            is_cut=min_ns < start_ns or max_ns >= end_ns,
         )
+        parts.append(part)
+    return parts
+
+
+def some_of(runs: Runs, rows: Rows | slice) -> Runs:
+    return {name: values[rows] for name, values in runs.items()}
+
+
+def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
+    """Yield for each part where the runs of its blocks begin, and where they end."""
+    block = runs["block"]
+    ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
+    sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()
+    edges, held = [0], 0
+    for end, more in zip(ends, sums, strict=True):
+        if len(edges) > 1 and held + more > size.sum_max:
+            yield edges
+            edges, held = edges[-1:], 0
+        edges.append(end)
+        held += more
+    yield edges

@@ -9,9 +9,10 @@ import pyarrow as pa
 from loki_py.chunks import blocks
 from loki_py.chunks.blocks import BlockFileHeader, FrameKind
 from loki_py.chunks.line_checks import LineChecks
+from loki_py.encoding.arrow_message import pieces_of
 from loki_py.encoding.checksum import Buffer
 from loki_py.encoding.framing import encode_frame, frame_bytes
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, total_bytes_of
 
 _RUNS_WITHOUT_CHECKS = pa.schema(list(blocks.RUNS_SCHEMA)[:-1])
 
@@ -27,7 +28,7 @@ def encode_block_file(
     """Yield, in order, the buffers that make up one block file.
 
     The caller writes them to a temporary name, fsyncs and renames; a file that
-    is not whole is refused by `BlockFile.open`.
+    is not whole is refused by `BlockFile`.
 
     Args:
         batches: (tenant, batch); each tenant at most once and in ascending
@@ -47,7 +48,7 @@ def encode_block_file(
         directory.add_tenant(tenant, batch, starts)
         for start, end in zip(starts, [*starts[1:], len(batch)], strict=True):
             for kind, payload in directory.add_block(batch.slice(start, end)):
-                yield from encode_frame(kind, [payload], seed=seed)
+                yield from encode_frame(kind, payload, seed=seed)
     footer = encode_frame(FrameKind.FOOTER, directory.encode(), seed=seed)
     yield from footer
     yield blocks.encode_trailer(
@@ -95,8 +96,10 @@ class _Directory:
             )
         )
 
-    def add_block(self, batch: EntryBatch) -> Iterator[tuple[FrameKind, pa.Buffer]]:
+    def add_block(self, batch: EntryBatch) -> Iterator[tuple[FrameKind, list[Buffer]]]:
         """Yield the sections of the next block of the tenant added last."""
+        assert batch.line is not None
+        lines = batch.line.cast(pa.large_string())
         names = [n for n, c in batch.metadata.items() if c.null_count < len(c)]
         has_rest = batch.metadata_rest is not None
         self._blocks.append(
@@ -104,8 +107,8 @@ class _Directory:
                 "tenant": len(self._tenants) - 1,
                 "metadata_offset": 0,
                 "rows": len(batch),
-                "line_bytes": int(batch.line_bytes().sum()),
-                "metadata_bytes": int(batch.metadata_bytes().sum()),
+                "line_bytes": total_bytes_of(lines),
+                "metadata_bytes": batch.total_metadata_bytes(),
                 "min_ns": int(batch.timestamp_ns.min()),
                 "max_ns": int(batch.timestamp_ns.max()),
                 "metadata_names": names,
@@ -122,19 +125,21 @@ class _Directory:
         if columns:
             yield self._section(FrameKind.METADATA, pa.record_batch(columns, schema))
         kind, payload = self._section(
-            FrameKind.LINES, pa.record_batch([batch.line], blocks.LINES_SCHEMA)
+            FrameKind.LINES, pa.record_batch([lines], blocks.LINES_SCHEMA)
         )
-        self._note_line_checks(payload)
+        self._note_line_checks(payload, lines)
         yield kind, payload
 
-    def _note_line_checks(self, payload: "pa.Buffer") -> None:
+    def _note_line_checks(
+        self, payload: list[Buffer], lines: "pa.LargeStringArray"
+    ) -> None:
         """Note the checksums of the lines of each run of the block added last."""
         block = len(self._blocks) - 1
         runs = self._runs[-1]
         first, end = np.searchsorted(runs["block"].to_numpy(), [block, block + 1])
         runs = runs.slice(first, end - first)
         checks = LineChecks.of(
-            payload, runs["row_first"].to_numpy(), runs["rows"].to_numpy()
+            payload, lines, runs["row_first"].to_numpy(), runs["rows"].to_numpy()
         )
         self._blocks[-1]["lines_head_bytes"] = checks.head_bytes
         self._blocks[-1]["lines_head_crc"] = checks.head_crc
@@ -158,10 +163,10 @@ class _Directory:
 
     def _section(
         self, kind: FrameKind, rows: "pa.RecordBatch"
-    ) -> tuple[FrameKind, "pa.Buffer"]:
-        payload = rows.serialize()
+    ) -> tuple[FrameKind, list[Buffer]]:
+        payload = pieces_of(rows)
         self._blocks[-1][f"{kind.name.lower()}_offset"] = self.end
-        self.end += frame_bytes(len(payload))
+        self.end += frame_bytes(sum(map(len, payload)))
         return kind, payload
 
 

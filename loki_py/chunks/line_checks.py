@@ -1,13 +1,15 @@
 """Checksums of parts of the lines of a block, so that few runs are read alone."""
 
+from collections.abc import Sequence
+
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.chunks import blocks
-from loki_py.encoding.checksum import crc32c
+from loki_py.encoding.checksum import Buffer, crc32c, crc32c_of_all
 from loki_py.errors import BadChecksum
-from loki_py.model.batch import offsets_of
+from loki_py.model.batch import bytes_of, offsets_of, total_bytes_of
 from loki_py.model.values import dataclass
 
 CHECK_COST_BYTES = 16 << 10
@@ -33,23 +35,25 @@ class LineChecks:
     runs: _Crcs
 
     @classmethod
-    def of(cls, payload: "pa.Buffer", row_first: _Ints, rows: _Ints) -> "LineChecks":
+    def of(
+        cls,
+        payload: Sequence[Buffer],
+        lines: "pa.LargeStringArray",
+        row_first: _Ints,
+        rows: _Ints,
+    ) -> "LineChecks":
         """Return the checksums of a section; of small runs there are none.
 
         Args:
-            payload: of the section.
+            payload: of the section, as `pieces_of` returns it for `lines`.
             row_first, rows: the runs of the block.
         """
-        lines = pa.ipc.read_record_batch(payload, blocks.LINES_SCHEMA).column(0)
-        data = lines.buffers()[2]
-        if data is None or data.size < blocks.RUN_CHECKED_BYTES * len(rows):
+        if total_bytes_of(lines) < blocks.RUN_CHECKED_BYTES * len(rows):
             return cls(0, 0, np.zeros(len(rows), np.uint32))
-        head_bytes = data.address - payload.address
-        return cls(
-            head_bytes,
-            crc32c(payload.slice(0, head_bytes)),
-            _crcs_of(lines, row_first, rows),
-        )
+        addresses = [pa.py_buffer(piece).address for piece in payload]
+        head = payload[: addresses.index(bytes_of(lines).ctypes.data)]
+        crcs = _crcs_of(lines, row_first, rows)
+        return cls(sum(map(len, head)), crc32c_of_all(head), crcs)
 
     def are_less(self, rows: int, line_bytes: int, *, of_bytes: int) -> bool:
         """Return whether comparing some runs costs less than the whole section.

@@ -37,7 +37,7 @@ from loki_py.chunks.tallies import (
 )
 from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER
-from loki_py.model.batch import EntryBatch, offsets_of, with_names_in_rest
+from loki_py.model.batch import EntryBatch, bytes_of, with_names_in_rest
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.values import dataclass
@@ -324,7 +324,7 @@ class PackWriter:
             self._parquet = self._new_parquet_writer(table)
         with self._sink:
             self._parquet.write_table(table, row_group_size=len(table))
-        texts = (_text_of(piece.line) for piece in pieces)
+        texts = (bytes_of(piece.line) for piece in pieces)
         self._filters.append(GroupFilter.of(keys_of(texts, in_grid=self._in_grid)))
         self._row_groups.append(
             {
@@ -420,14 +420,6 @@ class _CheckedSink:
         self.sha256.update(data)
         self._sink.write(data)
         self.written += len(data)
-
-
-def _text_of(lines: "pa.LargeStringArray") -> "npt.NDArray[np.uint8]":
-    """Return all lines as one text."""
-    offsets, data = offsets_of(lines), lines.buffers()[2]
-    if data is None:
-        return np.zeros(0, np.uint8)
-    return np.frombuffer(data, np.uint8)[offsets[0] : offsets[-1]]
 
 
 def _table_of(

@@ -4,9 +4,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.model.batch import Rows, StreamIndex, Timestamps, offsets_of
+from loki_py.model.batch import Rows, StreamIndex, Timestamps
 from loki_py.model.values import dataclass
-from loki_py.model.views import viewed_in
 
 _Ints = npt.NDArray[np.int64]
 
@@ -33,17 +32,6 @@ class RowSelection:
         if self.rows is None:
             return values.slice(self.start, self.end - self.start)
         return values.take(pa.array(self.rows))
-
-    def in_place(self, values: "pa.LargeStringArray", root: "pa.Buffer") -> "pa.Array":
-        """Return the selected rows of a column as views of `root`, which holds it."""
-        offsets = offsets_of(values)
-        offsets = offsets + (values.buffers()[2].address - root.address)
-        if self.rows is None:
-            offsets = offsets[self.start : self.end + 1]
-            start, end = offsets[:-1], offsets[1:]
-        else:
-            start, end = offsets[self.rows], offsets[self.rows + 1]
-        return viewed_in(root, start, end - start)
 
 
 def select_rows(
@@ -86,21 +74,3 @@ def select_rows(
     kept = np.flatnonzero(wanted)
     index = kept + first if index is None else index[kept]
     return RowSelection(stream_of_row[kept], 0, 0, index)
-
-
-def cut_runs(
-    stream: StreamIndex,
-    first: _Ints,
-    last: _Ints,
-    timestamp_ns: Timestamps,
-    start_ns: int,
-    end_ns: int,
-) -> tuple[StreamIndex, _Ints, _Ints]:
-    """Return the runs, rows [first, last), cut to [start_ns, end_ns); none empty."""
-    spans = np.empty((2, len(stream)), np.int64)
-    for i, (a, b) in enumerate(zip(first.tolist(), last.tolist(), strict=True)):
-        times = timestamp_ns[a:b]
-        spans[0, i] = a + times.searchsorted(start_ns, "left")
-        spans[1, i] = a + times.searchsorted(end_ns - 1, "right")
-    some = spans[0] < spans[1]
-    return stream[some], spans[0, some], spans[1, some]

@@ -209,7 +209,7 @@ def _text_field_of(batch: EntryBatch, fields: "Mapping[str, pa.Array]") -> str:
     name = min(sizes, key=sizes.__getitem__, default="_")
     if "_" in name or pc.any(pc.not_equal(fields[SHAPE], _TEXT_SHAPE)).as_py():
         return ""
-    lines, column = pl.Series(pl.from_arrow(batch.line)), fields[name]
+    lines, column = pl.Series(batch.line), fields[name]
     count = lines.str.count_matches(f"{name}=").sum()
     if count != len(column) - column.null_count:
         return ""

@@ -15,8 +15,8 @@ from loki_py.distributor.level_words import (
     CODE_OF_VALUE,
     CODE_OF_WORD,
 )
-from loki_py.kernels.sandbox import PADDING, sandbox
-from loki_py.model.batch import offsets_of
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import bytes_of, offsets_of
 
 _WORD_BYTES_MAX = 255
 """Names of fields beyond are not looked for."""
@@ -47,24 +47,13 @@ class LevelDetector:
 
     def codes_of(self, line: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
         """Return for each line a position in `level_words.LEVELS`."""
-        offsets, count = offsets_of(line), len(line)
-        first, size = int(offsets[0]), int(offsets[-1] - offsets[0])
-        longest = int(np.diff(offsets).max(initial=0))
-        work = sandbox()
-        text, begins, key, code, *lists = work.arrange(
-            size, offsets.nbytes, longest, count, *map(len, self._lists)
+        text, offsets = bytes_of(line), offsets_of(line)
+        _, code = run(
+            "find_levels",
+            *(text, offsets, len(line), self._depth_max, *self._lists),
+            *(Output(np.uint8, len(text)), Output(np.uint8, len(line))),
         )
-        if size:
-            data = np.frombuffer(line.buffers()[2], np.uint8, size, first)
-            work.area(text, np.uint8, size)[:] = data
-        work.area(text + size, np.uint8, PADDING)[:] = ord('"')
-        np.subtract(offsets, first, out=work.area(begins, np.int64, count + 1))
-        for at, each in zip(lists, self._lists, strict=True):
-            work.area(at, np.uint8, len(each))[:] = np.frombuffer(each, np.uint8)
-        work.call(
-            "find_levels", text, begins, count, self._depth_max, *lists, key, code
-        )
-        return work.area(code, np.uint8, count).copy()
+        return code.copy()
 
 
 def _listed(codes: Mapping[bytes, int]) -> bytes:

@@ -1,5 +1,5 @@
 """What every format of ours is made of.
 
-Reading order: `checksum`, `decbuf`, `framing`, `parquet_check`;
+Reading order: `checksum`, `decbuf`, `framing`, `arrow_message`, `parquet_check`;
 `compression` for request bodies, `text` for files that people write.
 """

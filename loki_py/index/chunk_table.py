@@ -9,7 +9,6 @@ together of the wanted ones only: mostly all of them are in packs that are skipp
 """
 
 from collections.abc import Collection, Sequence
-from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -20,7 +19,7 @@ from loki_py.index.series import SeriesMask, SeriesTable, SomeSeries
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 PIECES_MAX = 8
 """Beyond, pieces are joined: a look-up costs some 20 µs a piece."""

@@ -18,6 +18,9 @@ from loki_py.index.label_texts import pairs_by_name
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 
+SELECTIONS_MAX = 16
+"""Answers to `select` that are kept: people ask for the same streams again."""
+
 _VECTOR_VALUES_MIN = 64
 """Below, a call per value is cheaper than a column of values."""
 
@@ -105,6 +108,7 @@ class LabelIndex:
         self._labels: dict[int, LabelSet] = {}
         self._columns: dict[str, _Column] = {}
         self._held = bytearray()  # by ref, 1 where a stream has it
+        self._selected: dict[tuple[Matcher, ...], Refs] = {}
 
     def __len__(self) -> int:
         return len(self._labels)
@@ -112,6 +116,7 @@ class LabelIndex:
     def add(self, ref: int, labels: LabelSet) -> None:
         """Make the stream findable; `ref` must not be in use."""
         assert ref not in self._labels
+        self._selected.clear()
         self._labels[ref] = labels
         if ref >= len(self._held):
             self._held.extend(bytes(ref + 1 - len(self._held)))
@@ -129,6 +134,7 @@ class LabelIndex:
             for ref, each in zip(refs, labels, strict=True):
                 self.add(ref, each)
             return
+        self._selected.clear()
         self._labels.update(zip(refs, labels, strict=True))
         numbers = np.array(refs, np.uint32)
         highest = int(numbers.max())
@@ -150,9 +156,19 @@ class LabelIndex:
             if not column.count:
                 del self._columns[name]
         self._held[ref] = 0
+        self._selected.clear()
 
     def select(self, matchers: Sequence[Matcher]) -> Refs:
         """Return the refs of streams that all matchers match, ascending."""
+        found = self._selected.get(key := tuple(matchers))
+        if found is None:
+            if len(self._selected) >= SELECTIONS_MAX:
+                self._selected.clear()
+            found = self._selected[key] = self._selection(matchers)
+            found.flags.writeable = False
+        return found
+
+    def _selection(self, matchers: Sequence[Matcher]) -> Refs:
         selected = np.array(self._held, dtype=np.bool_)
         for matcher in matchers:
             column = self._columns.get(matcher.name)

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.index.label_texts import pairs_by_name
-from loki_py.index.postings import column_matched
+from loki_py.index.postings import SELECTIONS_MAX, column_matched
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import MISSING, StreamList
@@ -24,9 +24,6 @@ from loki_py.model.values import dataclass
 
 LABELS_KEPT_MAX = 20_000
 """Label sets that stay objects; they keep what was found out about them."""
-
-SELECTIONS_MAX = 16
-"""Answers to `select` that are kept: people ask for the same streams again."""
 
 SeriesMask: TypeAlias = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]

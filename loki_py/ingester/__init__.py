@@ -1,7 +1,7 @@
 """Hold recent entries: durable and readable at once, flushed later.
 
 Reading order: `stream_table`, `head_rows`, `head`, `generation`, `admission` and
-`selection` decide; `blockstore`, `block_search`, `block_units`, `cells`, `tails`,
+`selection` decide; `blockstore`, `block_units`, `cells`, `tails`,
 `cutter`, `flusher`, `flush_scheduler`, `handover`, `recovery`, `metrics` and `service`
 act.
 """

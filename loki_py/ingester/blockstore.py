@@ -358,7 +358,7 @@ class BlockStore:
 
 def _open_file(path: Path) -> LocalFile:
     mapped = MappedFile(path)
-    file = BlockFile.open(mapped.buffer(), mapped.check, mapped.state)
+    file = BlockFile(mapped.buffer(), mapped)
     return LocalFile(
         file.header.generation, path, file, mapped.modified_ns, _map=mapped
     )

@@ -7,6 +7,7 @@ generations are waiting, `room` makes pushes wait, and then refuses them.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 
 import numpy as np
 import numpy.typing as npt
@@ -20,10 +21,11 @@ from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.generation import SEALED_MAX, Generation, IngesterState
 from loki_py.ingester.head_rows import HeadRows
 from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.selection import Wanted, all_of, selected_of
+from loki_py.ingester.selection import Wanted, all_of
 from loki_py.ingester.stream_table import Refs, StreamTable
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.values import dataclass
+from loki_py.model.views import as_views
 from loki_py.runtime.logs import logger_of
 from loki_py.wal.log import Log
 
@@ -82,8 +84,7 @@ def encode_generation(
 
     def batches() -> Iterator[tuple[str, EntryBatch]]:
         for snapshot in snapshots:
-            whole = selected_of(snapshot.held, snapshot.wanted)
-            assert whole is not None
+            whole = _in_place(snapshot)
             ranks = ranks_of_fingerprints(snapshot.fingerprints)
             batch, dropped = sort_and_deduplicate(whole, ranks=ranks)
             del whole
@@ -92,6 +93,14 @@ def encode_generation(
             yield snapshot.tenant, batch
 
     yield from encode_block_file(header, batches(), block_bytes=block_bytes)
+
+
+def _in_place(snapshot: HeadSnapshot) -> EntryBatch:
+    """Return all rows of a head; lines are views, so sorting them copies none."""
+    pieces = snapshot.held.behind(0)
+    whole = concat([replace(each, line=as_views(each.line)) for each in pieces])
+    stream = snapshot.wanted.local_of_ref.view(np.uint32).take(whole.stream)
+    return replace(whole, streams=snapshot.wanted.streams, stream=stream)
 
 
 ROOM_WAIT_SECONDS_MAX = 10.0

@@ -40,7 +40,7 @@ from loki_py.model.object_keys import (
     pack_key,
     ulid_of,
 )
-from loki_py.model.scan import Columns
+from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
@@ -191,29 +191,28 @@ class _Source:
         self._file = local.file
         self._tenant = tenant
         self._number_of = numbering.numbers_of(local.file.streams(tenant))
-        self.metadata_names: Sequence[str] = ()
-        self.has_rest = False
+        self.metadata_names = local.file.metadata_names(tenant)
+        self.has_rest = local.file.has_rest(tenant)
         self.damage = ""
-        with self._noting_damage():
-            local.file.check_footer()
-            self.metadata_names = local.file.metadata_names(tenant)
-            self.has_rest = local.file.has_rest(tenant)
 
     def release_pages(self) -> None:
         """Release the mapped pages, since they are not read again."""
         self._local.release_pages()
 
     def bytes_by_number(self, totals: "np.typing.NDArray[np.float64]") -> None:
-        """Add about how many bytes each stream has; exact per block."""
+        """Add about how many bytes each stream has."""
         with self._noting_damage():
-            for of in (stream_bytes_of, metadata_bytes_of):
-                np.add.at(totals, self._number_of, of(self._local, self._tenant))
+            sizes = self._file.stream_bytes(self._tenant, with_metadata=True)
+            totals[self._number_of] += sizes
+        self.release_pages()
 
     def read(
         self, part: Slice, columns: Columns, streams: Sequence[LabelSet]
     ) -> Iterator[EntryBatch]:
         """Yield the slice's rows, stream numbers being those of the flush."""
-        wanted = np.isin(self._number_of, np.array(part.numbers, np.uint32))
+        is_in_slice = np.zeros(len(streams), np.bool_)
+        is_in_slice[list(part.numbers)] = True
+        wanted = is_in_slice.take(self._number_of)
         if not wanted.any():
             return
         found: Sequence[BlockPart] = ()
@@ -222,18 +221,10 @@ class _Source:
                 self._tenant, wanted, start_ns=part.start_ns, end_ns=part.end_ns
             )
         for each in found:
-            batch = None
             with self._noting_damage():
-                batch = self._file.read(each, columns)
-            if batch is not None:
-                yield EntryBatch(
-                    streams,
-                    self._number_of[batch.stream],
-                    batch.timestamp_ns,
-                    batch.line,
-                    batch.metadata,
-                    batch.metadata_rest,
-                )
+                rows = self._file.rows(each, streams, self._number_of)
+                yield rows.batch(columns, ReadStats())
+        self.release_pages()
 
     @contextmanager
     def _noting_damage(self) -> Iterator[None]:
@@ -241,28 +232,6 @@ class _Source:
             yield
         except CorruptData as error:
             self.damage = self.damage or str(error)
-
-
-def stream_bytes_of(local: LocalFile, tenant: str) -> "np.typing.NDArray[np.float64]":
-    """Return about how many line bytes each stream has; exact per block."""
-    return _spread(local, tenant, lambda part: part.line_bytes)
-
-
-def metadata_bytes_of(local: LocalFile, tenant: str) -> "np.typing.NDArray[np.float64]":
-    """Return about how much metadata each stream has; exact per block."""
-    return _spread(local, tenant, lambda part: local.file.metadata_bytes(part.block))
-
-
-def _spread(
-    local: LocalFile, tenant: str, bytes_of: Callable[[BlockPart], int]
-) -> "np.typing.NDArray[np.float64]":
-    """Return what each stream has of its blocks, which is as much for every row."""
-    totals = np.zeros(local.file.streams_count(tenant), np.float64)
-    parts = local.file.select(tenant, None, start_ns=FIRST_NS, end_ns=LAST_NS)
-    for part in parts:
-        per_row = bytes_of(part) / max(part.rows_max, 1)
-        np.add.at(totals, part.runs.stream, part.rows * per_row)
-    return totals
 
 
 def pack_bytes_max(free_bytes: int) -> int:

@@ -14,7 +14,6 @@ import numpy as np
 
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import FlushRecord, LocalFile
-from loki_py.ingester.flusher import stream_bytes_of
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch
@@ -86,7 +85,7 @@ def small_chunks(
     """Return the streams with at most about this many line bytes in all files."""
     sizes: dict[LabelSet, float] = {}
     for local in files:
-        found = stream_bytes_of(local, tenant).tolist()
+        found = local.file.stream_bytes(tenant, with_metadata=False).tolist()
         for labels, size in zip(local.file.streams(tenant), found, strict=True):
             sizes[labels] = sizes.get(labels, 0) + size
     return frozenset(labels for labels, size in sizes.items() if size <= bytes_max)

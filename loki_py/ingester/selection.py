@@ -1,7 +1,7 @@
 """Scan units over heads: what a query may read of memory."""
 
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import field
 
 import numpy as np
 import numpy.typing as npt
@@ -16,7 +16,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import BatchUnit, ScanUnit
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 EVERYTHING = Columns()
 

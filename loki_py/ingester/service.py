@@ -22,7 +22,7 @@ from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded
 from loki_py.ingester.admission import Admission, AdmissionRules, admit
-from loki_py.ingester.block_units import units_of_file
+from loki_py.ingester.block_units import units_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
 from loki_py.ingester.cutter import Cutter, register
@@ -50,7 +50,7 @@ from loki_py.model.components import (
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
-from loki_py.model.units import ScanUnit, chunks_of
+from loki_py.model.units import chunks_of
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
@@ -447,22 +447,11 @@ def select(
     if table is None:
         return Selection([], missing=blocks.missing)
     wanted = wanted_of(table, scan)
-    units: list[ScanUnit] = []
-    skipped: list[Skipped] = []
-    chunks = 0
     files = list(blocks.parts_of(tenant))
-    for local, part in files:
-        found = units_of_file(
-            blocks,
-            local,
-            part,
-            tenant,
-            wanted,
-            with_lines=scan.columns.line,
-        )
-        units += found.units
-        chunks += found.chunks
-        skipped.append(found.skipped)
+    units, chunks, others = units_of_files(
+        blocks, files, tenant, wanted, with_lines=scan.columns.line
+    )
+    skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
         mine = units_of_head(head, wanted, f"head/{number}")

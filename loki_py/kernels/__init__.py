@@ -1,5 +1,5 @@
-"""Loops over bytes that columns of numpy can not do in one pass, written in C.
+"""Loops that numpy and Arrow cannot do in one pass, written in C.
 
-Reading order: `sandbox`, `bytes.h`, `json.h`, then the kernels: `push_json.c`,
-`levels.c`.
+Reading order: `sandbox`, `bytes.h`, `json.h`, then the kernels. Each C file names the
+Python module that calls it.
 """

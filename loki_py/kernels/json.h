@@ -133,11 +133,11 @@ static inline const u8 *copy_text(const u8 *at, u8 **to) {
                                     wasm_i8x16_eq(part, all('\\')));
         stops = wasm_v128_or(stops, wasm_u8x16_lt(part, all(' ')));
         u32 found = wasm_i8x16_bitmask(stops);
-        u32 plain = found ? __builtin_ctz(found) : STEP;
-        at += plain;
-        out += plain;
-        if (!found)
+        if (!found) { /* a branch, so that the next load need not wait for this one */
+            at += STEP, out += STEP;
             continue;
+        }
+        at += __builtin_ctz(found), out += __builtin_ctz(found);
         if (*at == '"') {
             *to = out;
             return at + 1;

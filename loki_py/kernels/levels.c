@@ -1,4 +1,4 @@
-/* Find the level that each line names: in a field, else in its text.
+/* Find the level that each line names, in a field or in its text (distributor/levels.py).
  *
  * Lines within braces are JSON: of their keys, the first that is a level's and has a text
  * counts. In other lines that is a field `name=value` outside quotes, by the order of the
@@ -10,11 +10,11 @@ typedef const u8 *words;
 
 struct levels {
     const u8 *text;
-    const i64 *line; /* where each begins, and the last ends */
+    const i64 *line; /* count + 1 offsets; `text` begins at the first of them */
     u32 count, json_depth_max;
     words json_names, names, values, texts;
     const u8 *before, *behind; /* for each byte, whether it may stand beside a word */
-    u8 *key; /* as long as a line may be */
+    u8 *key; /* as long as `text` */
     u8 *code;
 };
 
@@ -145,8 +145,8 @@ static bool is_json(const u8 *first, const u8 *end) {
 KERNEL(find_levels, struct levels)(struct levels *levels) {
     note_beginnings(levels->texts);
     for (u32 row = 0; row < levels->count; row++) {
-        const u8 *first = levels->text + levels->line[row];
-        const u8 *end = levels->text + levels->line[row + 1];
+        const u8 *first = levels->text + (levels->line[row] - levels->line[0]);
+        const u8 *end = first + (levels->line[row + 1] - levels->line[row]);
         u8 code = is_json(first, end) ? level_in_json(levels, first, end)
                                       : level_in_fields(levels, first, end);
         levels->code[row] = code ? code : level_in_text(levels, first, end);

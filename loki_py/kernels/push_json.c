@@ -1,31 +1,25 @@
-/* Decode the JSON body of a push into columns:
+/* Decode the JSON body of a push into columns (wire/push_columns.py):
  *
  *     {"streams": [{"stream": {name: text}, "values": [[ns, line], …]}, …]}
  *
  * An entry may have an object of texts behind its line, its structured metadata. A body
  * of any other form, valid or not, is left to the caller. */
 #include "json.h"
+#include "push.h"
 
 enum { DIGITS_MAX = 19 };
 
-/* Texts, one behind the other, and where each ends, behind a first number that is 0. */
-struct texts {
-    u8 *first, *to;
-    i64 *end;
-};
-
-struct push {
-    const u8 *body;
-    u32 body_bytes, metadata_bytes_max; /* the latter of one entry */
-    u32 *labels; /* of each stream: where they begin and end */
-    u32 *stream_end; /* the row behind the last of each stream */
-    i64 *time, *pair_row;
-    struct texts line, name, value;
-    u32 is_decoded, streams, rows, pairs;
-};
-
-static void end_text(struct texts *texts, u32 count) {
-    texts->end[count] = texts->to - texts->first;
+/* If the next eight bytes are digits, append them to the number. */
+static inline bool read_eight_digits(const u8 *at, u64 *number) {
+    u64 digits;
+    __builtin_memcpy(&digits, at, sizeof digits);
+    digits ^= 0x3030303030303030;
+    if ((digits | (digits + 0x0606060606060606)) & 0xF0F0F0F0F0F0F0F0)
+        return false;
+    digits = (digits * 10 + (digits >> 8)) & 0x00FF00FF00FF00FF;
+    digits = (digits * 100 + (digits >> 16)) & 0x0000FFFF0000FFFF;
+    *number = *number * 100000000 + (u32)(digits * 10000 + (digits >> 32));
+    return true;
 }
 
 static const u8 *read_time(const u8 *at, i64 *time) {
@@ -35,6 +29,8 @@ static const u8 *read_time(const u8 *at, i64 *time) {
     bool is_negative = *at == '-';
     const u8 *first = at += is_negative;
     u64 number = 0;
+    while (at - first < 16 && read_eight_digits(at, &number))
+        at += 8;
     for (; *at >= '0' && *at <= '9'; at++) {
         if (at - first == DIGITS_MAX)
             return NULL;
@@ -46,27 +42,22 @@ static const u8 *read_time(const u8 *at, i64 *time) {
     return at + 1;
 }
 
-static const u8 *read_labels(const u8 *at, struct push *push) {
-    u32 *span = push->labels + 2 * push->streams;
+static const u8 *read_labels(const u8 *at, struct span *labels) {
     bool more;
-    at = past_space(at);
-    span[0] = at - push->body;
+    labels->at = past_space(at);
     at = begin(at, '{', &more);
     while (at && more)
         at = next(past_text(expect(past_text(at), ':')), '}', &more);
-    span[1] = at - push->body;
-    return at;
+    return labels->end = at;
 }
 
 static const u8 *read_metadata(const u8 *at, struct push *push) {
     bool more;
     const u8 *first = at = begin(at, '{', &more);
     while (at && more) {
-        at = copy_text(expect(copy_text(at, &push->name.to), ':'), &push->value.to);
-        at = next(at, '}', &more);
-        push->pair_row[push->pairs++] = push->rows;
-        end_text(&push->name, push->pairs);
-        end_text(&push->value, push->pairs);
+        u8 *name = push->name.to, *value = push->value.to;
+        at = next(copy_text(expect(copy_text(at, &name), ':'), &value), '}', &more);
+        add_pair(push, name, value);
     }
     return at - first > (ptrdiff_t)push->metadata_bytes_max ? NULL : at;
 }
@@ -75,43 +66,42 @@ static const u8 *read_entries(const u8 *at, struct push *push) {
     bool more, has_metadata;
     at = begin(at, '[', &more);
     while (at && more) {
-        at = read_time(expect(at, '['), &push->time[push->rows]);
-        at = next(copy_text(expect(at, ','), &push->line.to), ']', &has_metadata);
+        i64 time = 0;
+        u8 *line = push->line.to;
+        at = read_time(expect(at, '['), &time);
+        at = next(copy_text(expect(at, ','), &line), ']', &has_metadata);
         if (at && has_metadata)
             at = expect(read_metadata(at, push), ']');
-        end_text(&push->line, ++push->rows);
+        add_row(push, time, line);
         at = next(at, ']', &more);
     }
     return at;
 }
 
 static const u8 *read_stream(const u8 *at, struct push *push) {
-    bool more, has_labels = false, has_entries = false;
+    bool more, has_entries = false;
+    struct span labels = {0};
+    u32 first_row = push->count->rows;
     at = begin(at, '{', &more);
     while (at && more) {
-        const u8 *labels = expect_key(at, "stream");
-        if (labels ? has_labels : has_entries)
+        const u8 *object = expect_key(at, "stream");
+        if (object ? labels.at != NULL : has_entries)
             return NULL;
-        if (labels)
-            at = read_labels(labels, push);
-        else
-            at = read_entries(expect_key(at, "values"), push);
-        has_labels |= labels != NULL;
-        has_entries |= labels == NULL;
+        at = object ? read_labels(object, &labels) : read_entries(expect_key(at, "values"), push);
+        has_entries |= !object;
         at = next(at, '}', &more);
     }
-    push->stream_end[push->streams++] = push->rows;
-    return has_labels ? at : NULL;
+    add_stream(push, labels, first_row);
+    return labels.at ? at : NULL;
 }
 
-KERNEL(decode_push, struct push)(struct push *push) {
-    end_text(&push->line, 0);
-    end_text(&push->name, 0);
-    end_text(&push->value, 0);
+KERNEL(decode_json, struct push)(struct push *push) {
+    begin_push(push);
     bool more;
     const u8 *at = begin(expect_key(expect(push->body, '{'), "streams"), '[', &more);
     while (at && more)
         at = next(read_stream(at, push), ']', &more);
     at = expect(at, '}');
-    push->is_decoded = at && past_space(at) == push->body + push->body_bytes;
+    if (at && past_space(at) == push->body + push->body_bytes)
+        *push->outcome = DECODED;
 }

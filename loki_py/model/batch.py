@@ -1,7 +1,7 @@
 """Entry batches: log entries as columns, from the request to the result."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import field
 from typing import TypeAlias
 
 import numpy as np
@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from loki_py.model import views
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_facts import LineFacts
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 StreamIndex: TypeAlias = npt.NDArray[np.uint32]
 Timestamps: TypeAlias = npt.NDArray[np.int64]
@@ -48,6 +48,7 @@ class EntryBatch:
         facts: what is known of the lines; None where the source keeps nothing.
         fields: what a parser finds in the lines, by name, where that was asked for.
             Queries ask for nothing else of lines then.
+        found: a text that a search has found in each of the lines, or "".
     """
 
     streams: Sequence[LabelSet]
@@ -58,6 +59,7 @@ class EntryBatch:
     metadata_rest: "pa.MapArray | None" = None
     facts: LineFacts | None = None
     fields: "Mapping[str, pa.LargeStringArray] | None" = None
+    found: str = ""
 
     def __len__(self) -> int:
         return len(self.timestamp_ns)
@@ -125,6 +127,8 @@ class EntryBatch:
 
     def slice(self, start: int, end: int) -> "EntryBatch":
         """Return rows [start, end) without copying."""
+        if start == 0 and end == len(self):
+            return self
         part = self._with_columns(
             self.stream[start:end],
             self.timestamp_ns[start:end],
@@ -151,6 +155,7 @@ class EntryBatch:
             {name: change(values) for name, values in self.metadata.items()},
             rest,
             fields=fields,
+            found=self.found,
         )
 
 
@@ -159,7 +164,7 @@ def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
     if views.is_viewed(values):
         return views.lengths_of(values)
     offsets = offsets_of(values)
-    lengths = np.diff(offsets)
+    lengths = offsets[1:] - offsets[:-1]
     if values.null_count:
         lengths = np.where(null_mask_of(values), 0, lengths)
     return lengths
@@ -181,9 +186,16 @@ def offsets_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
     return offsets[values.offset : values.offset + len(values) + 1]
 
 
+def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
+    """Return all values of a text array as one text, without copying."""
+    offsets = offsets_of(values)
+    return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
+
+
 def has_empty(values: "pa.LargeStringArray") -> bool:
     """Return whether some text of the column is "", null aside."""
-    is_empty = np.diff(offsets_of(values)) == 0
+    offsets = offsets_of(values)
+    is_empty = offsets[1:] == offsets[:-1]
     return bool(np.count_nonzero(is_empty) > values.null_count)
 
 
@@ -227,7 +239,7 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
         None if lines[0] is None else views.joined(lines),
         {
             name: pa.concat_arrays(
-                [batch.metadata.get(name, _nulls(len(batch))) for batch in batches]
+                [batch.metadata.get(name) or _nulls(len(batch)) for batch in batches]
             )
             for name in names
         },
@@ -239,6 +251,7 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
             name: pa.concat_arrays([(batch.fields or {})[name] for batch in batches])
             for name in first.fields
         },
+        first.found if all(batch.found == first.found for batch in batches) else "",
     )
 
 

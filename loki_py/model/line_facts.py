@@ -5,13 +5,12 @@ somebody found who looked at all of them; batches of it refer to that.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 _Kinds: TypeAlias = npt.NDArray[np.uint8]
 _Ints: TypeAlias = npt.NDArray[np.int64]

@@ -1,83 +1,55 @@
-"""Searching neighbouring lines together, before anything is done for each.
+"""How a reader leaves out lines that cannot pass a query's first filters.
 
-Lines of a block lie one behind the other, so a run of them is one text. Most
-texts that people look for are in few lines, and what remains to be looked at
-are the lines around those.
+Stored lines lie one behind the other, so many of them are searched as one text, and
+only lines with a hit become rows. `logql/stages/search.py` implements both protocols.
 """
 
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
-import numpy as np
-import numpy.typing as npt
-import pyarrow as pa
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.labels import LabelSet
+from loki_py.model.words import Bytes
 
-RUN_ROWS = 256
-"""Lines that are searched as one text."""
+SEARCHED_ROWS_MIN = 2_048
+"""Fewer lines are not searched: to filter them one by one is as fast."""
 
-SAMPLED_RUNS = 12
-"""Runs of which it is learned whether what is sought is all over the lines."""
 
-SEARCHED_ROWS_MIN = 8 * RUN_ROWS
-"""Fewer lines are as well searched one by one."""
+class SoughtText(Protocol):
+    @property
+    def found(self) -> str:
+        """What each line of `rows_at` is sure to contain, or ""."""
+        ...
 
-RUNS_SHARE_MAX = 4
-"""More runs than this many times as many as needed, and lines that hardly adjoin
-are as well searched one by one."""
+    def rows_at(self, offsets: Rows, places: Rows) -> Rows:
+        """Return the lines with hits at these positions, each once."""
+        ...
 
-_Ints = npt.NDArray[np.int64]
+    def places_in(self, data: Bytes, spans: Sequence[slice], rows: int) -> Rows | None:
+        """Return ascending positions in `data`; None if most lines would have one.
+
+        Each line that may pass has one of them or more.
+
+        Args:
+            spans: where the lines lie, ascending.
+            rows: how many lines that is.
+        """
+        ...
 
 
 class LineSearch(Protocol):
-    """What a reader may ask before it reads rows; shared by threads."""
+    """The texts that lines must contain; shared by the threads of a query."""
 
-    @property
-    def is_dense(self) -> bool:
-        """Whether searching is not worth it: what is sought is all over the lines."""
-        ...
-
-    @property
-    def is_tried(self) -> bool:
-        """Whether some lines were searched, so that `is_dense` is known."""
-        ...
-
-    @property
-    def picks_lines(self) -> bool:
-        """Whether single lines are worth choosing where `is_dense`."""
-        ...
-
-    def holding(self, texts: "pa.Array") -> "npt.NDArray[np.bool_] | None":
-        """Return which runs of lines may have a line of interest; None for too many.
+    def sought_in(
+        self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
+    ) -> SoughtText | None:
+        """Return what to search for in such entries; None if nothing is worth it.
 
         Args:
-            texts: the lines of each run as one text; what is found in it may
-                begin in one line and end in the next.
+            metadata_names: of their structured metadata; None if not all are known.
         """
         ...
 
-    def lines_holding(self, lines: "pa.Array") -> "npt.NDArray[np.bool_] | None":
-        """Return which lines may be of interest; None for too many."""
+    def matching(self, batch: EntryBatch) -> EntryBatch:
+        """Return the rows that may pass, or more."""
         ...
-
-    def learn(self, lines: "pa.Array", first: _Ints) -> None:
-        """Look at some lines, to know what is not worth searching.
-
-        Args:
-            first: the line with which each run begins, of one line or more.
-        """
-        ...
-
-
-def runs_of_spans(first: _Ints, last: _Ints) -> tuple[_Ints, _Ints] | None:
-    """Return spans of rows cut into runs; None where they would be too many.
-
-    Args:
-        first, last: int64[k], rows [first, last) of each span, ascending.
-    """
-    counts = -(-(last - first) // RUN_ROWS)
-    count = int(counts.sum())
-    rows = int((last - first).sum())
-    if (count - 1) * RUN_ROWS > RUNS_SHARE_MAX * rows:
-        return None
-    within = np.arange(count) - np.repeat(np.cumsum(counts) - counts, counts)
-    begins = np.repeat(first, counts) + RUN_ROWS * within
-    return begins, np.minimum(begins + RUN_ROWS, np.repeat(last, counts))

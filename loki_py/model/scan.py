@@ -29,8 +29,7 @@ class Columns:
         metadata: the metadata names needed; ALL_METADATA (None) for all.
         in_place: whether lines may come as views of where they lie, good for as
             long as the batch is.
-        search: tells neighbouring lines of which none is of interest; a reader
-            may leave those out, and may ignore it.
+        search: finds lines that a reader may leave out; it may also keep them.
         fields: the promoted fields of a pack to load, by name; see `FieldsAsked`.
     """
 

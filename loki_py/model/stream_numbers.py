@@ -1,6 +1,6 @@
 """Numbers for label sets, the same for equal ones of different sources."""
 
-import itertools
+import threading
 from collections.abc import Sequence
 
 import numpy as np
@@ -13,13 +13,10 @@ _Ints = npt.NDArray[np.int64]
 
 
 class StreamNumbers:
-    """Gives out the numbers.
-
-    Threads may ask at once: a label set gets its number in one step.
-    """
+    """Gives out the numbers, from 0 on; for any thread."""
 
     def __init__(self) -> None:
-        self._serial = itertools.count()
+        self._lock = threading.Lock()
         self._number_of: dict[LabelSet, int] = {}
         self._tables: dict[int, tuple[Sequence[LabelSet], _Ints]] = {}
 
@@ -30,10 +27,15 @@ class StreamNumbers:
             known = (streams, np.full(len(streams), -1, dtype=np.int64))
             self._tables[id(streams)] = known
         table = known[1]
-        missing = table[stream] < 0
-        if missing.any():
-            for position in np.unique(stream[missing]).tolist():
-                table[position] = self._number_of.setdefault(
-                    streams[position], next(self._serial)
-                )
-        return table[stream]
+        numbers = table.take(stream)
+        if numbers.min(initial=0) >= 0:
+            return numbers
+        new = np.bincount(stream[numbers < 0]).nonzero()[0]
+        found, number_of = [streams[i] for i in new.tolist()], self._number_of
+        with self._lock:
+            table[new] = [number_of.setdefault(each, len(number_of)) for each in found]
+        return table.take(stream)
+
+    def streams(self) -> Sequence[LabelSet]:
+        """Return the label sets by number."""
+        return tuple(self._number_of)

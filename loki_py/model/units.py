@@ -89,6 +89,11 @@ class ScanUnit(ABC):
     def lasting_name(self) -> str:
         return ""
 
+    @property
+    def run_bytes(self) -> npt.NDArray[np.int64] | None:
+        """The bytes of the lines of each of `runs`; None if they must be read."""
+        return None
+
     @abstractmethod
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows that match the scan's streams and time, in any order.
@@ -360,15 +365,15 @@ class BatchUnit(ScanUnit):
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the batch with the wanted columns; counts what it holds."""
         batch = projected(self.batch, columns)
-        line_bytes = 0 if batch.line is None else int(batch.line_bytes().sum())
+        line_bytes = 0 if batch.line is None else batch.total_line_bytes()
         if self.in_head:
             stats.head_rows += len(batch)
             stats.head_bytes += line_bytes
         else:
             stats.block_rows += len(batch)
             stats.block_bytes += line_bytes
-        stats.metadata_bytes += int(batch.metadata_bytes().sum())
-        return batch
+        stats.metadata_bytes += batch.total_metadata_bytes()
+        return columns.search.matching(batch) if columns.search else batch
 
 
 def projected(batch: EntryBatch, columns: Columns) -> EntryBatch:

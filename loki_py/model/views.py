@@ -21,12 +21,17 @@ ROOT_BYTES_MAX = 2**31 - 1
 Views: TypeAlias = npt.NDArray[np.uint32]
 Rows: TypeAlias = npt.NDArray[np.int64]
 
+_VIEWS = pa.string_view()
 _VIEW_WORDS = 4
 _ONE_BUFFER = 3
 
 
 def is_viewed(values: "pa.Array") -> bool:
-    return bool(values.type == pa.string_view())
+    return isinstance(values, pa.StringViewArray)
+
+
+def as_views(values: "pa.LargeStringArray") -> "pa.StringViewArray":
+    return values.cast(_VIEWS)
 
 
 def views_of(values: "pa.StringViewArray") -> Views:
@@ -42,9 +47,7 @@ def lengths_of(values: "pa.StringViewArray") -> Rows:
 
 def viewed(views: Views, root: "pa.Buffer") -> "pa.StringViewArray":
     """Return the column of views into one buffer."""
-    return pa.Array.from_buffers(
-        pa.string_view(), len(views), [None, pa.py_buffer(views), root]
-    )
+    return pa.Array.from_buffers(_VIEWS, len(views), [None, pa.py_buffer(views), root])
 
 
 def root_of(values: "pa.StringViewArray") -> "pa.Buffer | None":
@@ -85,9 +88,9 @@ def viewed_in(root: "pa.Buffer", start: Rows, length: Rows) -> "pa.StringViewArr
 
 def taken(values: "pa.StringViewArray", rows: Rows) -> "pa.StringViewArray":
     """Return the given rows of a column without null; its bytes are shared."""
-    views = np.ascontiguousarray(views_of(values)[rows])
+    views = views_of(values).take(rows, axis=0)
     return pa.Array.from_buffers(
-        pa.string_view(),
+        _VIEWS,
         len(views),
         [None, pa.py_buffer(views), *values.buffers()[2:]],
     )

@@ -50,6 +50,10 @@ more than there are threads."""
 
 PIECE_ROWS_MAX = 100_000
 """A large unit of more rows is cut before it is read, whatever the query."""
+
+UNCUT_ROWS_MAX = 8_192
+"""To read so many local rows costs less than to cut them."""
+
 SMALL_PIECES_MAX = 4
 """How many pieces are cut small for a query that may need only a few rows."""
 
@@ -250,6 +254,7 @@ class LeafRun:
     def _must_cut(self, unit: ScanUnit) -> bool:
         # A query that needs more pieces than this will need many more.
         small = self.policy.cut_small and self._begun < SMALL_PIECES_MAX
+        small &= not unit.is_local or unit.rows_max > UNCUT_ROWS_MAX
         return unit.can_cut and (small or unit.rows_max > PIECE_ROWS_MAX)
 
     def _do(self, task: _Task) -> None:

@@ -21,6 +21,7 @@ from loki_py.model.values import dataclass
 _Ints = npt.NDArray[np.int64]
 _Bools = npt.NDArray[np.bool_]
 _LAST_NS = (1 << 63) - 1
+_NO_RUNS = StreamRuns.of(np.zeros(0, np.uint32), np.zeros(0, np.int64))
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,11 +141,13 @@ def overlaps_of(units: Sequence[ScanUnit], numbers: StreamNumbers) -> Overlaps |
     origin_of = [
         origin_numbers.setdefault(u.origin, len(origin_numbers)) for u in units
     ]
+    if len(origin_numbers) < 2:
+        return None
     origins = np.array(origin_of, dtype=np.int64)
     shared = shared_times(*_bounds_of(units, origins, len(origin_numbers)))
     if shared is None:
         return None
-    runs = [unit.runs for unit in units]
+    runs = [shared.runs_of(unit) for unit in units]
     counts = [len(run.stream) for run in runs]
     number = np.concatenate(
         [
@@ -154,11 +157,9 @@ def overlaps_of(units: Sequence[ScanUnit], numbers: StreamNumbers) -> Overlaps |
     )
     low = np.concatenate([run.min_ns for run in runs])
     high = np.concatenate([run.max_ns for run in runs])
-    some = np.flatnonzero(shared.meet(low, high))
-    if len(some) == 0:
+    if len(low) == 0:
         return None
-    order, starts = _clusters(number[some], low[some], high[some])
-    order = some[order]
+    order, starts = _clusters(number, low, high)
     origin = np.repeat(origins, counts)[order]
     ends = np.append(starts[1:], len(order))
     mixed = np.minimum.reduceat(origin, starts) != np.maximum.reduceat(origin, starts)
@@ -191,6 +192,20 @@ class Spans:
         at = np.searchsorted(self.max_ns, low)
         found: _Bools = np.append(self.min_ns, _LAST_NS)[at] <= high
         return found & (at < len(self.min_ns))
+
+    def runs_of(self, unit: ScanUnit) -> StreamRuns:
+        """Return those of a unit's runs that meet a span."""
+        first = self.max_ns.searchsorted(unit.min_ns)
+        end = self.min_ns.searchsorted(unit.max_ns, "right")
+        if first >= end:
+            return _NO_RUNS
+        runs = unit.runs
+        near = (runs.max_ns >= self.min_ns[first]) & (
+            runs.min_ns <= self.max_ns[end - 1]
+        )
+        rows = near.nonzero()[0]
+        rows = rows[self.meet(runs.min_ns[rows], runs.max_ns[rows])]
+        return StreamRuns(runs.stream[rows], runs.min_ns[rows], runs.max_ns[rows])
 
 
 def _bounds_of(

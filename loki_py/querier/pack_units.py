@@ -8,13 +8,11 @@ Pure: an `OpenPack` that is passed in does the fetching.
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from itertools import pairwise
 from typing import Any, NamedTuple, Protocol, overload
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow as pa
 
 from loki_py.chunks.content_filters import Mask
 from loki_py.chunks.pack_reader import Pack, PackPart
@@ -25,15 +23,13 @@ from loki_py.model.batch import (
     StreamIndex,
     Timestamps,
     concat,
-    offsets_of,
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_fields import FieldsAsked
-from loki_py.model.line_search import RUN_ROWS, SEARCHED_ROWS_MIN, LineSearch
 from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, lasting_name_of, no_rows
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 UNIT_LINE_BYTES = 4 * 1024 * 1024
 """Lines in one unit, so many that starting a thread's work costs little against it."""
@@ -233,6 +229,10 @@ class PackUnit(ScanUnit):
         return StreamRuns(chunks.stream, chunks.min_ns, chunks.max_ns)
 
     @property
+    def run_bytes(self) -> _Ints | None:
+        return self.chunks.line_bytes if self.has_whole_chunks else None
+
+    @property
     def lasting_name(self) -> str:
         first, rows = self.chunks.row_first, self.chunks.rows
         ends = first + rows
@@ -419,29 +419,7 @@ def read_parts(
     if batch.line is not None:
         stats.block_bytes += batch.total_line_bytes()
     stats.metadata_bytes += batch.total_metadata_bytes()
-    if columns.search is None or not columns.line or len(batch) < SEARCHED_ROWS_MIN:
-        return batch
-    return _near_texts(batch, columns.search)
-
-
-def _near_texts(batch: EntryBatch, search: LineSearch) -> EntryBatch:
-    """Return the lines in whose neighbourhood the texts are; all if most are.
-
-    By their filters some row groups seem to have a text that is nowhere.
-    """
-    if search.is_dense:
-        return batch
-    first = np.arange(0, len(batch), RUN_ROWS)
-    offsets = offsets_of(batch.line)[np.append(first, len(batch))]
-    assert batch.line is not None
-    buffers = [None, pa.py_buffer(offsets), batch.line.buffers()[2]]
-    texts = pa.Array.from_buffers(pa.large_string(), len(first), buffers)
-    found = search.holding(texts)
-    if found is None or found.all():
-        return batch
-    if not found.any():
-        return batch.slice(0, 0)
-    return batch.take(np.flatnonzero(np.repeat(found, RUN_ROWS)[: len(batch)]))
+    return columns.search.matching(batch) if columns.search else batch
 
 
 def _rows_read(

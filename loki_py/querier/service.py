@@ -15,7 +15,7 @@ from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.exec.range_leaf import RangeEvaluator
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import MetricPlan, Plan
+from loki_py.logql.plan import LogPlan, MetricPlan, Plan
 from loki_py.logql.question import LeafQuestion, Question
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
@@ -213,6 +213,8 @@ class Querier:
             outcomes = await self._run_leaves(tenant, plan, asked, limits, held)
             if asked.question.instant and held.taken <= FINISHED_AT_ONCE_BYTES:
                 return asked.with_kept(plan, outcomes).finish(), outcomes
+            if isinstance(plan, LogPlan) and plan.evaluator.finishes_quickly:
+                return plan.finish(), outcomes
             return await self._executor.call(plan.finish), outcomes
 
         timeout_s = limits.query_timeout_ns / _NS_PER_S or None

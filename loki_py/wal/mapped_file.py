@@ -42,6 +42,7 @@ _libc.madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
 # mincore never waits for the disk, so it may keep Python's lock.
 _mincore = ctypes.PyDLL(None).mincore
 _mincore.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p]
+_BYTE = ctypes.c_char * 1
 
 
 class MappedFile:
@@ -103,6 +104,12 @@ class MappedFile:
             f"{start + length}"
         )
 
+    def check_again(self, offset: int, length: int) -> None:
+        """Do the same for bytes that were checked before, if the file was not cut."""
+        start = offset & -mmap.PAGESIZE
+        if not self._is_cached(start, offset + length - start):
+            self.check(offset, length)
+
     def state(self) -> tuple[int, ...]:
         """Return what is equal while checksums need not be compared again."""
         period = int(time.monotonic() / TRUSTED_S)
@@ -118,9 +125,9 @@ class MappedFile:
         This takes a thirtieth of the time of `madvise`, which visits each page. It
         can miss that the file was cut, so the last page is always visited.
         """
-        cached = ctypes.create_string_buffer(length // mmap.PAGESIZE)
-        failed: int = _mincore(self._address + start, length, cached)
-        return failed == 0 and b"\0" not in cached.raw
+        cached = bytearray(max(-(-length // mmap.PAGESIZE), 1))
+        failed: int = _mincore(self._address + start, length, _BYTE.from_buffer(cached))
+        return failed == 0 and 0 not in cached
 
     def release_pages(self) -> None:
         """Give mapped pages back to the system; readers only pay to map again."""

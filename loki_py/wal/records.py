@@ -34,6 +34,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from loki_py.encoding.arrow_message import message_of
 from loki_py.encoding.checksum import Buffer
 from loki_py.encoding.decbuf import Decbuf
 from loki_py.encoding.framing import FRAME_PAYLOAD_BYTES_MAX
@@ -175,10 +176,10 @@ def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
     if rest is not None:
         columns.append(rest)
     schema = _schema_of(names, has_rest=rest is not None)
-    message = pa.RecordBatch.from_arrays(columns, schema=schema).serialize()
+    message = message_of(pa.RecordBatch.from_arrays(columns, schema=schema))
     head = _entries_head(tenant, names, has_rest=rest is not None)
-    _check_size(len(head) + len(message), tenant)
-    return Record(RecordKind.ENTRIES, [head, message])
+    _check_size(len(head) + sum(map(len, message)), tenant)
+    return Record(RecordKind.ENTRIES, [head, *message])
 
 
 def decode_entries(payload: Buffer) -> EntriesRecord:

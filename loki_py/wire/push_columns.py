@@ -1,25 +1,31 @@
-"""Decode JSON pushes into columns, without an object for each entry.
-
-The kernel `push_json.c` does it. A body that is not of the usual form, or not valid,
-gives None: then `push_json.py` says what is wrong with it, or reads it all the same.
-"""
+"""Decode push bodies into columns with the kernels `push_json.c` and `push_proto.c`."""
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Literal, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
-from loki_py.kernels.sandbox import PADDING, Sandbox, sandbox
-from loki_py.model.batch import Rows, StreamIndex, Timestamps
-from loki_py.wire.label_text import LABELS_BYTES_MAX
+from loki_py.errors import ValidationFailed
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet
+from loki_py.model.words import Bytes
+from loki_py.wire.label_text import LABELS_BYTES_MAX, check_count
+from loki_py.wire.metadata import metadata_columns
+from loki_py.wire.text import texts_of
 
-_ENTRY_BYTES_MIN = len('["1",""],')
-_STREAM_BYTES_MIN = len('{"stream":{}},')
-_PAIR_BYTES_MIN = len('"":"",')
-_QUOTES = np.uint8(ord('"'))
-"""Behind a body they end each text that it does not."""
+COUNTS_MAX = {"streams": 2_000_000, "entries": 2_000_000, "fields": 10_000_000}
+"""Limits of a body, since each of these takes more memory than the two bytes it may
+have there. Fields are those of structured metadata."""
 
+BODY_BYTES_MAX = 900 << 20
+"""A kernel's memory of 4 GiB must hold four times the body, and the offsets."""
+
+_ITEM_BYTES = 32
+"""The first try has room for a stream, an entry and a field per so many bytes."""
+
+_MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
 _NO_TEXTS = pa.array([], pa.large_string())
 
 
@@ -36,60 +42,63 @@ class Columns(NamedTuple):
     line: "pa.LargeStringArray"
     pairs: "tuple[Rows, pa.LargeStringArray, pa.LargeStringArray]"
 
-
-def columns_of(body: bytes) -> Columns | None:
-    """Return the entries of a body; None where it must be read in another way."""
-    work, size = sandbox(), len(body)
-    streams, rows, pairs = (
-        size // least + 2
-        for least in (_STREAM_BYTES_MIN, _ENTRY_BYTES_MIN, _PAIR_BYTES_MIN)
-    )
-    sizes = (size, 8 * streams, 4 * streams, 8 * rows, 8 * pairs)
-    texts = (size, 8 * rows, size, 8 * pairs, size, 8 * pairs)
-    at, labels, stream_end, time, pair_row, *texts_at = work.arrange(*sizes, *texts)
-    given = work.area(at, np.uint8, size + PADDING)
-    given[:size] = np.frombuffer(body, np.uint8)
-    given[size:] = _QUOTES
-    line, name, value = zip(texts_at[::2], texts_at[1::2], strict=True)
-    *_, is_decoded, streams, rows, pairs = work.call(
-        "decode_push",
-        *(at, size, LABELS_BYTES_MAX, labels, stream_end, time, pair_row),
-        *(at for first, end in (line, name, value) for at in (first, first, end)),
-        *(0, 0, 0, 0),
-    )
-    if not is_decoded:
-        return None
-    try:
-        lines = _texts(work, *line, rows)
-        metadata = (
-            work.area(pair_row, np.int64, pairs).copy(),
-            _texts(work, *name, pairs),
-            _texts(work, *value, pairs),
-        )
-    except pa.ArrowInvalid:
-        return None  # not UTF-8
-    spans = work.area(labels, np.uint32, 2 * streams).reshape(-1, 2).tolist()
-    counts = work.area(stream_end, np.uint32, streams).copy()
-    counts[1:] -= counts[:-1].copy()
-    return Columns(
-        [body[start:end] for start, end in spans],
-        np.repeat(np.arange(streams, dtype=np.uint32), counts),
-        work.area(time, np.int64, rows).copy(),
-        lines,
-        metadata,
-    )
+    def batch(self, streams: Sequence[LabelSet]) -> EntryBatch:
+        metadata = metadata_columns(*self.pairs, count=len(self.line))
+        return EntryBatch(streams, self.stream, self.timestamp_ns, self.line, *metadata)
 
 
-def _texts(work: Sandbox, at: int, end_at: int, count: int) -> Any:
-    """Return texts that lie one behind the other.
+def columns_of(
+    body: bytes, form: Literal["json", "proto"], room: Sequence[int] = ()
+) -> Columns | None:
+    """Return the entries of a body; None if it is malformed, or unusual JSON.
 
-    Raises: ArrowInvalid where they are not UTF-8.
+    Args:
+        room: how many streams, entries and fields it has, if that is known.
+
+    Raises: BodyTooLarge, ValidationFailed.
     """
+    size = len(body)
+    check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
+    room = room or [min(size // _ITEM_BYTES, most) for most in COUNTS_MAX.values()]
+    streams, rows, pairs = room
+    text = Output(np.uint8, size)
+    by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
+    counts, outcome, stream, time, pair_row, *texts = run(
+        f"decode_{form}",
+        *(body, size, LABELS_BYTES_MAX, *room),
+        *(Output(np.uint32, length) for length in (3, 1, 3 * (streams + 1))),
+        *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
+    )
+    if outcome[0] == _MALFORMED:
+        return None
+    if outcome[0] == _TIME_OUT_OF_RANGE:
+        raise ValidationFailed("proto: timestamp out of range")
+    streams, rows, pairs = found = counts.tolist()
+    if streams > room[0] or rows > room[1] or pairs > room[2]:
+        for count, (what, most) in zip(found, COUNTS_MAX.items(), strict=True):
+            check_count(count, what=what, count_max=most)
+        return columns_of(body, form, found)
+    start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
+    line, name, value = map(_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
+    return Columns(
+        [body[a:b] for a, b in zip(start.tolist(), end.tolist(), strict=True)],
+        np.arange(streams, dtype=np.uint32).repeat(stream_rows),
+        time[:rows].copy(),
+        line,
+        (pair_row[:pairs].copy(), name, value),
+    )
+
+
+def _texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
+    """Return copies of the first texts, with U+FFFD for what is not UTF-8."""
     if not count:
         return _NO_TEXTS
-    ends = work.area(end_at, np.int64, count + 1).copy()
-    data = work.area(at, np.uint8, int(ends[-1])).copy()
-    kind = pa.large_string() if data.view(np.int8).min(initial=0) >= 0 else None
-    buffers = [None, pa.py_buffer(ends), pa.py_buffer(data)]
-    found = pa.Array.from_buffers(kind or pa.large_binary(), count, buffers)
-    return found if kind else found.cast(pa.large_string())
+    data = data[: offsets[count]]
+    is_ascii = data.max(initial=0) < 0x80
+    buffers = [
+        None,
+        *(pa.py_buffer(each.copy()) for each in (offsets[: count + 1], data)),
+    ]
+    if is_ascii:
+        return pa.Array.from_buffers(pa.large_string(), count, buffers)
+    return texts_of(pa.Array.from_buffers(pa.large_binary(), count, buffers))

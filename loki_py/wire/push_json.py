@@ -107,16 +107,12 @@ class JsonDecoder:
         return _guarded(self._decode_legacy, body)
 
     def _decode(self, body: bytes) -> EntryBatch:
-        columns = columns_of(body)
+        columns = columns_of(body, "json")
         if columns is not None:
             # Labels that are no object of texts are read with the rest of the body.
             with suppress(msgspec.DecodeError):
-                return EntryBatch(
-                    self._cache.get_all(columns.labels, self._parsed_labels),
-                    columns.stream,
-                    columns.timestamp_ns,
-                    columns.line,
-                    *metadata_columns(*columns.pairs, count=len(columns.line)),
+                return columns.batch(
+                    self._cache.get_all(columns.labels, self._parsed_labels)
                 )
         streams = list(filter(None, self._tolerant.decode(body).streams or ()))
         values = [list(filter(None, stream.values or ())) for stream in streams]

@@ -9,8 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.api.answers import Answer, compress
-from loki_py.api.encode import encode_result
-from loki_py.api.encode_streams import encode_pieces
+from loki_py.api.encode import encode_json, encode_pieces, encode_result
 from loki_py.model.results import Categories, Streams
 
 STATS = {"summary": {"x": 1}}
@@ -57,3 +56,16 @@ async def test_pieces_are_gzipped_as_they_come(piece_rows):
     assert answer.headers["content-encoding"] == "gzip"
     plain = gzip.decompress(b"".join(answer.pieces))
     assert plain == encode_result(result, STATS)
+
+
+LINES = st.text(st.sampled_from([*map(chr, range(128)), *"é€\u2027\u2028\u2029😀"]))
+
+
+@given(st.lists(st.tuples(st.integers(-(2**63), 2**63 - 1), LINES), min_size=1))
+def test_entries_are_printed_as_any_other_json_is(entries):
+    times, lines = zip(*entries, strict=True)
+    column = pa.array(lines, pa.large_string())
+    data = Streams([()], np.array([0, len(lines)]), np.array(times), column)
+
+    values = [[str(time), line] for time, line in entries]
+    assert encode_json([{"stream": {}, "values": values}]) in encode_result(data, STATS)

@@ -8,8 +8,9 @@ from fakes.entry_batches import batch_of, entry_rows, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.chunks import blocks, line_checks
+from loki_py.chunks import block_rows, blocks, line_checks
 from loki_py.chunks.block_reader import BlockFile
+from loki_py.chunks.block_sections import InMemory
 from loki_py.chunks.block_writer import encode_block_file
 from loki_py.chunks.blocks import BlockFileHeader
 from loki_py.chunks.sorting import sort_and_deduplicate
@@ -20,6 +21,7 @@ from loki_py.errors import (
     TruncatedData,
     UnknownVersion,
 )
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.scan import Columns
 
@@ -35,7 +37,7 @@ def encoded(batches, **options):
 
 
 def opened(data):
-    return BlockFile.open(pa.py_buffer(data))
+    return BlockFile(pa.py_buffer(data))
 
 
 def rows_read(file, tenant, columns=Columns(), wanted=None, **time):  # noqa: B008
@@ -95,7 +97,7 @@ def test_select_returns_exactly_the_wanted_streams_and_time(
 def test_lines_are_not_copied():
     """A whole block is read where it lies."""
     buffer = pa.py_buffer(encoded([("t", batch_of([(A, 1, "x"), (B, 1, "y")]))]))
-    file = BlockFile.open(buffer)
+    file = BlockFile(buffer)
 
     [part] = file.select("t", None, **ALL_TIME)
     batch = file.read(part, Columns())
@@ -253,7 +255,7 @@ def only(file, labels):
 def test_lines_of_other_streams_may_be_damaged(monkeypatch):
     """A few streams of a block are checked alone: what is read is right, or refused."""
     data = file_of_long_runs(monkeypatch)
-    start = int(opened(data)._blocks["lines_offset"][0])
+    start = int(opened(data)._blocks[0].lines_offset)
     served = dict.fromkeys("ab", 0)
     for position in range(start, blocks.decode_trailer(pa.py_buffer(data))):
         changed = bytearray(data)
@@ -277,17 +279,20 @@ def test_damaged_line_that_is_only_searched_is_noticed(monkeypatch):
     data[data.index(b"line 7 of a")] ^= 1
     file = opened(bytes(data))
     a, b = (file.select("t1", only(file, x), **ALL_TIME)[0] for x in (A, B))
+    monkeypatch.setattr(block_rows, "SEARCHED_ROWS_MIN", 1)
+    searched = Columns(search=LiteralSearch(["line 39"]))
 
     with pytest.raises(BadChecksum, match="lines from row"):
-        file.line_runs(a)
-    assert file.line_runs(b) is not None
+        file.read(a, searched)
+    assert len(file.read(b, searched)) == 1
 
 
 def test_damage_is_noticed_each_time_and_harms_no_other_stream(monkeypatch):
     """Also where a file says that nothing changed since its bytes were compared."""
     data = bytearray(file_of_long_runs(monkeypatch))
     data[data.index(b"line 7 of a")] ^= 1
-    file = BlockFile.open(pa.py_buffer(bytes(data)), state=lambda: (1,))
+    monkeypatch.setattr(InMemory, "state", lambda _: 1)
+    file = opened(bytes(data))
 
     for _ in range(3):
         found = rows_read(file, "t1", wanted=only(file, B))
@@ -300,7 +305,7 @@ def test_short_runs_have_no_checksums_of_their_own():
     """To compute them would cost more than it saves."""
     file = opened(encoded([("t1", batch_of(LONG))]))
 
-    assert file._blocks["lines_head_bytes"].tolist() == [0]
+    assert [block.lines_head_bytes for block in file._blocks] == [0]
     assert not file._runs["lines_crc"].any()
 
 
@@ -347,4 +352,4 @@ def test_few_selections_are_remembered():
 
     again = file.select("t1", None, start_ns=0, end_ns=1)
     assert again is not first
-    assert [part.block for part in again] == [part.block for part in first]
+    assert [part.blocks for part in again] == [part.blocks for part in first]

@@ -4,7 +4,7 @@ import numpy as np
 from test_searched_blocks import ROWS, STREAMS, units
 
 from loki_py.logql.stages.json_plain import PLAIN_JSON
-from loki_py.logql.stages.leading import LiteralSearch
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.scan import Columns, ReadStats
 
 
@@ -27,7 +27,7 @@ def test_lines_that_were_looked_at_are_known_to_every_selection(tmp_path):
     """Each stream's by itself: what is known of one says nothing of others."""
     (unit,) = units(tmp_path)
     learn(read(unit), other=(2,))
-    file = unit.units[0].local
+    file = unit.scan.local
 
     found = {
         streams: known(read(units(tmp_path, streams=streams, local=file)[0]))
@@ -42,7 +42,7 @@ def test_lines_that_were_looked_at_are_known_to_every_selection(tmp_path):
 def test_lines_of_other_selections_stay_unknown(tmp_path):
     (unit,) = units(tmp_path, streams=(1,))
     learn(read(unit))
-    local = unit.units[0].local
+    local = unit.scan.local
 
     assert known(read(units(tmp_path, streams=(1,), local=local)[0])) is True
     assert known(read(units(tmp_path, streams=(0, 1), local=local)[0])) is None
@@ -50,7 +50,7 @@ def test_lines_of_other_selections_stay_unknown(tmp_path):
 
 def test_lines_of_a_part_of_the_time_know_and_do_not_teach(tmp_path):
     (unit,) = units(tmp_path)
-    local = unit.units[0].local
+    local = unit.scan.local
     (cut,) = units(tmp_path, start_ns=10, end_ns=ROWS - 10, local=local)
 
     assert not read(cut).facts.can_learn
@@ -69,7 +69,7 @@ def test_lines_that_a_search_left_do_not_teach(tmp_path):
 
 def test_a_block_alone_teaches_its_own_lines(tmp_path):
     (unit,) = units(tmp_path)
-    first, second = unit.units[:2]
+    first, second = unit.pieces()[:2]
     learn(read(first))
 
     assert known(read(first)) is True

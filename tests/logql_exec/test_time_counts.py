@@ -1,7 +1,5 @@
 """Counts from times alone: the same as those of the rows, however runs are cut."""
 
-import contextlib
-
 import numpy as np
 import pytest
 from hypothesis import given, note, settings
@@ -12,7 +10,6 @@ from naive.compare import alike
 from naive.evaluate import Question, answer
 from naive.rows import Entry
 
-from loki_py.logql.exec import time_counts
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.model.batch import EntryBatch
@@ -64,27 +61,6 @@ def series_of(plan):
     }
 
 
-FREE, DEAR = 0, 10**9
-ALONE = ("RUN_ROWS", "EDGE_ROWS", "CELL_ROWS")
-TOGETHER = ("ROUND_ROWS", "EDGE_OF_ROUND_ROWS")
-WAYS = {
-    "as is best": {},
-    "a run alone": {**dict.fromkeys(ALONE, FREE), **dict.fromkeys(TOGETHER, DEAR)},
-    "runs together": {**dict.fromkeys(ALONE, DEAR), **dict.fromkeys(TOGETHER, FREE)},
-    "row by row": {**dict.fromkeys(ALONE, DEAR), **dict.fromkeys(TOGETHER, DEAR)},
-}
-"""What costs nothing is done."""
-
-
-@contextlib.contextmanager
-def done(way):
-    with pytest.MonkeyPatch.context() as patch:
-        for name, rows in WAYS[way].items():
-            patch.setattr(time_counts, name, rows)
-        yield
-
-
-@pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("rows_max", [1, 5, 4_000])
 @pytest.mark.parametrize("apart", [0, 3, 80])
 @pytest.mark.parametrize("step_s", [1, 60])
@@ -96,7 +72,7 @@ def done(way):
         'sum by (app, none, pod) (count_over_time({app=~".+"}[1m] offset 30s))',
     ],
 )
-def test_runs_are_counted_as_their_rows_are(query, step_s, apart, rows_max, way):
+def test_runs_are_counted_as_their_rows_are(query, step_s, apart, rows_max):
     """Long runs and short ones, adjoining or not, buckets few or many."""
     runs, batch = runs_of(np.random.default_rng(7), rows_max=rows_max, apart=apart)
     by_row, by_run = plan(query, step_s), plan(query, step_s)
@@ -121,8 +97,7 @@ def test_runs_are_counted_as_their_rows_are(query, step_s, apart, rows_max, way)
 
     rows, counts = by_row.leaves[0].evaluator, by_run.leaves[0].evaluator
     rows.add(rows.map(batch.filter(inside)))
-    with done(way):
-        counts.add(counts.map_times([cut]))
+    counts.add(counts.map_times([cut]))
 
     assert counts.counts_times
     assert series_of(by_run) == series_of(by_row)
@@ -167,10 +142,9 @@ def times_of(rng, entries, scan):
     return TimeRuns(streams, np.array(stream, np.uint32), *bounds, np.array(times))
 
 
-@pytest.mark.parametrize("way", WAYS)
 @settings(max_examples=60, deadline=None)
 @given(rng=st.randoms(use_true_random=False))
-def test_counts_of_runs_are_those_of_the_naive_evaluator(rng, way):
+def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
     """Ranges of many steps and of less than one, offsets, times on edges."""
     unit_ns = some(rng, [S, S, S // 8, 7_000_000, 1009 * S])
     entries = [
@@ -194,9 +168,8 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng, way):
     (leaf,) = runs_plan.leaves
 
     assert leaf.evaluator.counts_times
-    with done(way):
-        runs = times_of(rng, entries, leaf.scan)
-        leaf.evaluator.add(leaf.evaluator.map_times([runs]))
+    runs = times_of(rng, entries, leaf.scan)
+    leaf.evaluator.add(leaf.evaluator.map_times([runs]))
 
     times_ns = runs_plan.finish().data.timestamp_ns.tolist()
     got = {
@@ -204,3 +177,17 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng, way):
         for labels, points in series_of(runs_plan).items()
     }
     assert alike(got, answer(question, entries))
+
+
+def test_more_series_and_buckets_than_the_kernel_has_slots_are_counted():
+    streams = [LabelSet((("pod", str(n)),)) for n in range(300)]
+    random = np.random.default_rng(1)
+    stream = random.integers(0, 300, 50_000).astype(np.uint32)
+    times, first = random.integers(1, 600 * S, 50_000), np.arange(50_000)
+    by_row, by_run = (plan('sum by (pod) (rate({a="b"}[1s]))', 1) for _ in range(2))
+    rows, counts = by_row.leaves[0].evaluator, by_run.leaves[0].evaluator
+
+    rows.add(rows.map(EntryBatch(streams, stream, times, None)))
+    counts.add(counts.map_times([TimeRuns(streams, stream, first, first + 1, times)]))
+
+    assert series_of(by_run) == series_of(by_row)

@@ -19,7 +19,7 @@ from loki_py.model.tenant_shares import FairQueue, Shares
 from loki_py.model.units import BatchUnit
 from loki_py.querier import leaf_run
 from loki_py.querier.executor import ROWS_ALONE_MAX, UNITS_ALONE, QueryExecutor
-from loki_py.querier.leaf_run import MAP_ROWS_FIRST_BY_LINE
+from loki_py.querier.leaf_run import MAP_ROWS_FIRST_BY_LINE, UNCUT_ROWS_MAX
 
 STREAMS = [LabelSet.of({"app": "api"})]
 NEWEST = Scan((), 0, 10_000)
@@ -179,7 +179,7 @@ class Here(FakeUnit):
 
     @property
     def rows_max(self):
-        return len(self.times)
+        return len(self.times) + UNCUT_ROWS_MAX
 
     def narrowed(self, *, start_ns, end_ns):
         times = [t for t in self.times if start_ns <= t < end_ns]

@@ -7,7 +7,7 @@ import pytest
 from fakes.ingesters import batch_of, rows_of
 from fakes.units import FakeUnit
 
-from loki_py.logql.stages.leading import LiteralSearch
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.digests import KIND, digests_of
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.runs import StreamRuns

@@ -13,7 +13,7 @@ from loki_py.chunks.content_filters import SHELVES
 from loki_py.chunks.pack_reader import Pack
 from loki_py.errors import DataUnreadable
 from loki_py.logql.question import LeafQuestion, Question
-from loki_py.logql.stages.leading import LiteralSearch
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -416,7 +416,7 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
 
 
 @pytest.mark.parametrize(
-    ("text", "rows"), [("line 1234 of", 256), ("nowhere", 0), ("of many", 4000)]
+    ("text", "rows"), [("line 1234 of", 1), ("nowhere", 0), ("of many", 4000)]
 )
 async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
     """Row groups may seem to have it by their filters; that is seen before rows are."""

@@ -128,7 +128,7 @@ class Frame:
         column = self.table.column(name)
         if column is None:
             return None
-        values = column.gather(pl.Series(self.stream))
+        values = column[pl.Series(self.stream)]
         removed = self.removed.get(name)
         return values if removed is None else with_nulls(values, removed)
 
@@ -290,11 +290,11 @@ def frame_of(
     )
     if batch.facts is not None and lines is not None:
         frame.facts = batch.facts if rows is None else batch.facts.of_some()
-    at = None if rows is None else pl.Series(rows)
+    at = None if rows is None else pl.Series(rows.astype(np.uint32))
     for name, column in _metadata_columns(batch, metadata_wanted):
-        values = pl.Series(pl.from_arrow(column))
+        values = pl.Series(column)
         if at is not None:
-            values = values.gather(at)
+            values = values[at]
         if has_empty(column):
             is_empty = (values == "").fill_null(value=False)
             values = with_nulls(values, is_empty.to_numpy())

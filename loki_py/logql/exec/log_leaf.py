@@ -1,11 +1,10 @@
 """Log queries: the newest (or oldest) surviving entries, up to a limit."""
 
 from collections.abc import Sequence
-from dataclasses import replace
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow as pa
+import polars as pl
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
@@ -26,10 +25,17 @@ from loki_py.model.pieces import next_piece
 from loki_py.model.results import Categories, Labels, Streams
 from loki_py.model.scan import Columns
 from loki_py.model.units import no_rows
-from loki_py.model.values import dataclass
+from loki_py.model.values import dataclass, replace
 
 _SLACK = 8
 """Rows are cut back to the limit once this many times the limit are held."""
+
+QUICK_ROWS_MAX = 1_000
+QUICK_BYTES_MAX = 1 << 20
+"""Such a result is made in about a millisecond, if it has no labels but a level."""
+
+_STREAMS_UNUSED_MAX = 16
+"""To leave out so few streams costs more than to look at them."""
 
 _PIECE_ROWS = 10_000
 """Rows of the result that go through the whole pipeline together."""
@@ -68,12 +74,11 @@ class LogEvaluator:
         self._interval_ns = interval_ns
         self._categorize = categorize
         self._tables = StreamTables()
-        self._filtering = filtering(query.stages, picks_lines=True)
+        self._filtering = filtering(query.stages)
         self._whole = Pipeline(
             behind_line_filters(query.stages),
             Wants(labels=None, line=True, hints=hints_of(query.stages, grouping=None)),
         )
-        # What is read is first looked at by the filters: they know what is dense.
         self.columns = replace(
             self._whole.columns, search=self._filtering.columns.search
         )
@@ -114,6 +119,21 @@ class LogEvaluator:
         """The bytes of the rows, twice: the result is made of copies."""
         return 2 * self._held_bytes
 
+    @property
+    def finishes_quickly(self) -> bool:
+        """Whether `finish` has so little to do that a thread would cost more."""
+        is_small = (
+            self._held_rows <= QUICK_ROWS_MAX and self._held_bytes <= QUICK_BYTES_MAX
+        )
+        return not self._held or (
+            is_small
+            and self._whole.is_empty
+            and sum(batch.total_line_bytes() for batch in self._held) <= QUICK_BYTES_MAX
+            and all(
+                len(b.metadata) <= 1 and b.metadata_rest is None for b in self._held
+            )
+        )
+
     def bytes_of(self, partial: LogPartial) -> int:
         """Return what a partial result takes in memory."""
         return partial.rows.held_bytes
@@ -131,7 +151,7 @@ class LogEvaluator:
             final = (b.timestamp_ns < next_unit_edge_ns for b in self._held)
         else:
             final = (b.timestamp_ns > next_unit_edge_ns for b in self._held)
-        return sum(int(mask.sum()) for mask in final) >= self._limit
+        return sum(int(np.count_nonzero(mask)) for mask in final) >= self._limit
 
     def collected(self) -> list[LogPartial]:
         """Return what was added and may be among the result, in few partials.
@@ -155,12 +175,16 @@ class LogEvaluator:
         return self._result(self._held if self._forward else self._held[::-1])
 
     def _result(self, held: Sequence[EntryBatch]) -> Streams:
+        if not held:
+            none = _NO_ROWS.timestamp_ns
+            categories = categories_of((), none) if self._categorize else None
+            return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
         frames = []
         made = Held(sum(map(len, held)))
         labels_bytes = 0
         for batch in map(with_used_streams, _joined_batches(held)):
             table = StreamTable(batch.streams)
-            for start in range(0, len(batch) or 1, _PIECE_ROWS):
+            for start in range(0, len(batch), _PIECE_ROWS):
                 next_piece()
                 part = batch.slice(start, min(start + _PIECE_ROWS, len(batch)))
                 frame = self._whole.run(part, table)
@@ -178,21 +202,23 @@ class LogEvaluator:
         ranks = _ranks(labels)
         if self._interval_ns:
             order = _spaced(order, times, self._interval_ns)
-        used, stream = np.unique(ranks[index[order]], return_inverse=True)
-        grouped = order[np.argsort(stream, kind="stable")]
-        by_rank = sorted(labels)
-        lines = pa.concat_arrays(
-            [frame.lines.to_arrow().cast(pa.large_string()) for frame in frames]
-            or [pa.array([], pa.large_string())]
-        )
-        categories = categories_of(frames, grouped) if self._categorize else None
-        counts = np.bincount(stream, minlength=len(used))
+        rank = ranks[index[order]]
+        # Small integers are sorted by counting.
+        grouped = order[
+            rank.astype(np.min_scalar_type(len(labels))).argsort(kind="stable")
+        ]
+        counts = np.bincount(rank)
+        used, by_rank = counts.nonzero()[0], sorted(labels)
+        lines, *more = (frame.lines for frame in frames)
+        lines = pl.concat([lines, *more]) if more else lines
         return Streams(
             labels=[by_rank[i] for i in used.tolist()],
-            offsets=np.concatenate(([0], np.cumsum(counts))).astype(np.int64),
+            offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
-            line=lines.take(pa.array(grouped)),
-            categories=categories,
+            line=lines[pl.Series(grouped.astype(np.uint32))].to_arrow(
+                compat_level=pl.CompatLevel.oldest()
+            ),
+            categories=categories_of(frames, grouped) if self._categorize else None,
         )
 
     def _query_order(
@@ -214,13 +240,15 @@ class LogEvaluator:
             index: which of them each row has.
         """
         limit = self._limit
-        rows = np.arange(len(times))
-        arrival, when = (rows, times) if self._forward else (-rows, -times)
-        order = np.lexsort((arrival, index, when))
-        same_time = times[order[1:]] == times[order[:-1]]
-        tied = np.zeros(len(times), np.bool_)
+        when = times if self._forward else -times
+        order = when.argsort(kind="stable")
+        ordered = when[order]
+        same_time = ordered[1:] == ordered[:-1]
         if not same_time.any():
             return order[:limit]
+        arrival = np.arange(len(times)) * (1 if self._forward else -1)
+        order = np.lexsort((arrival, index, when))
+        tied = np.zeros(len(times), np.bool_)
         # Arrival alone decides between rows of one stream with the same labels.
         kind = _numbered_streams(frames) * len(labels) + index
         # Lines of several streams that are shown as one; all where some are left out.
@@ -275,11 +303,11 @@ class LogEvaluator:
         self._held_bytes = sum(batch.held_bytes for batch in self._held)
 
 
-def filtering(stages: Sequence[ast.Stage], *, picks_lines: bool = False) -> Pipeline:
+def filtering(stages: Sequence[ast.Stage]) -> Pipeline:
     """Return the pipeline that tells which lines survive the stages."""
     hints = hints_of(stages, grouping=None)
     wants = Wants(labels=frozenset(), line=False, hints=hints)
-    return Pipeline(_filtering_stages(stages), wants, picks_lines=picks_lines)
+    return Pipeline(_filtering_stages(stages), wants)
 
 
 def surviving(pipeline: Pipeline, batch: EntryBatch, table: StreamTable) -> Rows:
@@ -298,7 +326,9 @@ def _joined_batches(held: Sequence[EntryBatch]) -> list[EntryBatch]:
 
 
 def with_used_streams(batch: EntryBatch) -> EntryBatch:
-    """Return the batch with only the streams that its rows have."""
+    """Return the batch without the streams that have no rows, if there are many."""
+    if len(batch.streams) <= _STREAMS_UNUSED_MAX:
+        return batch
     used, stream = np.unique(batch.stream, return_inverse=True)
     streams = tuple(batch.streams[i] for i in used.tolist())
     return replace(batch, streams=streams, stream=stream.astype(np.uint32))
@@ -339,6 +369,8 @@ def _merged(parts: Sequence[tuple[list[Labels], Rows]]) -> tuple[list[Labels], R
 
 
 def _joined(parts: Sequence[Rows]) -> Rows:
+    if len(parts) == 1:
+        return parts[0]
     return np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)
 
 

@@ -173,7 +173,7 @@ class RangeEvaluator:
             if len(runs.stream):
                 table = self._tables.of(runs.streams)
                 labels, block = counted(runs, table, names, self._windows)
-                kept = int((runs.last - runs.first).sum())
+                kept = int(block.fields[0].sum())
                 partials.append(RangePartial(labels, block, kept))
         return tuple(partials)
 

@@ -60,13 +60,12 @@ def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, int] | None:
     if is_wide:
         mixed ^= high * _MULTIPLIERS[1]
     slot = (mixed >> np.uint64(64 - _SLOTS_BITS)).view(np.int64)
-    owner = np.zeros(1 << _SLOTS_BITS, dtype=np.int64)
-    owner[slot] = np.arange(len(slot))
-    if (low[owner].take(slot) != low).any():
+    owner, code = _by_counting(slot, 1 << _SLOTS_BITS)
+    if (low[owner].take(code) != low).any():
         return None
-    if is_wide and (high[owner].take(slot) != high).any():
+    if is_wide and (high[owner].take(code) != high).any():
         return None
-    return slot, 1 << _SLOTS_BITS
+    return code, len(owner)
 
 
 def _codes_of_any(column: "pa.Array") -> tuple[Rows, int]:
@@ -111,7 +110,7 @@ def _by_counting(key: Rows, size: int) -> tuple[Rows, Rows]:
     """Return any row of each key, and each row's key; np.unique would sort."""
     row_of = np.full(size, -1, dtype=np.int64)
     row_of[key] = np.arange(len(key))
-    used = np.flatnonzero(row_of >= 0)
+    used = (row_of >= 0).nonzero()[0]
     position = np.empty(size, dtype=np.int64)
     position[used] = np.arange(len(used))
     return row_of[used], position.take(key)
@@ -166,16 +165,20 @@ def distinct_of(
             return frame.table.groups(tuple(stream_names), frame.stream)
     parts = [_stream_codes(frame, stream_names), *map(codes_of, present.values())]
     first, index = combined(parts, len(frame))
-    at = pl.Series(first)
-    taken = {name: column.gather(at).to_list() for name, column in present.items()}
-    streams = [frame.table.streams[i].as_dict for i in frame.stream[first].tolist()]
+    at = pl.Series(first.astype(np.uint32))
+    taken = [column[at].to_list() for column in present.values()]
+    streams = frame.stream[first].tolist()
+    names = frozenset(stream_names)
+    of_stream = {
+        i: [pair for pair in frame.table.streams[i].pairs if pair[0] in names]
+        for i in set(streams)
+    }
     sets = []
-    for i, stream in enumerate(streams):
-        pairs = [(name, stream[name]) for name in stream_names if name in stream]
-        for name, values in taken.items():
-            if values[i] is not None:
-                pairs.append((name, values[i]))
-        sets.append(tuple(sorted(pairs)))
+    for stream, *values in zip(streams, *taken, strict=True):
+        own = [
+            pair for pair in zip(present, values, strict=True) if pair[1] is not None
+        ]
+        sets.append(tuple(sorted(of_stream[stream] + own)))
     return sets, index
 
 

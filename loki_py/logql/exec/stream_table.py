@@ -63,10 +63,11 @@ class StreamTable:
     def has(self, name: str) -> Mask | None:
         """Return bool by stream, true where it has the label; None if nowhere."""
         if name not in self._has:
-            column = self.column(name)
-            self._has[name] = (
-                None if column is None else column.is_not_null().to_numpy()
-            )
+            if self._listed is not None:
+                has = self._listed.coded(name)[0] != MISSING
+            else:
+                has = np.array([value is not None for value in self._values(name)])
+            self._has[name] = has if has.any() else None
         return self._has[name]
 
     def codes(self, names: tuple[str, ...]) -> tuple[Rows, int]:
@@ -101,7 +102,7 @@ class StreamTable:
                 pairs = self.streams[i].as_dict
                 labels[code] = tuple(sorted((n, pairs[n]) for n in names if n in pairs))
             self._groups[names] = labels
-        return self._groups[names], codes[stream]
+        return self._groups[names], codes.take(stream)
 
     def hashes(self, stream: StreamIndex) -> Hashes:
         """Return per row the hash by which streams with equal times are ordered."""

@@ -13,7 +13,6 @@ import polars as pl
 
 from loki_py.logql.exec.frame import Frame, Mask
 from loki_py.logql.stages.line_bytes import LineBytes, bytes_below, bytes_equal, find
-from loki_py.model.batch import EntryBatch
 from loki_py.model.words import Words
 
 _SCALAR = r'(?:"(?:[^"\\]|\\.)*"|-?[0-9][-.0-9eE]*|true|false|null)'
@@ -27,25 +26,7 @@ PLAIN_JSON = "plain JSON"
 
 _PLAIN_NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_]*")
 
-_LEARNT_SHARE = 32
-"""If fewer than one line in so many is read, the others are not looked at."""
-
 _SPACE, _QUOTE, _COMMA, _BACKSLASH, _NULL = b' ",\\n'
-
-
-def learn_lines(batch: EntryBatch, kept: int) -> None:
-    """Find out whether a batch's lines are plain, if that is worth it.
-
-    Args:
-        kept: how many of them are going to be read.
-    """
-    facts = batch.facts
-    if facts is None or not facts.can_learn or not kept:
-        return
-    if kept * _LEARNT_SHARE < len(batch):
-        return
-    if facts.hold(PLAIN_JSON) is None:
-        facts.note(PLAIN_JSON, are_plain(pl.Series(pl.from_arrow(batch.line))))
 
 
 def plain_rows(frame: Frame, up_to: Sequence[str] = ()) -> Mask:

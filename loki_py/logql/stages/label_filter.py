@@ -105,7 +105,7 @@ def value_test(matcher: Matcher) -> Callable[[pl.Series | None, int], Mask]:
         if values is None:
             return np.full(count, empty)
         found = (
-            (values == value).fill_null(value=False).to_numpy()
+            values.eq_missing(value).to_numpy()
             if regex is None
             else regex.found_in(values)
         )

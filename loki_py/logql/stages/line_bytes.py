@@ -140,7 +140,7 @@ class LineBytes:
             views[longer, 1] = np.where(is_long, 0, views[longer, 1]) | high
         buffers = [validity, pa.py_buffer(views), pa.py_buffer(self.raw)]
         column = pa.Array.from_buffers(pa.string_view(), len(start), buffers)
-        return pl.Series(pl.from_arrow(column))
+        return pl.Series(column)
 
 
 def find(lines: pl.Series, text: str, *, literal: bool = True) -> Rows:

@@ -6,6 +6,9 @@ from dataclasses import replace
 from itertools import dropwhile
 from typing import Any
 
+import numpy as np
+import polars as pl
+
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import (
     ERROR,
@@ -26,19 +29,18 @@ from loki_py.logql.stages.formats import (
     line_reads,
 )
 from loki_py.logql.stages.json_fields import json
-from loki_py.logql.stages.json_plain import learn_lines
 from loki_py.logql.stages.label_filter import early_test_of, label_filter, names_of
 from loki_py.logql.stages.label_filter import reads as label_filter_reads
 from loki_py.logql.stages.label_filter import test_of as filter_test
-from loki_py.logql.stages.leading import LiteralSearch, SurvivingLines
 from loki_py.logql.stages.line_filter import line_filter, literals_of, test_of
 from loki_py.logql.stages.logfmt_fields import logfmt
 from loki_py.logql.stages.promoted import PromotedFields
+from loki_py.logql.stages.search import LiteralSearch
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, common, union
 from loki_py.logql.stages.unpack import unpack
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns
+from loki_py.model.scan import Columns, LabelNeedles
 from loki_py.model.values import dataclass
 
 Build = Callable[[Any, Wants], Apply]
@@ -96,10 +98,6 @@ _BY_LINE = (
 class Pipeline:
     """Stages in order, compiled for what the caller reads of their result.
 
-    Args:
-        picks_lines: whether a reader may leave out lines one by one that lack what
-            is sought. That pays where much else is read of each line.
-
     Attributes:
         columns: what a reader must load for it.
         extracts_all: whether some parser extracts every label of a line.
@@ -108,19 +106,16 @@ class Pipeline:
         promoted: the first stage, if fields in place of lines suffice.
     """
 
-    def __init__(
-        self, stages: Sequence[ast.Stage], wants: Wants, *, picks_lines: bool = False
-    ) -> None:
+    def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
         self.is_empty = all(map(_only_drops_errors, stages))
         rest = behind_line_filters(stages)
         leading = stages[: len(stages) - len(rest)]
         self._line_tests = [
-            test_of(s) for s in leading if isinstance(s, ast.LineFilter)
+            (literals_of([s]), test_of(s))
+            for s in leading
+            if isinstance(s, ast.LineFilter)
         ]
-        self._literals = literals_of(leading)
-        self._needles = label_needles(rest)
-        # What is all over one batch is so in the others; a hint that threads share.
-        self._coarse = True
+        literals, needles = literals_of(leading), label_needles(rest)
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
         for stage in reversed(rest):
@@ -142,8 +137,6 @@ class Pipeline:
             isinstance(stage, _BY_LINE) for stage in stages
         )
         self._reads_line = wants.line
-        readers = ast.JsonParser | ast.UnpackParser
-        self._reads_json = bool(rest) and isinstance(rest[0], readers)
         names = wants.labels
         # Whether a stored name is taken decides what a parsed label is called.
         self._metadata = None
@@ -153,9 +146,7 @@ class Pipeline:
             line=wants.line or bool(self._line_tests),
             metadata=self._metadata,
             in_place=True,
-            search=LiteralSearch(self._literals, picks_lines=picks_lines)
-            if self._literals
-            else None,
+            search=LiteralSearch(literals, needles) if literals or needles else None,
         )
 
     def run(self, batch: EntryBatch, table: StreamTable) -> Frame:
@@ -163,21 +154,7 @@ class Pipeline:
         rows: Rows | None = None
         lines = None
         if batch.fields is None and self.columns.line:
-            needles = self._needles_in(batch, table)
-            search = self.columns.search
-            is_dense = search is not None and search.is_dense and not needles
-            found = SurvivingLines(
-                batch.line,
-                self._literals,
-                needles,
-                coarse=self._coarse and not is_dense,
-            )
-            if found.is_dense:
-                self._coarse = False
-            found.test(self._line_tests, lines_read=self._reads_line)
-            lines, rows = found.lines, found.rows
-            if self._reads_json and rows is not None:
-                learn_lines(batch, len(rows))
+            lines, rows = self._passing(batch)
         frame = frame_of(
             batch,
             table,
@@ -196,16 +173,17 @@ class Pipeline:
             stage(frame)
         return frame
 
-    def _needles_in(self, batch: EntryBatch, table: StreamTable) -> list[str]:
-        """Return texts that surviving lines contain because their labels do."""
-        if batch.metadata_rest is not None:
-            return []
-        return [
-            text
-            for name, text in self._needles
-            if table.column(name) is None
-            and batch.metadata.keys().isdisjoint(metadata_sources(frozenset([name])))
-        ]
+    def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
+        """Return the lines that pass the leading filters, and their rows unless all."""
+        lines, rows = pl.Series(batch.line), None
+        tests = [test for texts, test in self._line_tests if batch.found not in texts]
+        for test in tests:
+            keep = test(lines)
+            if not keep.all():
+                rows = np.flatnonzero(keep) if rows is None else rows[keep]
+                if self._reads_line or test is not tests[-1]:
+                    lines = lines.filter(pl.Series(keep))
+        return lines, rows
 
 
 def behind_line_filters(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
@@ -220,16 +198,16 @@ def _only_drops_errors(stage: ast.Stage) -> bool:
     )
 
 
-def label_needles(stages: Sequence[ast.Stage]) -> list[tuple[str, str]]:
+def label_needles(stages: Sequence[ast.Stage]) -> LabelNeedles:
     """Return (label, text) pairs that filters right after a parser ask for.
 
     A line without the text, and without escapes that could spell it, does not
     get the label with that value from the parser.
     """
     if not stages or not isinstance(stages[0], ast.JsonParser | ast.LogfmtParser):
-        return []
+        return ()
     if stages[0].extractions:
-        return []
+        return ()
     rest: list[ast.LabelFilter] = []
     for stage in stages[1:]:
         if not isinstance(stage, ast.LabelFilterStage):
@@ -244,7 +222,8 @@ def label_needles(stages: Sequence[ast.Stage]) -> list[tuple[str, str]]:
                 found.append((name, value))
             case _:
                 pass
-    return [pair for pair in found if pair[0] not in {ERROR, ERROR_DETAILS}]
+    # Errors and a federated query's `__tenant_id__` are set after lines were read.
+    return tuple(pair for pair in found if not pair[0].endswith("__"))
 
 
 def plain_label_needles(stages: Sequence[ast.Stage]) -> tuple[tuple[str, str], ...]:

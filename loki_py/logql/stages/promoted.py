@@ -56,7 +56,7 @@ class StageParser:
         self, lines: "pa.LargeStringArray", names: Sequence[str]
     ) -> "tuple[pa.Array, dict[str, pa.Array]]":
         """Return the shape of each line, JSON, LOGFMT or null, and its fields."""
-        texts = pl.Series(pl.from_arrow(lines))
+        texts = pl.Series(lines)
         is_json = texts.str.starts_with("{").to_numpy()
         shape = np.full(len(texts), -1, np.int32)
         columns = {name: constant(None, len(texts)) for name in names}
@@ -155,7 +155,7 @@ class PromotedFields:
     def apply(self, frame: Frame, fields: "Mapping[str, pa.Array]") -> None:
         """Set the labels that the stage would set for lines with these fields."""
         columns = {
-            name: pl.Series(pl.from_arrow(fields[name]))
+            name: pl.Series(fields[name])
             for name in sorted(metadata_sources(self.exposed))
             if is_of_use(frame, name, self.exposed)
         }

@@ -1,0 +1,254 @@
+"""Take the rows of a part out of the sections of its blocks."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeAlias
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.chunks import blocks
+from loki_py.chunks.block_parts import BlockPart
+from loki_py.chunks.block_sections import Lines, Sections
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet
+from loki_py.model.line_search import SEARCHED_ROWS_MIN, SoughtText
+from loki_py.model.runs import TimeRuns
+from loki_py.model.scan import Columns, ReadStats
+from loki_py.model.units import no_rows
+from loki_py.model.views import ROOT_BYTES_MAX, viewed_in
+
+SPAN_ROWS_MIN = 12
+"""Spans of adjoining rows that are shorter on average are taken row by row, and are not
+searched: a call for each span would cost more."""
+
+SEARCHED_ALONE_MAX = 48
+"""Up to so many runs are cut to a time one by one; more by one binary search in all."""
+
+_Pieces: TypeAlias = list[tuple[int, Any]]
+"""Rows in file order: a block with a slice, or with an array of rows in it."""
+
+
+class BlockRows:
+    """One reading of a part; methods raise CorruptData.
+
+    Args:
+        streams: the label sets that results refer to.
+        stream: of each of the part's runs, its position in `streams`.
+    """
+
+    def __init__(
+        self,
+        sections: Sections,
+        part: BlockPart,
+        streams: Sequence[LabelSet],
+        stream: StreamIndex,
+    ) -> None:
+        self._sections, self._part = sections, part
+        self._streams, self._stream = streams, stream
+        self._state = sections.medium.state()
+        self._first: Rows = part.runs["row_first"]
+        self._last: Rows = self._first + part.runs["rows"]
+        self._count = part.rows_max
+        if part.is_cut:
+            self._cut_to_time()
+
+    def times(self, columns: Columns, stats: ReadStats) -> TimeRuns | None:
+        """Return the times by run; None if the blocks have metadata that is wanted."""
+        if any(self._metadata_wanted(columns)):
+            return None
+        times, moved = self._joined_times()
+        runs: Any = self._stream, self._first + moved, self._last + moved
+        if self._part.is_cut:
+            runs = [each[self._first < self._last] for each in runs]
+        stats.block_rows += self._count
+        return TimeRuns(self._streams, runs[0], runs[1], runs[2], times)
+
+    def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        """Return the rows in file order; lines that were searched count as read."""
+        stats.block_rows += self._count
+        pieces, stream, lines, found = self._pieces(), None, {}, ""
+        names, has_rest = self._metadata_wanted(columns)
+        if columns.line:
+            read = self._sections.lines
+            lines = {b: read(b, self._part, self._state) for b in self._part.blocks}
+            stats.block_bytes += self._line_bytes(lines)
+        if lines and columns.search and self._count >= SEARCHED_ROWS_MIN:
+            sought = columns.search.sought_in(
+                self._streams, None if has_rest else names
+            )
+            if sought is not None and isinstance(pieces[0][1], slice):
+                pieces, stream = self._searched(sought, lines, pieces, stats)
+                found = "" if stream is None else sought.found
+        if not pieces:
+            return no_rows(self._streams, columns)
+        if stream is None:
+            stream = self._stream.repeat(self._last - self._first)
+        times = {b: self._sections.times(b, self._state) for b in dict(pieces)}
+        batch = EntryBatch(
+            self._streams,
+            stream,
+            _joined([times[block][rows] for block, rows in pieces]),
+            self._lines(lines, pieces, in_place=columns.in_place) if lines else None,
+            *self._metadata(pieces, names, has_rest=has_rest),
+            found=found,
+        )
+        stats.metadata_bytes += batch.total_metadata_bytes()
+        return batch
+
+    def _joined_times(self) -> tuple[Timestamps, Rows]:
+        """Return the times of all blocks, and by run what to add to its rows there."""
+        times, moved, end = [], np.empty(len(self._first), np.int64), 0
+        for block, own in self._part.blocks.items():
+            first, last = self._first[own.start], self._last[own.stop - 1]
+            times.append(self._sections.times(block, self._state)[first:last])
+            moved[own] = end - first
+            end += last - first
+        return _joined(times), moved
+
+    def _cut_to_time(self) -> None:
+        """Narrow each run to the part's times; some may become empty."""
+        part = self._part
+        times, moved = self._joined_times()
+        first, last = self._first + moved, self._last + moved
+        if len(some := (part.runs["min_ns"] < part.min_ns).nonzero()[0]):
+            first[some] = _rows_after(times, first[some], last[some], part.min_ns - 1)
+        if len(some := (part.runs["max_ns"] > part.max_ns).nonzero()[0]):
+            last[some] = _rows_after(times, first[some], last[some], part.max_ns)
+        self._first, self._last = first - moved, last - moved
+        self._count = int((last - first).sum())
+
+    def _pieces(self) -> _Pieces:
+        first, last, block = self._first, self._last, self._part.runs["block"]
+        is_edge = np.ones(len(first) + 1, np.bool_)
+        is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
+        edges = is_edge.nonzero()[0]
+        if (len(edges) - 2) * SPAN_ROWS_MIN <= self._count:
+            columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
+            spans = zip(*(column.tolist() for column in columns), strict=True)
+            return [(number, slice(a, b)) for number, a, b in spans if a < b]
+        ends = np.append(0, (last - first).cumsum())
+        rows = np.arange(self._count) + (first - ends[:-1]).repeat(last - first)
+        by_block = self._part.blocks.items()
+        return [(b, rows[ends[own.start] : ends[own.stop]]) for b, own in by_block]
+
+    def _line_bytes(self, lines: dict[int, Lines]) -> int:
+        if not self._part.is_cut:
+            return self._part.line_bytes
+        return sum(
+            int(
+                (
+                    lines[b].offsets[self._last[own]]
+                    - lines[b].offsets[self._first[own]]
+                ).sum()
+            )
+            for b, own in self._part.blocks.items()
+        )
+
+    def _searched(
+        self,
+        sought: SoughtText,
+        lines: dict[int, Lines],
+        pieces: _Pieces,
+        stats: ReadStats,
+    ) -> tuple[_Pieces, StreamIndex | None]:
+        """Return the rows with a hit and their streams; all rows if they are many."""
+        spans = []
+        for block, rows in pieces:
+            _, offsets, start = lines[block]
+            first, last = offsets.item(rows.start), offsets.item(rows.stop)
+            spans.append(slice(start + first, start + last))
+        data = np.frombuffer(self._sections.buffer, np.uint8)
+        places = sought.places_in(data, spans, self._count)
+        if places is None:
+            return pieces, None
+        edges = places.searchsorted([each.start for each in lines.values()]).tolist()
+        found, stream = [], [self._stream[:0]]
+        for block, a, b in zip(lines, edges, [*edges[1:], len(places)], strict=True):
+            if a < b:
+                own = self._part.blocks[block]
+                rows = sought.rows_at(
+                    lines[block].offsets, places[a:b] - lines[block].start
+                )
+                found.append((block, rows))
+                run = self._last[own].searchsorted(rows, "right")
+                stream.append(self._stream[own][run])
+        stats.blocks_searched += len(lines)
+        stats.blocks_without += len(lines) - len(found)
+        return found, np.concatenate(stream)
+
+    def _lines(
+        self, lines: dict[int, Lines], pieces: _Pieces, *, in_place: bool
+    ) -> "pa.Array":
+        buffer = self._sections.buffer
+        if not in_place or len(buffer) > ROOT_BYTES_MAX:
+            return _taken(pieces, lambda block: lines[block].column)
+        starts = [lines[block].offsets[rows] for block, rows in pieces]
+        start = np.concatenate(starts)
+        end = np.concatenate([lines[block].offsets[1:][rows] for block, rows in pieces])
+        moved = np.array([lines[block].start for block, _ in pieces])
+        return viewed_in(buffer, start + moved.repeat([*map(len, starts)]), end - start)
+
+    def _metadata_wanted(self, columns: Columns) -> tuple[list[str], bool]:
+        """Return the wanted names that have a column, and whether to read the map."""
+        wanted = columns.metadata
+        if wanted == frozenset():
+            return [], False
+        told = [self._sections.directory[block] for block in self._part.blocks]
+        stored = dict.fromkeys(name for each in told for name in each.metadata_names)
+        names = [name for name in stored if wanted is None or name in wanted]
+        return names, any(each.has_rest for each in told)
+
+    def _metadata(
+        self, pieces: _Pieces, names: Sequence[str], *, has_rest: bool
+    ) -> "tuple[dict[str, pa.LargeStringArray], pa.MapArray | None]":
+        if not names and not has_rest:
+            return {}, None
+        directory = self._sections.directory
+        stored = {
+            block: self._sections.metadata(block, self._state)
+            for block in dict(pieces)
+            if directory[block].metadata_offset
+        }
+
+        def column(name: str, kind: "pa.DataType") -> "pa.Array":
+            by_block = {
+                b: stored.get(b, {}).get(name) or pa.nulls(directory[b].rows, kind)
+                for b in dict(pieces)
+            }
+            return _taken(pieces, by_block.__getitem__)
+
+        rest, text = blocks.REST_FIELD, pa.large_string()
+        return (
+            {name: column(blocks.METADATA_PREFIX + name, text) for name in names},
+            column(rest.name, rest.type) if has_rest else None,
+        )
+
+
+def _joined(parts: Sequence[Timestamps]) -> Timestamps:
+    return parts[0] if len(parts) == 1 else np.concatenate(parts)
+
+
+def _taken(pieces: _Pieces, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":
+    """Return the pieces of a column as one; a single span is not copied."""
+    parts = [
+        column_of(block)[rows]
+        if isinstance(rows, slice)
+        else column_of(block).take(rows)
+        for block, rows in pieces
+    ]
+    return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+
+def _rows_after(times: Timestamps, first: Rows, last: Rows, time_ns: int) -> Rows:
+    """Return the first row after a time in each run [first, last), or its end."""
+    if len(first) <= SEARCHED_ALONE_MAX:
+        spans = zip(first.tolist(), last.tolist(), strict=True)
+        return np.array(
+            [a + times[a:b].searchsorted(time_ns, "right") for a, b in spans]
+        )
+    for _ in range(int((last - first).max()).bit_length()):
+        middle = (first + last) >> 1
+        is_after = (times.take(middle, mode="clip") > time_ns) | (first == last)
+        first = np.where(is_after, first, middle + 1)
+        last = np.where(is_after, middle, last)
+    return first

@@ -1,0 +1,31 @@
+"""Serialize a record batch as an Arrow IPC message without copying its columns."""
+
+import pyarrow as pa
+
+from loki_py.encoding.checksum import Buffer
+
+COPIED_BYTES_MAX = 256 << 10
+"""Smaller batches are copied into one buffer, which is faster for them."""
+
+
+class _Sink(list[Buffer]):
+    closed = False
+    write = list.append
+
+
+def message_of(rows: "pa.RecordBatch") -> list[Buffer]:
+    """Return the bytes of `rows.serialize()` in one piece or in several."""
+    is_small = rows.get_total_buffer_size() <= COPIED_BYTES_MAX
+    return [rows.serialize()] if is_small else pieces_of(rows)
+
+
+def pieces_of(rows: "pa.RecordBatch") -> list[Buffer]:
+    """Return the same bytes; the values of each column are a piece, not copied."""
+    sink = _Sink()
+    with pa.ipc.new_stream(sink, rows.schema) as writer:
+        writer.write_batch(rows)
+        pieces = list(sink)
+    schema_bytes = len(rows.schema.serialize())
+    while schema_bytes:  # a stream begins with its schema
+        schema_bytes -= len(pieces.pop(0))
+    return pieces

@@ -1,0 +1,84 @@
+/* Print entries as the JSON of a query's answer (api/encode.py):
+ *
+ *     ,["<nanoseconds>","<line>"<extra>]
+ *
+ * Strings are escaped as by `encode_json` there, which includes < > & U+2028 and U+2029. */
+#include "bytes.h"
+
+struct entries {
+    u32 count;
+    const i64 *time;
+    const u8 *line;
+    const i64 *line_start; /* count + 1 offsets; `line` begins at the first of them */
+    const u8 *extra;       /* JSON that is copied as it is */
+    const i64 *extra_start;
+    u8 *out;
+    u32 *out_start; /* count + 1 offsets */
+};
+
+static u8 *write_time(u8 *to, i64 time) {
+    u8 digits[4 * STEP], *end = digits + 2 * STEP, *first = end;
+    u64 left = time < 0 ? -(u64)time : (u64)time;
+    do
+        *--first = '0' + left % 10;
+    while (left /= 10);
+    if (time < 0)
+        *--first = '-';
+    return copy(to, first, end - first);
+}
+
+static u8 *write_escape(u8 *to, u32 code) {
+    static const u8 SHORT[128] = {['"'] = '"', ['\\'] = '\\', ['\n'] = 'n', ['\r'] = 'r',
+                                  ['\t'] = 't', ['\b'] = 'b', ['\f'] = 'f'};
+    *to++ = '\\';
+    if (code < 128 && SHORT[code]) {
+        *to++ = SHORT[code];
+        return to;
+    }
+    *to++ = 'u';
+    for (int shift = 12; shift >= 0; shift -= 4)
+        *to++ = "0123456789abcdef"[code >> shift & 15];
+    return to;
+}
+
+static u8 *write_text(u8 *to, const u8 *at, const u8 *end) {
+    while (at < end) {
+        v128_t part = wasm_v128_load(at);
+        u32 stops = wasm_i8x16_bitmask(
+            wasm_u8x16_lt(part, all(' ')) | equal(at, all('"')) | equal(at, all('\\'))
+            | equal(at, all('<')) | equal(at, all('>')) | equal(at, all('&')) | equal(at, all(0xE2)));
+        wasm_v128_store(to, part);
+        if (!stops) {
+            at += STEP, to += STEP;
+            continue;
+        }
+        at += __builtin_ctz(stops), to += __builtin_ctz(stops);
+        if (at >= end)
+            break;
+        if (*at != 0xE2)
+            to = write_escape(to, *at++);
+        else if (at[1] == 0x80 && (at[2] | 1) == 0xA9)
+            to = write_escape(to, 0x2028 + (at[2] & 1)), at += 3;
+        else
+            at++, to++;
+    }
+    return to - (at - end);
+}
+
+KERNEL(print_entries, struct entries)(struct entries *given) {
+    struct entries entries = *given;
+    const i64 *line = entries.line_start, *extra = entries.extra_start;
+    u8 *to = entries.out;
+    entries.out_start[0] = 0;
+    for (u32 row = 0; row < entries.count; row++) {
+        const u8 *first = entries.line + (line[row] - line[0]);
+        *to++ = ',', *to++ = '[', *to++ = '"';
+        to = write_time(to, entries.time[row]);
+        *to++ = '"', *to++ = ',', *to++ = '"';
+        to = write_text(to, first, first + (line[row + 1] - line[row]));
+        *to++ = '"';
+        to = copy(to, entries.extra + (extra[row] - extra[0]), extra[row + 1] - extra[row]);
+        *to++ = ']';
+        entries.out_start[row + 1] = to - entries.out;
+    }
+}

@@ -1,0 +1,61 @@
+/* The columns that both decoders of pushes write (wire/push_columns.py).
+ *
+ * Streams, rows and pairs beyond the room for them are counted, and all written to one
+ * spare place; the caller then tries again with more room. */
+#ifndef PUSH_H
+#define PUSH_H
+
+#include "bytes.h"
+
+enum outcome { DECODED, MALFORMED, TIME_OUT_OF_RANGE };
+
+/* Texts, one behind the other, and their offsets. */
+struct texts {
+    u8 *to;
+    i64 *offset;
+};
+
+struct counts { u32 streams, rows, pairs; };
+
+struct push {
+    const u8 *body;
+    u32 body_bytes, metadata_bytes_max; /* the latter of one entry in JSON */
+    struct counts room, *count;
+    enum outcome *outcome;
+    struct stream { u32 labels_start, labels_end, rows; } *stream;
+    i64 *time, *pair_row;
+    struct texts line, name, value;
+};
+
+static inline void begin_push(struct push *push) {
+    *push->count = (struct counts){0};
+    *push->outcome = MALFORMED;
+    *push->line.offset = *push->name.offset = *push->value.offset = 0;
+}
+
+/* Note that a text was written from `texts->to` up to `end`. */
+static inline void add_text(struct texts *texts, u32 number, u8 *end) {
+    texts->offset[number + 1] = texts->offset[number] + (end - texts->to);
+    texts->to = end;
+}
+
+/* Add structured metadata to the row that is added next. */
+static inline void add_pair(struct push *push, u8 *name_end, u8 *value_end) {
+    u32 pair = least(push->count->pairs++, push->room.pairs);
+    push->pair_row[pair] = push->count->rows;
+    add_text(&push->name, pair, name_end);
+    add_text(&push->value, pair, value_end);
+}
+
+static inline void add_row(struct push *push, i64 time, u8 *line_end) {
+    u32 row = least(push->count->rows++, push->room.rows);
+    push->time[row] = time;
+    add_text(&push->line, row, line_end);
+}
+
+static inline void add_stream(struct push *push, struct span labels, u32 first_row) {
+    push->stream[least(push->count->streams++, push->room.streams)] = (struct stream){
+        labels.at - push->body, labels.end - push->body, push->count->rows - first_row};
+}
+
+#endif
