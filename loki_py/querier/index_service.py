@@ -5,6 +5,7 @@ They read the same sources as queries do, and wait in the same queues.
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from functools import partial
 from uuid import UUID
 
 import numpy as np
@@ -41,6 +42,7 @@ SPLIT_GAP_NS = 1_000_000
 """The timestamp of an interval is this long before the next interval, as in Loki."""
 
 _KEPT_LABELS = {"cluster", "namespace", "instance", "pod"}
+_IN_PLACE = Columns(in_place=True)
 WITHOUT_LINES = Columns(line=False)
 
 
@@ -132,7 +134,7 @@ class IndexQuerier:
             edges_ns=np.array([request.start_ns]),
         )
         return IndexStats(
-            len(volumes.streams),
+            len(volumes.used),
             cost.read.chunks_matched,
             int(volumes.size_bytes.sum()),
             int(volumes.entries.sum()),
@@ -248,7 +250,7 @@ class IndexQuerier:
         span = rules.metadata_span(
             limits, start_ns=start_ns, end_ns=end_ns, now_ns=self._clock.now_ns()
         )
-        scan = Scan(tuple(matchers), span.start_ns, end_ns, tallied=True)
+        scan = Scan(tuple(matchers), span.start_ns, end_ns, _IN_PLACE, tallied=True)
         timeout_s = limits.query_timeout_ns / _NS_PER_S or None
         return await self._sources.whole(
             lambda: self._tallied(tenant, scan, Tally(edges_ns), timeout_s)
@@ -273,7 +275,7 @@ class IndexQuerier:
             read=read,
             exec_ns=self._clock.monotonic_ns() - began_ns,
             queue_ns=began_ns - asked_ns,
-            streams_matched=len(volumes.streams),
+            streams_matched=len(volumes.used),
             ingesters_reached=selected.ingesters_count,
             skipped=selected.skipped,
         )
@@ -287,14 +289,23 @@ class IndexQuerier:
             raise DataUnreadable("; ".join(selected.missing))
         read = ReadStats(chunks_matched=selected.chunks_matched)
         units = await without_summed(selected.units, tally, self._executor, read)
-        counted, others = tally.take_chunks(
-            units, start_ns=scan.start_ns, end_ns=scan.end_ns
+        if not units:
+            return read, selected
+        counted, others = await self._executor.call(
+            partial(
+                tally.take_chunks, units, start_ns=scan.start_ns, end_ns=scan.end_ns
+            )
         )
         without_lines = Scan(scan.matchers, scan.start_ns, scan.end_ns, WITHOUT_LINES)
         for units, one in ((counted, without_lines), (others, scan)):
             if units:
                 outcome = await self._executor.run_leaf(
-                    units, one, tally, watch=_NoWatch(), stops_early=False
+                    units,
+                    one,
+                    tally,
+                    watch=_NoWatch(),
+                    stops_early=False,
+                    by_line=False,
                 )
                 read.add(outcome.stats)
         return read, selected

@@ -3,18 +3,20 @@
 Bytes are those of lines and of structured metadata. Pure: units do the reading.
 """
 
-from collections.abc import Sequence
-from dataclasses import field, replace
-from typing import TypeAlias
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.logql.exec.stream_table import StreamTable
-from loki_py.model.batch import EntryBatch, Timestamps
+from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.pieces import next_piece
 from loki_py.model.results import Labels
+from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.tallies import Tallies
 from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
@@ -28,11 +30,11 @@ _Ints: TypeAlias = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
-    """Bytes and entries of some rows, as columns of equal length.
+class Volumes:
+    """Bytes and entries, as columns of equal length.
 
     Attributes:
-        stream: position in `streams`.
+        stream: position in `streams`, some of which may have no entries.
         bucket: number of the time interval.
     """
 
@@ -42,46 +44,55 @@ class Part:
     size_bytes: _Ints
     entries: _Ints
 
+    @property
+    def used(self) -> _Ints:
+        """The positions of the streams that have entries."""
+        return np.bincount(self.stream).nonzero()[0]
 
-@dataclass(frozen=True, slots=True)
-class Volumes:
-    """The sum of all parts, as columns of equal length.
 
-    Attributes:
-        streams: those with at least one entry.
-        stream, bucket: each pair occurs once.
-    """
+class Part(NamedTuple):
+    """Bytes and entries by cell, which is `stream * intervals + interval`."""
 
     streams: Sequence[LabelSet]
-    stream: _Ints
-    bucket: _Ints
+    cell: _Ints
     size_bytes: _Ints
-    entries: _Ints
+    entries: _Ints | int
+
+    def folded(self) -> "Part":
+        """Return the same sums with each cell once."""
+        cell, at = np.unique(self.cell, return_inverse=True)
+        sums = Part.zeros(self.streams, cell)
+        sums.add_at(at, self)
+        return sums
+
+    @classmethod
+    def zeros(cls, streams: Sequence[LabelSet], cell: _Ints) -> "Part":
+        return cls(streams, cell, *np.zeros((2, len(cell)), np.int64))
+
+    def add_at(self, at: _Ints, other: "Part") -> None:
+        np.add.at(self.size_bytes, at, other.size_bytes)
+        if np.any(other.entries):
+            np.add.at(np.asarray(self.entries), at, other.entries)
 
 
-@dataclass(slots=True)
 class Tally:
     """Evaluates the units of a scan to volumes.
 
-    Attributes:
+    Args:
         edges_ns: start of each time interval, ascending.
     """
 
-    edges_ns: Timestamps
-    parts: list[Part] = field(default_factory=list)
+    def __init__(self, edges_ns: Timestamps) -> None:
+        self._edges_ns = edges_ns
+        self._dense: dict[int, Part] = {}  # by identity of `streams`
+        self._sparse: list[Part] = []
 
     def map(self, batch: EntryBatch) -> Part:
         """Return the volumes of a batch; line bytes count if lines were read."""
         sizes = batch.metadata_bytes()
         if batch.line is not None:
-            sizes = sizes + batch.line_bytes()
-        return _added_up(
-            batch.streams,
-            batch.stream.astype(np.int64),
-            self._bucket_of(batch.timestamp_ns),
-            sizes,
-            np.ones(len(batch), np.int64),
-        )
+            sizes += batch.line_bytes()
+        return self._part(batch.streams, batch.stream, batch.timestamp_ns, sizes, 1)
 
     def sums(
         self,
@@ -101,21 +112,26 @@ class Tally:
 
     def are_alike(self, min_ns: _Ints, max_ns: _Ints) -> npt.NDArray[np.bool_]:
         """Return which stretches of time lie in one span."""
+        if len(self._edges_ns) == 1:
+            return np.ones(len(min_ns), np.bool_)
         return np.equal(self._bucket_of(min_ns), self._bucket_of(max_ns))
 
     def map_tallies(self, streams: Sequence[LabelSet], tallies: Tallies) -> Part:
         """Return the volumes of the entries that tallies stand for."""
-        return _added_up(
-            streams,
-            tallies.stream.astype(np.int64),
-            self._bucket_of(tallies.min_ns),
-            tallies.line_bytes + tallies.metadata_bytes,
-            tallies.entries,
+        sizes = tallies.line_bytes + tallies.metadata_bytes
+        return self._part(
+            streams, tallies.stream, tallies.min_ns, sizes, tallies.entries
         )
 
     def add(self, partial: Part) -> None:
-        """Add a partial result."""
-        self.parts.append(partial)
+        streams = partial.streams
+        if not self._is_dense(streams):
+            self._sparse.append(partial)
+            return
+        if id(streams) not in self._dense:
+            cells = np.arange(len(streams) * len(self._edges_ns))
+            self._dense[id(streams)] = Part.zeros(streams, cells)
+        self._dense[id(streams)].add_at(partial.cell, partial)
 
     def enough(self, bound_ns: int) -> bool:
         """Return False: every row counts."""
@@ -135,93 +151,75 @@ class Tally:
         counted: list[ScanUnit] = []
         others: list[ScanUnit] = []
         for unit in units:
-            if not isinstance(unit, PackUnit) or not unit.has_whole_chunks:
+            next_piece()
+            sizes = unit.run_bytes
+            if sizes is None:
                 others.append(unit)
                 continue
-            chunks = unit.chunks
-            bucket = self._bucket_of(chunks.min_ns)
-            whole = (chunks.min_ns >= start_ns) & (chunks.max_ns < end_ns)
-            whole &= bucket == self._bucket_of(chunks.max_ns)
-            if whole.any():
-                counted.append(replace(unit, chunks=chunks.take(whole)))
-                self.add(
-                    _added_up(
-                        unit.streams,
-                        chunks.stream[whole].astype(np.int64),
-                        bucket[whole],
-                        chunks.line_bytes[whole],
-                        np.zeros(int(whole.sum()), np.int64),
-                    )
-                )
-            if not whole.all():
-                others.append(replace(unit, chunks=chunks.take(~whole)))
+            runs = unit.runs
+            fits = (runs.min_ns >= start_ns) & (runs.max_ns < end_ns)
+            fits &= self.are_alike(runs.min_ns, runs.max_ns)
+            if fits.all():
+                counted.append(unit)
+            elif fits.any() and isinstance(unit, PackUnit):
+                counted.append(replace(unit, chunks=unit.chunks.take(fits)))
+                others.append(replace(unit, chunks=unit.chunks.take(~fits)))
+                runs, sizes = counted[-1].runs, sizes[fits]
+            else:
+                others.append(unit)
+                continue
+            self.add(self._part(unit.streams, runs.stream, runs.min_ns, sizes, 0))
         return counted, others
 
     def volumes(self) -> Volumes:
-        """Return the sum of all parts."""
-        parts = self.parts
-        streams: Sequence[LabelSet] = parts[0].streams if parts else ()
-        stream = [part.stream for part in parts]
-        if any(part.streams is not streams for part in parts):
-            streams, stream = _renumbered(parts)
-        whole = _added_up(
-            streams,
-            _joined(stream),
-            _joined([part.bucket for part in parts]),
-            _joined([part.size_bytes for part in parts]),
-            _joined([part.entries for part in parts]),
-        )
-        used, at = np.unique(whole.stream, return_inverse=True)
-        named = tuple([streams[i] for i in used.tolist()])
-        return Volumes(named, at, whole.bucket, whole.size_bytes, whole.entries)
+        """Return the sum of all parts; each pair of stream and interval occurs once."""
+        parts = self._sparse.copy()
+        for streams, _, sizes, entries in self._dense.values():
+            used = np.flatnonzero(entries)
+            parts.append(Part(streams, used, sizes[used], np.take(entries, used)))
+        spans = len(self._edges_ns)
+        whole = parts[0] if len(parts) == 1 else _joined(parts, spans).folded()
+        stream, bucket = np.divmod(whole.cell, spans)
+        entries = np.asarray(whole.entries)
+        return Volumes(whole.streams, stream, bucket, whole.size_bytes, entries)
+
+    def _is_dense(self, streams: Sequence[LabelSet]) -> bool:
+        return len(streams) * len(self._edges_ns) <= DENSE_MAX
+
+    def _part(
+        self,
+        streams: Sequence[LabelSet],
+        stream: StreamIndex,
+        timestamp_ns: Timestamps,
+        sizes: _Ints,
+        entries: _Ints | int,
+    ) -> Part:
+        cell = stream.astype(np.int64)
+        if len(self._edges_ns) > 1:
+            cell = cell * len(self._edges_ns) + self._bucket_of(timestamp_ns)
+        part = Part(streams, cell, sizes, entries)
+        return part if self._is_dense(streams) else part.folded()
 
     def _bucket_of(self, timestamp_ns: Timestamps) -> _Ints:
-        if len(self.edges_ns) == 1:
-            return np.zeros(len(timestamp_ns), np.int64)
-        found: _Ints = np.searchsorted(self.edges_ns, timestamp_ns, "right") - 1
-        return np.maximum(found, 0)
+        return self._edges_ns[1:].searchsorted(timestamp_ns, "right")
 
 
-def _renumbered(parts: Sequence[Part]) -> tuple[Sequence[LabelSet], list[_Ints]]:
-    """Return the streams of all parts, and the numbers there of those of each part."""
-    numbers: dict[LabelSet, int] = {}
-    mapped: dict[int, _Ints] = {}
-    found = []
-    for part in parts:
-        number_of = mapped.setdefault(
-            id(part.streams), np.full(len(part.streams), -1, np.int64)
-        )
-        new = np.unique(part.stream[number_of[part.stream] < 0])
-        number_of[new] = [
-            numbers.setdefault(part.streams[i], len(numbers)) for i in new.tolist()
+def _joined(parts: Sequence[Part], spans: int) -> Part:
+    """Return the cells of all parts, with the same numbers for the same streams."""
+    if not parts:
+        return Part.zeros((), np.zeros(0, np.int64))
+    streams, cells = parts[0].streams, [part.cell for part in parts]
+    if any(part.streams is not streams for part in parts):
+        numbers = StreamNumbers()
+        cells = [
+            numbers.of(part.streams, (part.cell // spans).astype(np.uint32)) * spans
+            + part.cell % spans
+            for part in parts
         ]
-        found.append(number_of[part.stream])
-    return tuple(numbers), found
-
-
-def _added_up(
-    streams: Sequence[LabelSet],
-    stream: _Ints,
-    bucket: _Ints,
-    sizes: _Ints,
-    entries: _Ints,
-) -> Part:
-    """Return the sums of each stream and interval; they are exact below 2^53."""
-    span = int(bucket.max()) + 1 if len(bucket) else 1
-    group = stream * span + bucket
-    keys = None
-    if len(streams) * span > DENSE_MAX:
-        keys, group = np.unique(group, return_inverse=True)
-    size_bytes = np.bincount(group, sizes).astype(np.int64)
-    counts = np.bincount(group, entries).astype(np.int64)
-    if keys is None:
-        keys = np.flatnonzero(size_bytes | counts)
-        size_bytes, counts = size_bytes[keys], counts[keys]
-    return Part(streams, keys // span, keys % span, size_bytes, counts)
-
-
-def _joined(columns: Sequence[_Ints]) -> _Ints:
-    return np.concatenate([np.zeros(0, np.int64), *columns])
+        streams = numbers.streams()
+    sizes = np.concatenate([part.size_bytes for part in parts])
+    entries = np.concatenate([part.entries for part in parts])
+    return Part(streams, np.concatenate(cells), sizes, entries)
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,52 +275,44 @@ def series_volumes(
 
     Raises: LimitBroken if there are more than `series_max`; 0 means no limit.
     """
-    names, counts, series = _series_of(volumes.streams, grouping)
-    if series_max and len(names) > series_max:
-        raise LimitBroken(
-            f"the query hit the max number of series limit (limit: {series_max} series)"
-        )
-    times = counts[volumes.stream]
-    first = np.repeat((np.cumsum(counts) - counts)[volumes.stream], times)
-    within = np.arange(len(first)) - np.repeat(np.cumsum(times) - times, times)
-    sums = np.zeros((len(names), spans), np.int64)
-    np.add.at(
-        sums,
-        (series[first + within], np.repeat(volumes.bucket, times)),
-        np.repeat(volumes.size_bytes, times),
-    )
-    total = sums.sum(axis=1)
+    names: list[Labels] = []
+    sums = [np.zeros((0, spans), np.int64)]
+    for groups, rows, code in _series_of(volumes, grouping):
+        is_used = np.bincount(code) > 0
+        count = np.count_nonzero(is_used)
+        if 0 < series_max < len(names) + count:
+            raise LimitBroken(
+                "the query hit the max number of series limit "
+                f"(limit: {series_max} series)"
+            )
+        names += [groups[i] for i in is_used.nonzero()[0].tolist()]
+        cell = (is_used.cumsum() - 1).take(code) * spans + volumes.bucket[rows]
+        sums.append(np.zeros((count, spans), np.int64))
+        np.add.at(sums[-1].ravel(), cell, volumes.size_bytes[rows])
+    sizes = np.concatenate(sums)
+    total = sizes.sum(axis=1)
     order = sorted(range(len(names)), key=lambda i: (-total[i], names[i]))
-    return SeriesVolumes([names[i] for i in order], sums[order])
+    return SeriesVolumes([names[i] for i in order], sizes[order])
 
 
 def _series_of(
-    streams: Sequence[LabelSet], grouping: Grouping
-) -> tuple[Sequence[Labels], _Ints, _Ints]:
-    """Return the series; how many each stream belongs to; and which, stream by stream.
-
-    There may be many streams: what is done for each costs more than all the rest.
-    """
-    if streams and not grouping.by_label:
-        ones = np.ones(len(streams), np.int64)
-        if grouping.names is None:
-            return [labels.pairs for labels in streams], ones, np.arange(len(streams))
-        every = np.arange(len(streams), dtype=np.uint32)
-        wanted = tuple(sorted(grouping.names))
-        names, series = StreamTable(streams).groups(wanted, every)
-        return names, ones, series
-    numbers: dict[Labels, int] = {}
-    of_stream = [
-        [
-            numbers.setdefault(((name, ""),), len(numbers))
-            for name, _ in labels.pairs
-            if grouping.names is None or name in grouping.names
-        ]
-        for labels in streams
-    ]
-    counts = np.array([len(each) for each in of_stream], np.int64)
-    series = np.array([one for each in of_stream for one in each], np.int64)
-    return list(numbers), counts, series
+    volumes: Volumes, grouping: Grouping
+) -> Iterator[tuple[Sequence[Labels], _Ints | slice, _Ints]]:
+    """Yield some series, the rows that count for them, and the series of each row."""
+    table, stream = StreamTable(volumes.streams), volumes.stream
+    if grouping.names is None and not grouping.by_label:
+        yield [labels.pairs for labels in volumes.streams], slice(None), stream
+        return
+    names = tuple(sorted(table.names() if grouping.names is None else grouping.names))
+    if not grouping.by_label:
+        groups, code = table.groups(names, stream.astype(np.uint32))
+        yield groups, slice(None), code
+        return
+    for name in names:
+        next_piece()
+        if (has := table.has(name)) is not None:
+            rows = has.take(stream).nonzero()[0]
+            yield [((name, ""),)], rows, np.zeros_like(rows)
 
 
 def edges_of(*, start_ns: int, end_ns: int, step_ns: int) -> Timestamps:
