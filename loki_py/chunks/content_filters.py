@@ -6,37 +6,35 @@ some are noted. Which ones depends on the bytes around them alone, and so they a
 same in the text that is sought and wherever it occurs:
 
 - each piece has a rank, a number made of its first four bytes;
-- noted are pieces with a rank below `RANK_LOW`, and of any `WINDOW` neighbouring pieces
+- noted are pieces with a rank below 4,096, and of any `WINDOW` neighbouring pieces
   those with the lowest rank.
 
 So every text of `SURE_BYTES` has a noted piece, whatever it is, and of shorter ones
 many have. Lines are looked at as one text; pieces across their ends do no harm.
 
-That takes longer than compressing the lines. Packs that are merged soon have a grid:
+Packs that are merged soon have a grid instead, which is faster to make:
 noted is each piece that begins at a multiple of `GRID_BYTES`. Where that is in a text
 that is sought is not known, and so there are `GRID_BYTES` alternatives.
 
 The pieces of a row group are bits in `SHELVES` parts, see `GroupFilter`. The shelves of
 all row groups of a pack lie together, so that a search reads few of them.
 
-Pure.
+Pure. The kernel `filter_keys.c` finds the pieces.
 """
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
-import polars as pl
-import pyarrow as pa
 
+from loki_py.kernels.sandbox import Output, run
 from loki_py.model.scan import Needles
 from loki_py.model.values import dataclass
 
 GRAM_BYTES = 6
 WINDOW = 11
-RANK_LOW = 1 << 12
 SURE_BYTES = GRAM_BYTES + WINDOW - 1
 
 GRID_BYTES = 8
@@ -46,17 +44,10 @@ BITS_PER_KEY = 4
 """Of a text that is not there, a piece seems to be in one of seven row groups; with 6
 bits it would be one of thirteen, and filters would take half as much again."""
 
-_BLOCK_BYTES = 1 << 17  # what is computed of it stays in the processor's caches
 _SHELF_SHIFT = np.uint64(26)
-_LAST = GRAM_BYTES - 4  # from where on a piece has its last four bytes
-_LOWER_CASE = np.uint16(0x20)
 _ESCAPE = ord("\\")
-_SPREAD = np.uint32(0x9E3779B1)
 _HALF = np.uint64(32)
 _LOW_HALF = np.uint64(0xFFFFFFFF)
-_GRAM_MASK = np.uint64((1 << 8 * GRAM_BYTES) - 1)
-_GRID_LOWER_CASE = np.uint64(0x2020_2020_2020_2020)
-_GRID_SPREAD = np.uint64(0x9E37_79B9_7F4A_7C15)
 _PROBES = (np.uint64(0x85EBCA6B), np.uint64(0xC2B2AE35))
 
 SPELT = (1 << 32) - 1
@@ -71,7 +62,6 @@ Bytes: TypeAlias = npt.NDArray[np.uint8]
 Keys: TypeAlias = npt.NDArray[np.uint64]
 """32-bit hashes of pieces, ascending, each once."""
 Mask: TypeAlias = npt.NDArray[np.bool_]
-_Ranks = npt.NDArray[np.uint16]
 
 
 def keys_of(texts: Iterable[Bytes], *, in_grid: bool = False) -> Keys:
@@ -81,7 +71,10 @@ def keys_of(texts: Iterable[Bytes], *, in_grid: bool = False) -> Keys:
     """
     found = [np.zeros(0, np.uint32)]
     for text in texts:
-        found.append(_keys_in_grid(text) if in_grid else _keys_in(text))
+        kernel = "grid_keys" if in_grid else "ranked_keys"
+        outputs = Output(np.uint32, len(text)), Output(np.uint32, 1)
+        key, count = run(kernel, text, len(text), *outputs)
+        found.append(key[: count[0]].copy())
         if (text == _ESCAPE).any() and _SPELT_OTHERWISE.search(text.data):
             found.append(np.array([SPELT], np.uint32))
     keys = np.concatenate(found)
@@ -89,84 +82,6 @@ def keys_of(texts: Iterable[Bytes], *, in_grid: bool = False) -> Keys:
     is_first = np.ones(len(keys), np.bool_)
     np.not_equal(keys[1:], keys[:-1], out=is_first[1:])
     return keys[is_first].astype(np.uint64)
-
-
-def _keys_in_grid(text: Bytes) -> npt.NDArray[np.uint32]:
-    """Return a key for each piece in the grid that begins at the first byte."""
-    count = max(len(text) - GRAM_BYTES + GRID_BYTES, 0) // GRID_BYTES
-    padded = np.zeros(GRID_BYTES * count, np.uint8)
-    padded[: len(text)] = text[: len(padded)]
-    pieces = padded.view("<u8") | _GRID_LOWER_CASE
-    pieces &= _GRAM_MASK
-    pieces *= _GRID_SPREAD
-    pieces >>= _HALF
-    return pieces.astype(np.uint32)
-
-
-def _keys_in(text: Bytes) -> npt.NDArray[np.uint32]:
-    """Return a key for each noted piece, made of its first and its last four bytes."""
-    count = len(text) - GRAM_BYTES + 1
-    if count <= 0:
-        return np.zeros(0, np.uint32)
-    ranks = np.empty(count + _LAST, np.uint16)
-    noted = np.zeros(count, np.bool_)
-    for start in range(0, count, _BLOCK_BYTES):
-        # Blocks overlap, so that each window is whole in one.
-        block = text[start : start + _BLOCK_BYTES + SURE_BYTES - 1]
-        some = _ranks_of(block)
-        ranks[start : start + len(some)] = some
-        noted[start : start + len(some) - _LAST] |= _is_noted(some[:-_LAST])
-    chosen = _series(np.packbits(noted, bitorder="little"), pa.bool_(), count)
-    first, last = (
-        _series(ranks[at:], pa.uint16(), count).filter(chosen).to_numpy()
-        for at in (0, _LAST)
-    )
-    keys = last.astype(np.uint32)
-    keys <<= np.uint32(16)
-    keys |= first
-    keys *= _SPREAD
-    return keys
-
-
-def _series(values: npt.NDArray[Any], kind: "pa.DataType", count: int) -> pl.Series:
-    """Return so many values, not copied; it chooses among them faster than numpy."""
-    buffers = [None, pa.py_buffer(values)]
-    return pl.Series(pa.Array.from_buffers(kind, count, buffers))
-
-
-def _ranks_of(text: Bytes) -> _Ranks:
-    """Return a number for each four bytes that follow each other."""
-    lower = text.astype(np.uint16)
-    lower |= _LOWER_CASE
-    pairs = lower[:-1] * np.uint16(0x1F35)
-    pairs ^= lower[1:]
-    ranks = pairs[:-2] * np.uint16(0x9E37)
-    ranks += pairs[2:]
-    ranks *= np.uint16(0x6F4D)
-    return ranks
-
-
-def _is_noted(ranks: _Ranks) -> Mask:
-    noted = ranks < RANK_LOW
-    if len(ranks) >= WINDOW:
-        lowest = _over_windows(np.minimum, ranks)
-        # Each position has the highest of the windows it is in: its own rank if it is
-        # the lowest of one.
-        padded = np.zeros(len(ranks) + WINDOW - 1, np.uint16)
-        padded[WINDOW - 1 : len(ranks)] = lowest
-        noted |= _over_windows(np.maximum, padded) == ranks
-    return noted
-
-
-def _over_windows(choose: np.ufunc, ranks: _Ranks) -> _Ranks:
-    """Return the lowest or highest rank of each window."""
-    size = 1
-    while 2 * size <= WINDOW:
-        ranks = choose(ranks[:-size], ranks[size:])
-        size *= 2
-    rest = WINDOW - size
-    found: _Ranks = choose(ranks[:-rest], ranks[rest:])
-    return found
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,8 +58,10 @@ static const u8 *read_metadata(const u8 *at, struct push *push) {
         u8 *name = push->name.to, *value = push->value.to;
         at = next(copy_text(expect(copy_text(at, &name), ':'), &value), '}', &more);
         add_pair(push, name, value);
+        if (at - first > (ptrdiff_t)push->metadata_bytes_max)
+            return NULL;
     }
-    return at - first > (ptrdiff_t)push->metadata_bytes_max ? NULL : at;
+    return at;
 }
 
 static const u8 *read_entries(const u8 *at, struct push *push) {

@@ -1,5 +1,6 @@
 """Content filters: whatever text a line holds, its row group is found by it."""
 
+import itertools
 import random
 
 import numpy as np
@@ -88,3 +89,29 @@ def test_clauses_hold_together_and_alternatives_each_alone(in_grid):
 @pytest.mark.parametrize("clauses", [(), (("a",),), (("0123456789abcdef", "a"),)])
 def test_too_short_texts_tell_nothing(clauses):
     assert Sought.of(clauses) is None
+
+
+def keys_by_definition(text):
+    """The keys of noted pieces, computed one by one."""
+    lower = [byte | 0x20 for byte in text]
+    pairs = [a * 0x1F35 ^ b for a, b in itertools.pairwise(lower)]
+    ranks = [
+        (a * 0x9E37 + b) * 0x6F4D % 2**16
+        for a, b in zip(pairs, pairs[2:], strict=False)
+    ]
+    pieces = range(len(text) - 5)
+    noted = {at for at in pieces if ranks[at] < 4096}
+    for start in pieces[:-10]:
+        lowest = min(ranks[start : start + 11])
+        noted |= {at for at in range(start, start + 11) if ranks[at] == lowest}
+    return sorted(
+        {(ranks[at] | ranks[at + 2] << 16) * 0x9E3779B1 % 2**32 for at in noted}
+    )
+
+
+@pytest.mark.parametrize("size", [0, 5, 6, 15, 16, 70, 2053, 2054, 2062, 2069, 4200])
+def test_keys_are_those_of_stored_filters(size):
+    """Sizes around those of a piece, a window and a block of the kernel."""
+    text = random.Random(size).randbytes(size)
+
+    assert keys_of([np.frombuffer(text, np.uint8)]).tolist() == keys_by_definition(text)

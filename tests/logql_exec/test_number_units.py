@@ -5,8 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.logql.literals import TextInvalid, parse_go_duration
-from loki_py.logql.stages.conversions import durations_ns_of
-from loki_py.logql.stages.number_units import scaled_numbers
+from loki_py.logql.stages.conversions import durations_ns_of, scaled_numbers
 
 NS_PER = {"ns": 1.0, "us": 1e3, "µs": 1e3, "ms": 1e6, "s": 1e9, "m": 6e10, "h": 3.6e12}
 PIECES = st.sampled_from(

@@ -2,7 +2,7 @@
 
 Reading order: `stage` (what a stage is told and must do), `pipeline`, `search`
 (what readers leave out); filters: `line_filter`, `label_filter`, with
-`regex`, `addresses`, `conversions` and `number_units`; parsers: `extraction` (from
+`regex`, `addresses` and `conversions`; parsers: `extraction` (from
 what is found to labels), `line_bytes` (all lines as bytes, where they lie);
 `json_fields`, with `json_plain` (plain lines), `json_paths` (others) and `json_scan`
 (one line); `logfmt_fields`, with `logfmt_scan` (one line); `captures`, `unpack`;

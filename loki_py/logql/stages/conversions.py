@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 import numpy as np
 import polars as pl
 
-from loki_py.logql.exec.frame import Mask
+from loki_py.kernels.sandbox import Output, run
+from loki_py.logql.exec.frame import Mask, present_in
 from loki_py.logql.literals import (
     NS_PER,
     SIZE_UNITS,
@@ -19,10 +20,10 @@ from loki_py.logql.literals import (
     parse_go_duration,
     parse_size,
 )
-from loki_py.logql.stages.number_units import scaled_numbers
 from loki_py.model.labels import quote
 from loki_py.model.results import Floats
 from loki_py.model.values import dataclass
+from loki_py.model.views import views_of
 
 _BETWEEN_DIGITS = re.compile(r"(?<=[0-9])_(?=[0-9])")
 _NUMBER_CHARS = "0123456789.+-eE"
@@ -101,12 +102,25 @@ def sizes_of(texts: pl.Series) -> Converted:
     return _converted(texts, np.floor(values), plain, parse_size)
 
 
+def scaled_numbers(texts: pl.Series, units: Mapping[str, float]) -> tuple[Floats, Mask]:
+    """Return number times unit of each text, and which texts `units.c` could read."""
+    column = texts.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    names = np.array([unit.encode() for unit in units], "S8").view(np.uint64)
+    (values,) = run(
+        "scale_numbers",
+        *(len(column), views_of(column).ravel()),
+        *(len(units), names, np.array([*units.values()], np.float64)),
+        Output(np.float64, len(column)),
+    )
+    return values.copy(), ~np.isnan(values) & present_in(texts)
+
+
 def _converted(
     texts: pl.Series, values: Floats, plain: Mask, parse: Callable[[str], float]
 ) -> Converted:
     """Return the values that are plain; other texts are read by the parser."""
     bad = np.zeros(len(texts), dtype=np.bool_)
-    left = ~plain & texts.is_not_null().to_numpy()
+    left = ~plain & present_in(texts)
     if not left.any():
         return Converted(values, bad, None)
     rest = texts.filter(pl.Series(left))
