@@ -69,6 +69,15 @@ class Evaluator(Protocol):
         """
         ...
 
+    def enough(self, bound_ns: int, /) -> bool:
+        """Return whether units beyond a time cannot change the result.
+
+        Args:
+            bound_ns: if the scan is newest first, the newest time of all units not
+                yet added; else the oldest.
+        """
+        ...
+
     def finish(self) -> Any:
         """Return what all batches come to."""
         ...
@@ -96,14 +105,7 @@ class Plan(Protocol):
     @property
     def leaves(self) -> tuple[Leaf, ...]: ...
 
-    def enough(self, next_unit_edge_ns: int) -> bool:
-        """Return whether units beyond the edge cannot change the result.
 
-        Args:
-            next_unit_edge_ns: where the scan is newest first, the newest time of
-                all units not yet added; else the oldest.
-        """
-        ...
 
     def finish(self) -> Result:
         """Return the result of everything added.
@@ -124,8 +126,7 @@ class LogPlan:
     def leaves(self) -> tuple[Leaf, ...]:
         return (self.leaf,)
 
-    def enough(self, next_unit_edge_ns: int) -> bool:
-        return self.evaluator.enough(next_unit_edge_ns)
+
 
     def finish(self) -> Result:
         return Result(self.evaluator.finish(), self.evaluator.rows_kept)
@@ -138,8 +139,7 @@ class MetricPlan:
     leaves: tuple[Leaf, ...]
     data: Callable[[list[SlicedTable]], Data]
 
-    def enough(self, next_unit_edge_ns: int) -> bool:  # noqa: ARG002
-        return False
+
 
     def finish(self) -> Result:
         tables = [leaf.evaluator.finish() for leaf in self.leaves]
@@ -251,7 +251,7 @@ def run(plan: Plan, units_of: Callable[[Scan], Iterable[ScanUnit]]) -> Result:
     for leaf in plan.leaves:
         units = list(units_of(leaf.scan))
         for i, unit in enumerate(units):
-            if plan.enough(_edge_ns(units[i:], newest_first=leaf.scan.newest_first)):
+            if leaf.evaluator.enough(_edge_ns(units[i:], newest_first=leaf.scan.newest_first)):
                 break
             batch = unit.read(leaf.scan.columns, stats)
             leaf.evaluator.add(leaf.evaluator.map(batch))

@@ -6,6 +6,7 @@ ones. At most one unit per thread is in memory, and at most `ahead_max` partial 
 wait for earlier ones.
 """
 
+from loki_py.model.runs import TimeRuns
 import heapq
 import threading
 import time
@@ -69,21 +70,16 @@ class Evaluator(Protocol):
         """Take a partial result in; one call at a time, in the units' order."""
         ...
 
-    def enough(self, bound_ns: int) -> bool:
+    def enough(self, bound_ns: int, /) -> bool:
         """Return whether rows no newer (older) than this cannot change the result."""
         ...
 
 
 class TimesEvaluator(Protocol):
-    """An evaluator that may need no more than the times of a unit."""
+    """An evaluator with a true `counts_times`: it needs only the times of a unit."""
 
-    @property
-    def counts_times(self) -> bool:
-        """Whether it does not need more of units that know their times."""
-        ...
-
-    def map_times(self, unit: ScanUnit, columns: Columns, stats: ReadStats) -> Any:
-        """Return the unit's partial result; None where it takes a batch."""
+    def map_times(self, pieces: Sequence[TimeRuns]) -> Any:
+        """Return the same partial result as `map`."""
         ...
 
 
@@ -311,10 +307,10 @@ class LeafRun:
         if self.question is not None and unit.maps:
             return unit.mapped(self.question, stats)
         if unit.knows_times and self._timed is not None:
-            partial = self._timed.map_times(unit, self.scan.columns, stats)
-            if partial is not None:
+            runs = unit.read_times(self.scan.columns, stats)
+            if runs is not None:
                 stats.units_timed += 1
-                return [partial]
+                return [self._timed.map_times(runs)]
         if self.scan.fields is None:
             batch = unit.read(self.scan.columns, stats)
         else:

@@ -5,6 +5,8 @@ they come to. A query that finds no room gives back all that it has, waits for a
 room as it needs, and begins anew. So none waits for another that waits for it.
 """
 
+from loki_py.logql.plan import Leaf
+from loki_py.querier.leaf_run import counts_times
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
@@ -167,26 +169,27 @@ class Held:
             self.memory.resize(self, self._size)
 
 
-@dataclass(frozen=True, slots=True)
-class CountedLeaf(PlanLeaf):
-    """A leaf that counts what it holds."""
+class CountedLeaf:
+    """The evaluator of a leaf, which counts what it holds."""
 
-    held: Held
+    def __init__(self, leaf: Leaf, held: Held) -> None:
+        self.leaf, self._held = leaf, held
+        self.enough = leaf.evaluator.enough
+        if counts_times(leaf.evaluator):
+            self.counts_times, self.map_times = True, leaf.evaluator.map_times
 
     def map(self, batch: EntryBatch) -> Any:
         """Return the batch's partial result, which counts until it is added."""
         evaluator = self.leaf.evaluator
-        self.held.put(batch, batch.held_bytes)
+        self._held.put(batch, batch.held_bytes)
         partial = evaluator.map(batch)
-        self.held.put(partial, evaluator.bytes_of(partial), instead_of=batch)
+        self._held.put(partial, evaluator.bytes_of(partial), instead_of=batch)
         return partial
 
     def add(self, partial: Any) -> None:
-        """Take a partial result."""
         self.leaf.evaluator.add(partial)
         self.count(partial)
 
     def count(self, added: object = None) -> None:
-        """Count what was added so far, and no more what was added last."""
-        held_bytes = self.leaf.evaluator.held_bytes
-        self.held.put(self.leaf, held_bytes, instead_of=added)
+        """Count what the evaluator holds, instead of a partial result that it took."""
+        self._held.put(self.leaf, self.leaf.evaluator.held_bytes, instead_of=added)

@@ -5,6 +5,8 @@ as for a local query. It shares no threads with the queries of this process, bec
 these wait for other processes.
 """
 
+from loki_py.logql.exec.log_leaf import LogEvaluator
+from loki_py.logql.exec.range_leaf import RangeEvaluator
 from collections.abc import Callable, Sequence
 from dataclasses import field
 from functools import lru_cache
@@ -63,28 +65,32 @@ class ServedLeaves:
         """
         asked = question.question
         expr = _parsed(asked.text)
-        plan = asked.plan(expr)
-        leaf = plan.leaves[question.leaf]
-        told: _Newest | _Samples = (
-            _Newest(plan, leaf, take)
-            if isinstance(plan, LogPlan)
-            else _Samples(plan, leaf, take)
-        )
+        leaf = asked.plan(expr).leaves[question.leaf]
+        evaluator = leaf.evaluator
+        sent = _Samples(evaluator, take) if isinstance(evaluator, RangeEvaluator) else None
         outcome = await self._executor.run_leaf(
             units,
             leaf.scan,
-            told,
+            sent or evaluator,
             watch=_Unwatched(),
-            stops_early=isinstance(plan, LogPlan),
-            by_line=leaf.evaluator.by_line,
+            stops_early=sent is None,
+            by_line=evaluator.by_line,
             results=self._results.of_leaf(asked, expr, question.leaf),
         )
-        stats = outcome.stats
+
+        def send_rest() -> None:
+            if sent is not None:
+                sent.send()
+            elif isinstance(evaluator, LogEvaluator):
+                for partial in evaluator.collected():
+                    take(partial)
+
+        stats, rows = outcome.stats, sent.rows if sent else evaluator.rows_kept
         read_bytes = stats.head_bytes + stats.block_bytes + stats.metadata_bytes
-        if told.rows_count > ROWS_AT_ONCE_MAX or read_bytes > BYTES_AT_ONCE_MAX:
-            await self._executor.call(told.end)
+        if rows > ROWS_AT_ONCE_MAX or read_bytes > BYTES_AT_ONCE_MAX:
+            await self._executor.call(send_rest)
         else:
-            told.end()
+            send_rest()
         return stats
 
     def close(self) -> None:
@@ -92,42 +98,29 @@ class ServedLeaves:
         self._executor.close()
 
 
-@dataclass(frozen=True, slots=True)
-class _Newest(PlanLeaf):
-    """A log query's leaf, sent at the end: the entries that may be needed."""
-
-    plan: LogPlan
-    take: Callable[[Any], None]
-
-    @property
-    def rows_count(self) -> int:
-        return self.plan.evaluator.rows_kept
-
-    def end(self) -> None:
-        for partial in self.plan.evaluator.collected():
-            self.take(partial)
 
 
-@dataclass(frozen=True, slots=True)
-class _Samples(PlanLeaf):
-    """A range aggregation's leaf, sent while it runs, many partial results as one."""
 
-    take: Callable[[Any], None]
-    held: list[RangePartial] = field(default_factory=list)
+class _Samples:
+    """Evaluates a range aggregation and sends its partial results, many as one."""
 
-    @property
-    def rows_count(self) -> int:
-        return sum(len(each.block.series) for each in self.held)
+    def __init__(self, evaluator: RangeEvaluator, take: Callable[[Any], None]) -> None:
+        self.map, self.enough = evaluator.map, evaluator.enough
+        self.counts_times, self.map_times = evaluator.counts_times, evaluator.map_times
+        self.rows = 0
+        self._take = take
+        self._held: list[RangePartial] = []
 
     def add(self, partial: Sequence[RangePartial]) -> None:
-        self.held.extend(partial)
-        if self.rows_count >= JOINED_ROWS:
-            self.end()
+        self._held += partial
+        self.rows += sum(len(each.block.series) for each in partial)
+        if self.rows >= JOINED_ROWS:
+            self.send()
 
-    def end(self) -> None:
-        if self.held:
-            self.take((joined(self.held),))
-            self.held.clear()
+    def send(self) -> None:
+        if self._held:
+            self._take((joined(self._held),))
+        self._held, self.rows = [], 0
 
 
 class _Unwatched:

@@ -247,7 +247,7 @@ class Querier:
 
         def run(number: int) -> "Coroutine[Any, Any, tuple[Selected, LeafOutcome]]":
             told = LeafQuestion(asked.question, number)
-            counted = CountedLeaf(plan, leaves[number], held)
+            counted = CountedLeaf(leaves[number], held)
             return self._run_leaf(tenant, asked, told, counted, budget)
 
         if len(numbers) == 1:

@@ -82,7 +82,7 @@ async def test_replicas_that_missed_pushes_are_read_as_their_union(tmp_path, tex
         )
         executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
         await executor.run_leaf(
-            units, leaf.scan, PlanLeaf(plan, leaf), watch=Unwatched(), stops_early=False
+            units, leaf.scan, leaf.evaluator, watch=Unwatched(), stops_early=False
         )
         executor.close()
 

@@ -91,7 +91,7 @@ async def answer_of(source, text):
     outcome = await executor.run_leaf(
         merged(found.units, leaf.scan),
         leaf.scan,
-        PlanLeaf(plan, leaf),
+        leaf.evaluator,
         watch=Unwatched(),
         stops_early=stops_early,
         question=asked,

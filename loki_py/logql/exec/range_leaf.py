@@ -305,6 +305,9 @@ class RangeEvaluator:
         for partial in partials:
             self._add(partial)
 
+    def enough(self, _bound_ns: int) -> bool:
+        return False
+
     def _add(self, partial: RangePartial) -> None:
         if partial.failure is not None:
             raise partial.failure

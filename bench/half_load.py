@@ -1,0 +1,90 @@
+"""Pushes at half of what one process sustains, with queries beside them.
+
+    half_load.py                  bodies of 5,000 lines; also --body-lines, --load
+
+Pushes 2,000,000 lines as fast as they are taken and flushes them; the rate of both
+together is the full load. Then it pushes as many again on a schedule, twice: alone, and
+with four questions a second about the first lines. A push's time counts from when it was
+due. Prints JSON lines: percentiles of pushes, medians of questions.
+"""
+
+import argparse
+import itertools
+import statistics
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import numpy as np
+from client import Asker, Pusher, Target, push_all, report
+from generate import NS_PER_S, Body, Workload, bodies_of, workload_until
+from questions import LOGFMT
+from server import Server, memory_of, settled_cpu_s_of
+
+CONNECTIONS = 4
+PAUSE_S = 0.25
+ALONE_S = 12
+QUESTIONS = [q for q in LOGFMT if q.name in {"newest", "rate_by_app", "top_paths", "errors_by_app"}]
+
+
+def paced(target: Target, bodies: list[Body], every_s: float) -> dict[str, float]:
+    """Push a body every so often; return percentiles of how late answers came."""
+    began_s = time.perf_counter()
+
+    def run(first: int) -> list[float]:
+        times = []
+        with Pusher(target) as pusher:
+            for number in range(first, len(bodies), CONNECTIONS):
+                due_s = began_s + number * every_s
+                time.sleep(max(due_s - time.perf_counter(), 0))
+                pusher.push(bodies[number])
+                times.append((time.perf_counter() - due_s) * 1000)
+        return times
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        times = np.concatenate(list(pool.map(run, range(CONNECTIONS))))
+    return {f"p{p}_ms": round(np.percentile(times, p), 1) for p in (50, 90, 99)}
+
+
+def asked(
+    target: Target, workload: Workload, is_over: Callable[[], bool]
+) -> dict[str, float]:
+    """Ask the questions in turns; return the median of each."""
+    asker = Asker(target)
+    times: dict[str, list[float]] = {question.name: [] for question in QUESTIONS}
+    for question in itertools.takewhile(lambda _: not is_over(), itertools.cycle(QUESTIONS)):
+        seconds, _ = asker.ask(question.path(), question.params(workload))
+        times[question.name].append(seconds * 1000)
+        time.sleep(max(PAUSE_S - seconds, 0))
+    asker.close()
+    return {name: round(statistics.median(each), 1) for name, each in times.items()}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--body-lines", type=int, default=5_000)
+    parser.add_argument("--load", type=float, default=0.5)
+    args = parser.parse_args()
+    hours = [
+        workload_until(time.time_ns() - ago * 3_600 * NS_PER_S, body_lines=args.body_lines)
+        for ago in (2, 1, 0)
+    ]
+    first, second, third = (list(bodies_of(each, protobuf=False)) for each in hours)
+    with Server() as server, ThreadPoolExecutor() as pool:
+        server.start()
+        settled_cpu_s_of(server.pid)
+        target, began_s = Target.of(server.url), time.perf_counter()
+        push_all(target, first, connections=CONNECTIONS)
+        Asker(target).post("/flush")
+        every_s = (time.perf_counter() - began_s) / len(first) / args.load
+        end_s = time.perf_counter() + ALONE_S
+        report(questions="alone", **asked(target, hours[0], lambda: time.perf_counter() > end_s))
+        rate = round(len(first[0].data) / every_s / 1e6, 1)
+        report(pushes="alone", mb_per_s=rate, **paced(target, second, every_s))
+        pushes = pool.submit(paced, target, third, every_s)
+        report(questions="beside pushes", **asked(target, hours[0], pushes.done))
+        report(pushes="beside questions", **pushes.result(), **memory_of(server.pid))
+
+
+if __name__ == "__main__":
+    main()

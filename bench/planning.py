@@ -1,0 +1,100 @@
+"""Planning a query over a month, and over one with ten times the lines.
+
+Only index files are written, with the chunks that packs of 100 streams would have:
+18 million lines in 720 flushed or 30 merged packs, and 180 million in 2,500 or 90.
+Planning is all that a query does before it reads: parsing, making its plan, finding its
+chunks, making units of them and ordering those. Each round asks for another time range.
+Prints a JSON line for each question, with the median of both sizes asked in turns.
+"""
+
+import asyncio
+import statistics
+import tempfile
+import time
+from pathlib import Path
+
+import numpy as np
+import polars as pl
+from client import report
+from generate import labels_of
+from month import DAY_NS, DAYS, LINES, STREAMS, TENANT, questions_of
+
+from loki_py.index.files import PackEntry, encode_index_file
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
+from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.model.labels import LabelSet
+from loki_py.model.object_keys import index_key, pack_key, ulid_of
+from loki_py.querier.sources import Sources
+from loki_py.querier.store_reader import StoreReader
+from loki_py.runtime.clock import SystemClock
+from loki_py.storage.filesystem import FilesystemStore
+
+PACKS = {"merged": (30, 90), "flushed": (720, 2_500)}
+LINE_BYTES = 215
+ROUNDS = 41
+START_NS = (time.time_ns() // DAY_NS - DAYS) * DAY_NS
+LABELS = [LabelSet.of(labels_of(number)) for number in range(STREAMS)]
+
+
+def sources_of(folder: Path, packs: int, lines: int) -> Sources:
+    store = FilesystemStore(folder)
+    store.start()
+    span_ns, rows = DAYS * DAY_NS // packs, lines // packs // STREAMS
+    for start_ns in range(START_NS, START_NS + packs * span_ns, span_ns):
+        columns = dict.fromkeys(CHUNK_COLUMNS, rows) | {
+            "fingerprint": pl.Series([x.fingerprint for x in LABELS], dtype=pl.UInt64),
+            "labels": [labels.text for labels in LABELS],
+            "from": start_ns,
+            "through": start_ns + span_ns - 1,
+            "bytes": rows * LINE_BYTES,
+            "row_first": np.arange(STREAMS) * rows,
+        }
+        chunks = pl.DataFrame(columns).cast(CHUNK_COLUMNS)
+        names = {"now_ns": start_ns, "ulid": ulid_of(start_ns, bytes(10)), "writer": "i"}
+        entry = PackEntry(pack_key(TENANT, **names), 1, 1, "0" * 64, chunks)
+        index = encode_index_file([entry], tenant=TENANT, writer="i")
+        store.put(index_key(TENANT, **names), index)
+    return Sources([], StoreReader(store, SystemClock()))
+
+
+async def planning_ms(sources: Sources, params: dict[str, str], hour: int) -> float:
+    began_s = time.perf_counter()
+    plan = plan_of(
+        parse(params["query"]),
+        start_ns=START_NS + hour * DAY_NS // 24,
+        end_ns=START_NS + DAYS * DAY_NS,
+        step_ns=int(params.get("step", 1)) * 10**9,
+    )
+    scan, is_log = plan.leaves[0].scan, "step" not in params
+    found = await sources.select(TENANT, scan, stops_early=is_log)
+    assert len(found.units)
+    return (time.perf_counter() - began_s) * 1000
+
+
+async def main(folder: Path) -> None:
+    for kind, counts in PACKS.items():
+        both = [
+            sources_of(folder / str(packs), packs, lines)
+            for packs, lines in zip(counts, (LINES, 10 * LINES), strict=True)
+        ]
+        for question in questions_of("0123456789abcdef" * 2):
+            if question.path != "query_range":
+                continue
+            rounds = [
+                [await planning_ms(each, question.params, hour) for each in both]
+                for hour in range(ROUNDS)
+            ]
+            month, tenfold = map(statistics.median, zip(*rounds, strict=True))
+            report(
+                packs=kind,
+                question=question.name,
+                month_ms=round(month, 2),
+                tenfold_ms=round(tenfold, 2),
+                ratio=round(tenfold / month, 2),
+            )
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        asyncio.run(main(Path(temporary)))
