@@ -4,8 +4,8 @@
 
 Pushes 2,000,000 lines as fast as they are taken and flushes them; the rate of both
 together is the full load. Then it pushes as many again on a schedule, twice: alone, and
-with four questions a second about the first lines. A push's time counts from when it was
-due. Prints JSON lines: percentiles of pushes, medians of questions.
+with four questions a second about the first lines. A push's time counts from when it
+was due. Prints JSON lines: percentiles of pushes, medians of questions.
 """
 
 import argparse
@@ -24,7 +24,11 @@ from server import Server, memory_of, settled_cpu_s_of
 CONNECTIONS = 4
 PAUSE_S = 0.25
 ALONE_S = 12
-QUESTIONS = [q for q in LOGFMT if q.name in {"newest", "rate_by_app", "top_paths", "errors_by_app"}]
+QUESTIONS = [
+    q
+    for q in LOGFMT
+    if q.name in {"newest", "rate_by_app", "top_paths", "errors_by_app"}
+]
 
 
 def paced(target: Target, bodies: list[Body], every_s: float) -> dict[str, float]:
@@ -52,7 +56,9 @@ def asked(
     """Ask the questions in turns; return the median of each."""
     asker = Asker(target)
     times: dict[str, list[float]] = {question.name: [] for question in QUESTIONS}
-    for question in itertools.takewhile(lambda _: not is_over(), itertools.cycle(QUESTIONS)):
+    for question in itertools.takewhile(
+        lambda _: not is_over(), itertools.cycle(QUESTIONS)
+    ):
         seconds, _ = asker.ask(question.path(), question.params(workload))
         times[question.name].append(seconds * 1000)
         time.sleep(max(PAUSE_S - seconds, 0))
@@ -66,7 +72,9 @@ def main() -> None:
     parser.add_argument("--load", type=float, default=0.5)
     args = parser.parse_args()
     hours = [
-        workload_until(time.time_ns() - ago * 3_600 * NS_PER_S, body_lines=args.body_lines)
+        workload_until(
+            time.time_ns() - ago * 3_600 * NS_PER_S, body_lines=args.body_lines
+        )
         for ago in (2, 1, 0)
     ]
     first, second, third = (list(bodies_of(each, protobuf=False)) for each in hours)
@@ -78,7 +86,10 @@ def main() -> None:
         Asker(target).post("/flush")
         every_s = (time.perf_counter() - began_s) / len(first) / args.load
         end_s = time.perf_counter() + ALONE_S
-        report(questions="alone", **asked(target, hours[0], lambda: time.perf_counter() > end_s))
+        report(
+            questions="alone",
+            **asked(target, hours[0], lambda: time.perf_counter() > end_s),
+        )
         rate = round(len(first[0].data) / every_s / 1e6, 1)
         report(pushes="alone", mb_per_s=rate, **paced(target, second, every_s))
         pushes = pool.submit(paced, target, third, every_s)

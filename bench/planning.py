@@ -2,9 +2,10 @@
 
 Only index files are written, with the chunks that packs of 100 streams would have:
 18 million lines in 720 flushed or 30 merged packs, and 180 million in 2,500 or 90.
-Planning is all that a query does before it reads: parsing, making its plan, finding its
-chunks, making units of them and ordering those. Each round asks for another time range.
-Prints a JSON line for each question, with the median of both sizes asked in turns.
+Planning is all that a query does before it gets to its first pack: parsing, making its
+plan, finding the packs with matching chunks and ordering them. Each round asks for
+another time range. Prints a JSON line for each question, with the medians of both sizes
+asked in turns; then the same for a million chunks of 100,000 streams.
 """
 
 import asyncio
@@ -15,9 +16,10 @@ from pathlib import Path
 
 import numpy as np
 import polars as pl
-from client import report
+from client import Asker, Target, report
 from generate import labels_of
 from month import DAY_NS, DAYS, LINES, STREAMS, TENANT, questions_of
+from server import Server, memory_of, settled_cpu_s_of
 
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.logql.parser import parse
@@ -34,24 +36,28 @@ PACKS = {"merged": (30, 90), "flushed": (720, 2_500)}
 LINE_BYTES = 215
 ROUNDS = 41
 START_NS = (time.time_ns() // DAY_NS - DAYS) * DAY_NS
-LABELS = [LabelSet.of(labels_of(number)) for number in range(STREAMS)]
 
 
-def sources_of(folder: Path, packs: int, lines: int) -> Sources:
+def sources_of(folder: Path, packs: int, lines: int, streams: int = STREAMS) -> Sources:
     store = FilesystemStore(folder)
     store.start()
-    span_ns, rows = DAYS * DAY_NS // packs, lines // packs // STREAMS
+    every = [LabelSet.of(labels_of(number)) for number in range(streams)]
+    span_ns, rows = DAYS * DAY_NS // packs, lines // packs // streams
     for start_ns in range(START_NS, START_NS + packs * span_ns, span_ns):
         columns = dict.fromkeys(CHUNK_COLUMNS, rows) | {
-            "fingerprint": pl.Series([x.fingerprint for x in LABELS], dtype=pl.UInt64),
-            "labels": [labels.text for labels in LABELS],
+            "fingerprint": pl.Series([x.fingerprint for x in every], dtype=pl.UInt64),
+            "labels": [labels.text for labels in every],
             "from": start_ns,
             "through": start_ns + span_ns - 1,
             "bytes": rows * LINE_BYTES,
-            "row_first": np.arange(STREAMS) * rows,
+            "row_first": np.arange(streams) * rows,
         }
         chunks = pl.DataFrame(columns).cast(CHUNK_COLUMNS)
-        names = {"now_ns": start_ns, "ulid": ulid_of(start_ns, bytes(10)), "writer": "i"}
+        names = {
+            "now_ns": start_ns,
+            "ulid": ulid_of(start_ns, bytes(10)),
+            "writer": "i",
+        }
         entry = PackEntry(pack_key(TENANT, **names), 1, 1, "0" * 64, chunks)
         index = encode_index_file([entry], tenant=TENANT, writer="i")
         store.put(index_key(TENANT, **names), index)
@@ -92,6 +98,35 @@ async def main(folder: Path) -> None:
                 month_ms=round(month, 2),
                 tenfold_ms=round(tenfold, 2),
                 ratio=round(tenfold / month, 2),
+            )
+    await many_streams(folder)
+
+
+async def many_streams(folder: Path) -> None:
+    sources = sources_of(folder / "data" / "chunks", 10, LINES, 100_000)
+    with Server(directory=folder) as server:
+        server.start()
+        settled_cpu_s_of(server.pid)
+        before = memory_of(server.pid)["resident_mib"]
+        span = {"start": str(START_NS), "end": str(START_NS + DAYS * DAY_NS)}
+        for query in (
+            '{app=~".+"}',
+            '{env="prod"}',
+            '{app="app7"}',
+            '{pod="pod-00007"}',
+        ):
+            Asker(Target.of(server.url)).ask(
+                "/loki/api/v1/labels", span | {"query": query}
+            )
+            times = [
+                await planning_ms(sources, {"query": query}, h) for h in range(ROUNDS)
+            ]
+            report(
+                chunks=1_000_000,
+                query=query,
+                first_ms=round(times[0], 1),
+                median_ms=round(statistics.median(times), 1),
+                server_grew_mib=round(memory_of(server.pid)["resident_mib"] - before),
             )
 
 

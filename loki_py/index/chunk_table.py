@@ -4,17 +4,19 @@ Chunks are columns; matchers are tried on distinct label sets only. A change put
 state in the place of the old one, so that readers on other threads see the table before
 or after it, without a lock.
 
-What decides whether a chunk is wanted is looked at as arrays, and rows are put
-together of the wanted ones only: mostly all of them are in packs that are skipped.
+A look-up works on totals by pack, so its cost hardly grows with the number of chunks.
+The chunks of a pack are taken out when a query gets to that pack.
 """
 
-from collections.abc import Collection, Sequence
-from typing import Any
+from collections.abc import Collection, Iterator, Sequence
+from functools import cached_property
+from itertools import compress
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.index.files import IndexFile, PackRef
+from loki_py.index.postings import SELECTIONS_MAX
 from loki_py.index.series import SeriesMask, SeriesTable, SomeSeries
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -27,174 +29,235 @@ PIECES_MAX = 8
 SPARE_MIN = 10_000
 """So many series without a chunk are kept, or as many as there are with some."""
 
-_FEW_SERIES_SHARE = 0.2
+_ORDER = ("pack", "row_first")
+_SCANNED_CHUNKS_MIN = 4_096
 
+_Mask = npt.NDArray[np.bool_]
 _Rows = npt.NDArray[np.int64]
 _Numbers = npt.NDArray[np.uint32]
 
-__all__ = ["CHUNK_NUMBERS", "ChunkSelection", "ChunkTable", "FoundChunks", "PackRef"]
-
 CHUNK_NUMBERS = ("from", "through", "row_first", "rows", "bytes")
-"""What is known of a chunk, in the order of the rows of `ChunkSelection.numbers`."""
+"""What is known of a chunk; `from` and `through` are in ns, both included."""
 
-_FROM, _THROUGH, _ROW_FIRST = range(3)
-
-
-@dataclass(frozen=True, slots=True)
-class ChunkSelection:
-    """The chunks that match, as columns, sorted by (pack, row_first).
-
-    Attributes:
-        streams: the label sets that `stream` refers to, each with a chunk or more.
-        stream: of each chunk, its position in `streams`.
-        pack: of each chunk, its position in `packs`.
-        numbers: int64, a row for each of CHUNK_NUMBERS; `from` and `through` in ns,
-            inclusive. The caller must not change it.
-        packs: the packs that chunks are in.
-        outside_time, other_streams, held: how many chunks are not among them, and
-            why; `held` are those that match, of packs that are not wanted.
-    """
-
-    streams: Sequence[LabelSet]
-    stream: _Numbers
-    pack: _Numbers
-    numbers: _Rows
-    packs: Sequence[PackRef]
-    outside_time: int = 0
-    other_streams: int = 0
-    held: int = 0
-
-    def __len__(self) -> int:
-        """How many chunks there are."""
-        return len(self.pack)
+_FROM, _THROUGH, _ROW_FIRST, _ROWS, _BYTES = range(5)
+_CHUNKS = _ROW_FIRST
+"""Totals of a pack have the number of its chunks in place of `row_first`."""
 
 
-@dataclass(frozen=True, slots=True)
-class FoundChunks:
-    """The chunks that match, as far as it is cheap to tell.
-
-    Attributes:
-        outside_time, other_streams, held: see `ChunkSelection`.
-    """
-
-    state: "_State"
-    pieces: "Sequence[_Piece]"
-    outside_time: int
-    other_streams: int
-    held: int
+def totals_of(numbers: _Rows, starts: _Rows) -> _Rows:
+    """Return the totals of the chunks from each start to the next, int64[5, n]."""
+    totals = np.empty((len(CHUNK_NUMBERS), len(starts)), np.int64)
+    totals[_FROM] = np.minimum.reduceat(numbers[_FROM], starts)
+    totals[_THROUGH] = np.maximum.reduceat(numbers[_THROUGH], starts)
+    totals[_CHUNKS] = np.diff(starts, append=numbers.shape[1])
+    totals[_ROWS:] = np.add.reduceat(numbers[_ROWS:], starts, axis=1)
+    return totals
 
 
-@dataclass(frozen=True, slots=True)
 class _Piece:
-    """Chunks of one index file, or of some.
+    """The chunks of some index files, sorted by pack and row; it never changes.
 
     Attributes:
-        files: the number of each file, and how many chunks it has, in order.
-        series, pack, numbers: the columns, see `ChunkSelection`.
-        all_series, all_packs: which occur, ascending.
-        min_ns, max_ns: bounds of all times.
-        is_in_order: whether chunks are sorted by (pack, row_first).
-        rows: those that a look-up found; None for all. Mostly they are neighbours, and
-            nothing is copied then.
+        packs: each pack, with the number of its index file and its number of chunks.
+        series, numbers: by chunk; the latter has a row for each of CHUNK_NUMBERS.
+        starts: where the chunks of each pack begin, and the end.
+        all_series: which series occur, ascending.
     """
 
-    files: Sequence[tuple[int, int]]
-    series: _Numbers
-    pack: _Numbers
-    numbers: _Rows
-    all_series: _Numbers
-    all_packs: _Numbers
-    min_ns: int
-    max_ns: int
-    is_in_order: bool
-    rows: _Rows | slice | None = None
-
-    @classmethod
-    def of(
-        cls,
-        files: Sequence[tuple[int, int]],
+    def __init__(
+        self,
+        packs: Sequence[tuple[PackRef, int, int]],
         series: _Numbers,
-        pack: _Numbers,
         numbers: _Rows,
-    ) -> "_Piece":
-        """Return a piece of one chunk or more."""
-        return cls(
-            files,
-            series,
-            pack,
-            numbers,
-            _distinct(series),
-            _distinct(pack),
-            int(numbers[_FROM].min()),
-            int(numbers[_THROUGH].max()),
-            _is_in_order(numbers[_ROW_FIRST], pack),
-        )
+    ) -> None:
+        self.packs, self.series, self.numbers = packs, series, numbers
+        self.refs = [ref for ref, _, _ in packs]
+        self.starts = np.cumsum([0, *(count for _, _, count in packs)])
+        self.all_series = np.bincount(series).nonzero()[0].astype(np.uint32)
+        self.nbytes = series.nbytes + numbers.nbytes + self.all_series.nbytes
+        self._totals: dict[tuple[Matcher, ...], _Rows] = {}
 
     def __len__(self) -> int:
-        match self.rows:
-            case None:
-                return len(self.pack)
-            case slice(start=start, stop=stop):
-                return int(stop - start)
-            case rows:
-                return len(rows)
+        return len(self.series)
 
-    @property
-    def nbytes(self) -> int:
-        """The memory of all columns."""
-        columns = self.series, self.pack, self.numbers, self.all_series
-        return sum(column.nbytes for column in columns)
+    def totals(self, matchers: tuple[Matcher, ...], wanted: SeriesMask) -> _Rows:
+        """Return the totals of the wanted series by pack; they are kept."""
+        totals = self._totals.get(matchers)
+        if totals is None:
+            numbers, starts = self.numbers, self.starts
+            if not wanted[self.all_series].all():
+                rows = wanted.take(self.series).nonzero()[0]
+                numbers, starts = numbers.take(rows, axis=1), rows.searchsorted(starts)
+            some = np.diff(starts).nonzero()[0]
+            totals = np.zeros((len(CHUNK_NUMBERS), len(self.packs)), np.int64)
+            totals[:, some] = totals_of(numbers, starts[some])
+            if len(self._totals) >= SELECTIONS_MAX:
+                self._totals.clear()
+            self._totals[matchers] = totals
+        return totals
 
-    def found(self, column: npt.NDArray[Any]) -> npt.NDArray[Any]:
-        """Return what a column has of the rows."""
-        match self.rows:
-            case None:
-                return column
-            case slice() as rows:
-                return column[..., rows]
-            case rows:
-                return column.take(rows, axis=-1)
-
-    def used(self, every: _Numbers, column: _Numbers) -> _Numbers:
-        """Return which numbers occur in the rows, some perhaps more than once."""
-        return every if self.rows is None else self.found(column)
-
-    def without_packs(self, skipped: npt.NDArray[np.bool_]) -> "_Piece":
-        """Return the piece without the rows of some packs.
-
-        Args:
-            skipped: bool by number of the pack.
-        """
-        if not skipped[self.all_packs].any():
-            return self
-        kept = ~skipped.take(self.found(self.pack))
-        return replace(self, rows=self.found(np.arange(len(self.pack)))[kept])
-
-    def without_files(self, numbers: Collection[int]) -> "_Piece | None":
+    def without_files(self, files: Collection[int]) -> "_Piece | None":
         """Return the piece without the chunks of some files; None if that is all."""
-        files = [file for file in self.files if file[0] not in numbers]
-        if len(files) == len(self.files):
-            return self
-        if not files:
-            return None
-        stays = [number not in numbers for number, _ in self.files]
-        kept = np.repeat(stays, [count for _, count in self.files])
-        columns = self.series[kept], self.pack[kept], self.numbers[:, kept]
-        return _Piece.of(files, *columns)
+        stays = [file not in files for _, file, _ in self.packs]
+        if all(stays) or not any(stays):
+            return self if stays[0] else None
+        kept = np.repeat(stays, np.diff(self.starts))
+        packs = list(compress(self.packs, stays))
+        return _Piece(packs, self.series[kept], self.numbers.compress(kept, axis=1))
 
 
 @dataclass(frozen=True, slots=True)
 class _State:
-    """Everything that a look-up needs; the numbers in it belong together.
-
-    Attributes:
-        packs, pack_numbers: of all packs; later states may share them and add more.
-    """
+    """Everything that a look-up needs; the numbers of series belong together."""
 
     series: SeriesTable
-    packs: list[PackRef]
-    pack_numbers: dict[str, int]
     pieces: Sequence[_Piece]
+
+
+class ChunkSelection:
+    """The chunks of matching streams with entries in [start_ns, end_ns), by pack.
+
+    Args:
+        skip: keys of packs of which nothing is wanted.
+
+    Attributes:
+        packs: the packs that have such chunks.
+        totals: by pack, see `totals_of`; the times may be wider than the chunks'.
+        series: which series of the table have such chunks.
+        outside_time, other_streams, held: how many chunks were left out, and why;
+            `held` are those that match, of packs in `skip`.
+    """
+
+    def __init__(
+        self,
+        state: _State,
+        matchers: tuple[Matcher, ...],
+        times: tuple[int, int],
+        skip: Collection[str],
+    ) -> None:
+        self._table = state.series
+        self._wanted = state.series.select(matchers)
+        self._start_ns, self._end_ns = times
+        self.packs: list[PackRef] = []
+        self.series = np.zeros(len(state.series), np.bool_)
+        self.outside_time = self.other_streams = self.held = 0
+        self._pieces: list[_Piece] = []
+        self._places: list[int] = []
+        found = [np.zeros((len(CHUNK_NUMBERS), 0), np.int64)]
+        for piece in state.pieces:
+            totals = piece.totals(matchers, self._wanted)
+            found += self._add(piece, totals, skip)
+        self.totals = np.concatenate(found, axis=1)
+        self.series &= self._wanted
+
+    def __len__(self) -> int:
+        """How many chunks there are."""
+        return int(self.totals[_CHUNKS].sum())
+
+    @property
+    def line_bytes(self) -> int:
+        return int(self.totals[_BYTES].sum())
+
+    @cached_property
+    def streams(self) -> Sequence[LabelSet]:
+        """The label sets that have chunks."""
+        series = self.series.nonzero()[0]
+        if len(series) < LISTED_MIN:
+            return self._table.labels(series.tolist())
+        return SomeSeries(self._table, series)
+
+    def labels(self, name: str | None) -> list[str]:
+        """Return the label names of `streams`, or the values of one label; sorted."""
+        table = self._table
+        return (
+            table.names(self.series)
+            if name is None
+            else table.values(name, self.series)
+        )
+
+    @cached_property
+    def _position(self) -> _Numbers:
+        return self.series.cumsum(dtype=np.uint32) - np.uint32(1)
+
+    def chunks_of(self, pack: int) -> tuple[_Numbers, _Rows]:
+        """Return the chunks of a pack: positions in `streams`, and CHUNK_NUMBERS.
+
+        The caller must not change them.
+        """
+        piece, place = self._pieces[pack], self._places[pack]
+        rows = slice(*piece.starts[place : place + 2].tolist())
+        series, numbers = piece.series[rows], piece.numbers[:, rows]
+        if len(series) > self.totals[_CHUNKS, pack]:
+            hits = self._hits(piece, rows).nonzero()[0] + rows.start
+            series, numbers = piece.series.take(hits), piece.numbers.take(hits, axis=1)
+        return self._position.take(series), numbers
+
+    def _hits(self, piece: _Piece, rows: slice) -> npt.NDArray[np.bool_]:
+        hit = self._wanted.take(piece.series[rows])
+        hit &= piece.numbers[_THROUGH, rows] >= self._start_ns
+        hit &= piece.numbers[_FROM, rows] < self._end_ns
+        return hit
+
+    def _add(self, piece: _Piece, totals: _Rows, skip: Collection[str]) -> list[_Rows]:
+        """Take the packs of a piece; return their totals, if there are any."""
+        matched = int(totals[_CHUNKS].sum())
+        self.other_streams += len(piece) - matched
+        is_held = np.zeros(len(piece.refs), np.bool_)
+        if skip:
+            is_held[:] = [ref.key in skip for ref in piece.refs]
+        is_inside = (totals[_FROM] >= self._start_ns) & (
+            totals[_THROUGH] < self._end_ns
+        )
+        is_inside |= totals[_CHUNKS] == 0
+        if not is_inside.all():
+            totals = self._cut_to_time(piece, totals.copy(), is_inside, is_held)
+            self.outside_time += matched - int(totals[_CHUNKS].sum())
+        self.held += int(totals[_CHUNKS] @ is_held)
+        places = ((totals[_CHUNKS] > 0) & ~is_held).nonzero()[0]
+        if not len(places):
+            return []
+        self._note_series(piece, is_inside & ~is_held)
+        self._pieces += [piece] * len(places)
+        self._places += (listed := places.tolist())
+        self.packs += map(piece.refs.__getitem__, listed)
+        return [totals.take(places, axis=1)]
+
+    def _cut_to_time(
+        self, piece: _Piece, totals: _Rows, is_inside: _Mask, is_held: _Mask
+    ) -> _Rows:
+        """Count again the packs that the time's ends go through; note their series."""
+        meets = (totals[_THROUGH] >= self._start_ns) & (totals[_FROM] < self._end_ns)
+        totals[_CHUNKS] *= meets
+        for packs in _stretches(meets & ~is_inside):
+            starts = piece.starts[packs.start : packs.stop + 1]
+            rows, first = slice(starts[0], starts[-1]), starts[:-1] - starts[0]
+            hit = self._hits(piece, rows)
+            totals[_CHUNKS, packs] = np.add.reduceat(hit, first)
+            sizes = piece.numbers[_ROWS:, rows] * hit
+            totals[_ROWS:, packs] = np.add.reduceat(sizes, first, axis=1)
+            hit &= ~is_held[packs].repeat(np.diff(starts))
+            self.series[piece.series[rows][hit]] = True
+        return totals
+
+    def _note_series(self, piece: _Piece, is_whole: _Mask) -> None:
+        """Note the series of packs whose matching chunks are all selected."""
+        if is_whole.all():
+            self.series[piece.all_series] = True
+            return
+        # Streams mostly live long, so the first packs have all series of the piece.
+        step = max(2 * len(piece.all_series), _SCANNED_CHUNKS_MIN)
+        for packs in _stretches(is_whole):
+            series = piece.series[piece.starts[packs.start] : piece.starts[packs.stop]]
+            for start in range(0, len(series), step):
+                self.series[series[start : start + step]] = True
+                if self.series[piece.all_series].all():
+                    return
+
+
+def _stretches(mask: _Mask) -> Iterator[slice]:
+    """Yield the stretches of neighbours for which the mask is true."""
+    edges = np.diff(mask, prepend=False, append=False).nonzero()[0].tolist()
+    return map(slice, edges[::2], edges[1::2])
 
 
 class ChunkTable:
@@ -206,7 +269,7 @@ class ChunkTable:
     def __init__(self) -> None:
         self._file_numbers: dict[str, int] = {}
         self._replaced: set[str] = set()
-        self._state = _State(SeriesTable(), [], {}, ())
+        self._state = _State(SeriesTable(), ())
         self._files_seen = 0
 
     def add(self, key: str, file: IndexFile) -> None:
@@ -219,12 +282,13 @@ class ChunkTable:
             return
         replaced = self._numbers_of(file.replaces)
         self._replaced.update(file.replaces)
-        self._file_numbers[key] = self._files_seen
         self._files_seen += 1
         state = self._without_files(replaced)
         if key not in self._replaced and len(file.chunks):
-            state = self._with_file(state, file, self._file_numbers[key])
+            state = self._with_file(state, file, self._files_seen)
         self._state = self._without_spare(state)
+        # Last, since a reader that finds the key relies on the file's chunks.
+        self._file_numbers[key] = self._files_seen
 
     def remove(self, key: str) -> None:
         """Forget the file; unknown keys are fine.
@@ -260,113 +324,29 @@ class ChunkTable:
         end_ns: int,
         skip: Collection[str] = (),
     ) -> ChunkSelection:
-        """Return the chunks of matching streams with entries in [start, end).
-
-        Args:
-            skip: keys of packs of which nothing is wanted.
-        """
-        found = self.find(matchers, start_ns=start_ns, end_ns=end_ns, skip=skip)
-        return self.selection_of(found)
-
-    def find(
-        self,
-        matchers: Sequence[Matcher],
-        *,
-        start_ns: int,
-        end_ns: int,
-        skip: Collection[str] = (),
-    ) -> FoundChunks:
-        """Return the same, for `selection_of`."""
-        found = _found(self._state, matchers, start_ns=start_ns, end_ns=end_ns)
-        number_of = found.state.pack_numbers
-        numbers = [number_of[key] for key in skip if key in number_of]
-        if not numbers or not found.pieces:
-            return found
-        skipped = np.zeros(len(found.state.packs), np.bool_)
-        skipped[numbers] = True
-        kept = [piece.without_packs(skipped) for piece in found.pieces]
-        held = sum(map(len, found.pieces)) - sum(map(len, kept))
-        return replace(found, pieces=[piece for piece in kept if len(piece)], held=held)
-
-    @staticmethod
-    def selection_of(found: FoundChunks) -> ChunkSelection:
-        """Return what was found, put together."""
-        counts = found.outside_time, found.other_streams, found.held
-        pieces, state = found.pieces, found.state
-        if not pieces:
-            nothing = np.zeros(0, np.uint32)
-            no_numbers = np.zeros((len(CHUNK_NUMBERS), 0), np.int64)
-            return ChunkSelection((), nothing, nothing, no_numbers, (), *counts)
-        series, stream = _used(
-            [piece.used(piece.all_series, piece.series) for piece in pieces],
-            _joined_columns([piece.found(piece.series) for piece in pieces]),
-            len(state.series),
-        )
-        packs, pack = _used(
-            [piece.used(piece.all_packs, piece.pack) for piece in pieces],
-            _joined_columns([piece.found(piece.pack) for piece in pieces]),
-            len(state.packs),
-        )
-        numbers = _joined_columns([piece.found(piece.numbers) for piece in pieces])
-        is_sorted = all(piece.is_in_order for piece in pieces)
-        if not is_sorted or (
-            len(pieces) > 1 and not _is_in_order(numbers[_ROW_FIRST], pack)
-        ):
-            order = np.lexsort((numbers[_ROW_FIRST], pack))
-            stream, pack, numbers = stream[order], pack[order], numbers[:, order]
-        streams: Sequence[LabelSet] = SomeSeries(state.series, series)
-        if len(series) < LISTED_MIN:
-            streams = state.series.labels(series.tolist())
-        refs = tuple([state.packs[number] for number in packs.tolist()])
-        return ChunkSelection(streams, stream, pack, numbers, refs, *counts)
-
-    def label_names(
-        self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> list[str]:
-        """Return names of labels on matching streams with chunks in the time."""
-        table, wanted = self._series_found(matchers, start_ns, end_ns)
-        return table.names(wanted)
-
-    def label_values(
-        self, name: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> list[str]:
-        """Return the label's values on matching streams with chunks in the time."""
-        table, wanted = self._series_found(matchers, start_ns, end_ns)
-        return table.values(name, wanted)
-
-    def series(
-        self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> list[LabelSet]:
-        """Return the label sets of matching streams with chunks in the time."""
-        table, wanted = self._series_found(matchers, start_ns, end_ns)
-        return list(table.labels(np.flatnonzero(wanted).tolist()))
-
-    def _series_found(
-        self, matchers: Sequence[Matcher], start_ns: int, end_ns: int
-    ) -> tuple[SeriesTable, SeriesMask]:
-        found = _found(self._state, matchers, start_ns=start_ns, end_ns=end_ns)
-        mask = np.zeros(len(found.state.series), dtype=np.bool_)
-        for piece in found.pieces:
-            mask[piece.used(piece.all_series, piece.series)] = True
-        return found.state.series, mask
+        """Return the chunks of matching streams with entries in [start, end)."""
+        return ChunkSelection(self._state, tuple(matchers), (start_ns, end_ns), skip)
 
     @staticmethod
     def _with_file(state: _State, file: IndexFile, number: int) -> _State:
         table, series = state.series.with_texts(file.labels)
-        for ref in file.packs:
-            if ref.key not in state.pack_numbers:
-                # The pack first: a reader that finds its number looks it up.
-                state.packs.append(ref)
-                state.pack_numbers[ref.key] = len(state.packs) - 1
-        packs = np.array([state.pack_numbers[ref.key] for ref in file.packs], np.uint32)
         chunks = file.chunks
-        piece = _Piece.of(
-            ((number, len(chunks)),),
+        pack, row_first = (
+            np.diff(chunks[name].to_numpy().astype(np.int64)) for name in _ORDER
+        )
+        if not ((pack > 0) | ((pack == 0) & (row_first >= 0))).all():
+            chunks = chunks.sort(_ORDER)
+        counts = np.bincount(chunks["pack"].to_numpy()).tolist()
+        piece = _Piece(
+            [
+                (file.packs[at], number, count)
+                for at, count in enumerate(counts)
+                if count
+            ],
             series[chunks["series"].to_numpy()],
-            packs[chunks["pack"].to_numpy()],
             np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
         )
-        return replace(state, series=table, pieces=_few((*state.pieces, piece)))
+        return _State(table, _few((*state.pieces, piece)))
 
     def _without_files(self, numbers: Sequence[int]) -> _State:
         if not numbers:
@@ -376,156 +356,32 @@ class ChunkTable:
 
     @staticmethod
     def _without_spare(state: _State) -> _State:
-        """Return the state without series and packs of no chunk, if they are many."""
-        series = np.zeros(len(state.series), np.bool_)
-        packs = np.zeros(len(state.packs), np.bool_)
+        """Return the state without series that have no chunk, if they are many."""
+        is_used = np.zeros(len(state.series), np.bool_)
         for piece in state.pieces:
-            series[piece.all_series] = True
-            packs[piece.all_packs] = True
-        used = np.count_nonzero(series), np.count_nonzero(packs)
-        if all(
-            len(every) <= 2 * some + SPARE_MIN
-            for every, some in zip((series, packs), used, strict=True)
-        ):
+            is_used[piece.all_series] = True
+        if len(is_used) <= 2 * np.count_nonzero(is_used) + SPARE_MIN:
             return state
-        series_at = np.cumsum(series, dtype=np.uint32) - np.uint32(1)
-        packs_at = np.cumsum(packs, dtype=np.uint32) - np.uint32(1)
-        refs = [state.packs[number] for number in np.flatnonzero(packs).tolist()]
-        numbers = {ref.key: number for number, ref in enumerate(refs)}
-        pieces = [
-            replace(
-                piece,
-                series=series_at[piece.series],
-                pack=packs_at[piece.pack],
-                all_series=series_at[piece.all_series],
-                all_packs=packs_at[piece.all_packs],
-            )
-            for piece in state.pieces
-        ]
-        return _State(state.series.only(series), refs, numbers, pieces)
+        number = np.cumsum(is_used, dtype=np.uint32) - np.uint32(1)
+        pieces = [_Piece(p.packs, number[p.series], p.numbers) for p in state.pieces]
+        return _State(state.series.only(is_used), pieces)
 
     def _numbers_of(self, keys: Sequence[str]) -> list[int]:
         held = self._file_numbers
         return [held[key] for key in keys if key in held]
 
 
-def _found(
-    state: _State, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-) -> FoundChunks:
-    """Return the chunks that match, and how many are of another time or stream."""
-    wanted = state.series.select(matchers)
-    share = np.count_nonzero(wanted) / max(len(wanted), 1)
-    if not share:
-        return FoundChunks(state, (), 0, sum(map(len, state.pieces)), 0)
-    found = []
-    outside = others = 0
-    for piece in state.pieces:
-        rows, late, other = _rows_found(
-            piece, wanted, share, start_ns=start_ns, end_ns=end_ns
-        )
-        outside += late
-        others += other
-        some = piece if rows is None else replace(piece, rows=rows)
-        if len(some):
-            found.append(some)
-    return FoundChunks(state, found, outside, others, 0)
-
-
-def _rows_found(
-    piece: _Piece,
-    wanted: SeriesMask,
-    share: float,
-    *,
-    start_ns: int,
-    end_ns: int,
-) -> tuple[_Rows | slice | None, int, int]:
-    """Return the rows of wanted series with entries in [start, end), None for all.
-
-    Beside them: how many rows are of another time, and how many of other series.
-
-    Args:
-        share: how large a part of all series is wanted; where it is small, times
-            are only looked at for their chunks.
-    """
-    is_inside = start_ns <= piece.min_ns and piece.max_ns < end_ns
-    if share == 1 and is_inside:
-        return None, 0, 0
-    oldest, newest = piece.numbers[_FROM], piece.numbers[_THROUGH]
-    if share < _FEW_SERIES_SHARE or is_inside:
-        rows = np.flatnonzero(wanted.take(piece.series))
-        others = len(piece) - len(rows)
-        if is_inside:
-            return rows, 0, others
-        hit = (newest.take(rows) >= start_ns) & (oldest.take(rows) < end_ns)
-        inside = rows[hit]
-        return inside, len(rows) - len(inside), others
-    hit = (newest >= start_ns) & (oldest < end_ns)
-    others = 0
-    if share < 1:
-        picked = wanted.take(piece.series)
-        others = len(piece) - int(np.count_nonzero(picked))
-        hit &= picked
-    count = int(np.count_nonzero(hit))
-    first = int(hit.argmax()) if count else 0
-    last = len(hit) - int(hit[::-1].argmax()) if count else 0
-    outside = len(piece) - others - count
-    if last - first == count:
-        return slice(first, last), outside, others
-    return np.flatnonzero(hit), outside, others
-
-
-def _distinct(numbers: _Numbers) -> _Numbers:
-    """Return which numbers occur, ascending; they are dense."""
-    occurs = np.zeros(int(numbers.max()) + 1, np.bool_)
-    occurs[numbers] = True
-    return np.flatnonzero(occurs).astype(np.uint32)
-
-
-def _used(
-    used: Sequence[_Numbers], numbers: _Numbers, count: int
-) -> tuple[_Rows, _Numbers]:
-    """Return which numbers occur, and the position of each in those.
-
-    Args:
-        used: those that occur, perhaps more than once.
-        numbers: all of them, below `count`.
-    """
-    is_used = np.zeros(count, np.bool_)
-    for each in used:
-        is_used[each] = True
-    if is_used.all():
-        return np.arange(count), numbers
-    position = np.cumsum(is_used, dtype=np.uint32) - np.uint32(1)
-    return np.flatnonzero(is_used), position.take(numbers)
-
-
-def _is_in_order(row_first: _Rows, pack: _Numbers) -> bool:
-    """Return whether chunks are sorted by these, as those of whole files mostly are."""
-    follows = (pack[1:] > pack[:-1]) | (
-        (pack[1:] == pack[:-1]) & (row_first[1:] >= row_first[:-1])
-    )
-    return bool(follows.all())
-
-
-def _joined_columns(columns: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:
-    return columns[0] if len(columns) == 1 else np.concatenate(columns, axis=-1)
-
-
 def _few(pieces: Sequence[_Piece]) -> Sequence[_Piece]:
-    """Return pieces, some neighbours joined where they are too many: the smallest.
-
-    Neighbours, so that packs stay in their order and chunks need not be sorted.
-    """
+    """Return the pieces; if they are too many, the smallest neighbours as one."""
     if len(pieces) <= PIECES_MAX:
         return pieces
     count = PIECES_MAX // 2
     ends = np.cumsum([0, *map(len, pieces)])
     at = int(np.argmin(ends[count:] - ends[:-count]))
     some = pieces[at : at + count]
-    joined = _Piece.of(
-        [file for piece in some for file in piece.files],
-        _joined_columns([piece.series for piece in some]),
-        _joined_columns([piece.pack for piece in some]),
-        _joined_columns([piece.numbers for piece in some]),
+    joined = _Piece(
+        [pack for piece in some for pack in piece.packs],
+        np.concatenate([piece.series for piece in some]),
+        np.concatenate([piece.numbers for piece in some], axis=1),
     )
     return (*pieces[:at], joined, *pieces[at + count :])

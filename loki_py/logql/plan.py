@@ -105,8 +105,6 @@ class Plan(Protocol):
     @property
     def leaves(self) -> tuple[Leaf, ...]: ...
 
-
-
     def finish(self) -> Result:
         """Return the result of everything added.
 
@@ -126,8 +124,6 @@ class LogPlan:
     def leaves(self) -> tuple[Leaf, ...]:
         return (self.leaf,)
 
-
-
     def finish(self) -> Result:
         return Result(self.evaluator.finish(), self.evaluator.rows_kept)
 
@@ -138,8 +134,6 @@ class MetricPlan:
 
     leaves: tuple[Leaf, ...]
     data: Callable[[list[SlicedTable]], Data]
-
-
 
     def finish(self) -> Result:
         tables = [leaf.evaluator.finish() for leaf in self.leaves]
@@ -251,7 +245,9 @@ def run(plan: Plan, units_of: Callable[[Scan], Iterable[ScanUnit]]) -> Result:
     for leaf in plan.leaves:
         units = list(units_of(leaf.scan))
         for i, unit in enumerate(units):
-            if leaf.evaluator.enough(_edge_ns(units[i:], newest_first=leaf.scan.newest_first)):
+            if leaf.evaluator.enough(
+                _edge_ns(units[i:], newest_first=leaf.scan.newest_first)
+            ):
                 break
             batch = unit.read(leaf.scan.columns, stats)
             leaf.evaluator.add(leaf.evaluator.map(batch))

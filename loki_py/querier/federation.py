@@ -19,7 +19,7 @@ from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import ScanUnit, WrappedUnit
 from loki_py.model.values import dataclass
 from loki_py.querier.merge import in_order
-from loki_py.querier.sources import Selected, Sources
+from loki_py.querier.sources import Selected, Sources, labels_in
 
 SEPARATOR = "|"
 TENANT_LABEL = "__tenant_id__"
@@ -151,31 +151,17 @@ class FederatedSources(Sources):
             for labels in each
         }
 
-    async def label_names(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> set[str]:
-        if SEPARATOR not in tenant:
-            return await Sources.label_names(
-                self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-        found = await self.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
-        return {name for labels in found for name, _ in labels.pairs}
-
-    async def label_values(
+    async def labels(
         self,
         tenant: str,
-        name: str,
         matchers: Sequence[Matcher],
         *,
-        start_ns: int,
-        end_ns: int,
-    ) -> set[str]:
+        name: str | None,
+        **times: int,
+    ) -> list[str]:
         if SEPARATOR not in tenant:
-            return await Sources.label_values(
-                self, tenant, name, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-        found = await self.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
-        return {labels.get(name) for labels in found} - {""}
+            return await Sources.labels(self, tenant, matchers, name=name, **times)
+        return labels_in(await self.series(tenant, matchers, **times), name)
 
 
 @dataclass(frozen=True, slots=True)

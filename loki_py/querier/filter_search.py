@@ -8,7 +8,7 @@ from itertools import islice
 
 from loki_py.chunks.content_filters import Mask, Sought
 from loki_py.chunks.pack_reader import Pack
-from loki_py.index.chunk_table import PackRef
+from loki_py.index.files import PackRef
 from loki_py.logql.exec.frame import metadata_sources
 from loki_py.model.scan import LabelNeedles, Needles, ReadStats
 from loki_py.querier.pack_units import OpenPack

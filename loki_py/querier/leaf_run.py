@@ -6,7 +6,6 @@ ones. At most one unit per thread is in memory, and at most `ahead_max` partial 
 wait for earlier ones.
 """
 
-from loki_py.model.runs import TimeRuns
 import heapq
 import threading
 import time
@@ -19,7 +18,8 @@ from loki_py.errors import DataUnreadable
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.batch import EntryBatch
 from loki_py.model.pieces import next_piece
-from loki_py.model.scan import Columns, ReadStats, Scan
+from loki_py.model.runs import TimeRuns
+from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
 from loki_py.querier.merge import MergedUnits

@@ -5,8 +5,6 @@ they come to. A query that finds no room gives back all that it has, waits for a
 room as it needs, and begins anew. So none waits for another that waits for it.
 """
 
-from loki_py.logql.plan import Leaf
-from loki_py.querier.leaf_run import counts_times
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
@@ -14,10 +12,11 @@ from dataclasses import field
 from typing import Any, TypeVar
 
 from loki_py.errors import LimitExceeded
+from loki_py.logql.plan import Leaf
 from loki_py.model.batch import EntryBatch
 from loki_py.model.tenant_shares import LEFT_FREE, Shares
 from loki_py.model.values import dataclass
-from loki_py.querier.plan_leaf import PlanLeaf
+from loki_py.querier.leaf_run import counts_times
 from loki_py.querier.texts import size_text
 
 T = TypeVar("T")

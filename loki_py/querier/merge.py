@@ -41,7 +41,7 @@ KEPT_ROWS_MAX = 4 * 1024 * 1024
 KEPT_ENTRIES_MAX = 128 * 1024
 """Rows that are kept completely for this, where sources overlap at their edges."""
 
-MADE_AT_ONCE_MAX = 64
+MADE_AT_ONCE_MAX = 24
 """Up to so many units of packs are made before it is known which are needed."""
 
 NARROWED_ROWS_MIN = 200_000
@@ -122,11 +122,10 @@ def merged_with_packs(
     """
     if len(packs) < MADE_AT_ONCE_MAX or any(unit.maps for unit in local):
         return merged([*local, *packs], scan)
-    starts = np.flatnonzero(np.diff(packs.pack.astype(np.int64), prepend=-1))
     low, high = _bounds_of(local)
     shared = shared_times(
-        np.concatenate((low, np.minimum.reduceat(packs.min_ns, starts))),
-        np.concatenate((high, np.maximum.reduceat(packs.max_ns, starts))),
+        np.concatenate((low, packs.min_ns)),
+        np.concatenate((high, packs.max_ns)),
     )
     is_shared = np.zeros(len(packs), np.bool_)
     if shared is not None:

@@ -6,7 +6,7 @@ enough.
 Pure: an `OpenPack` that is passed in does the fetching.
 """
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import pairwise
 from typing import Any, NamedTuple, Protocol, overload
@@ -17,7 +17,8 @@ import numpy.typing as npt
 from loki_py.chunks.content_filters import Mask
 from loki_py.chunks.pack_reader import Pack, PackPart
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
-from loki_py.index.chunk_table import ChunkSelection, PackRef
+from loki_py.index.chunk_table import ChunkSelection, totals_of
+from loki_py.index.files import PackRef
 from loki_py.model.batch import (
     EntryBatch,
     StreamIndex,
@@ -82,6 +83,7 @@ class Totals(NamedTuple):
 
     min_ns: int
     max_ns: int
+    chunks: int
     rows: int
     line_bytes: int
 
@@ -135,18 +137,9 @@ class Chunks:
         return self.totals or Totals(
             int(self.min_ns.min()),
             int(self.max_ns.max()),
+            len(self.stream),
             int(self.rows.sum()),
             int(self.line_bytes.sum()),
-        )
-
-    def totals_of(self, starts: _Ints) -> _Ints:
-        """Return what the chunks between neighbouring starts come to, as columns."""
-        return np.concatenate(
-            (
-                np.minimum.reduceat(self.min_ns, starts)[np.newaxis],
-                np.maximum.reduceat(self.max_ns, starts)[np.newaxis],
-                np.add.reduceat(self.numbers[3:], starts, axis=1),
-            )
         )
 
     def take(self, mask: "npt.NDArray[np.bool_] | _Ints") -> "Chunks":
@@ -265,15 +258,27 @@ class PackUnit(ScanUnit):
         )
         return replace(self, scan=scan)
 
-    def small(self) -> "Iterator[PackUnit]":
-        """Yield the chunks in units of about UNIT_LINE_BYTES; see `pack_units`."""
-        if self.scan.search is not None:
-            yield self
-            return
-        line_bytes = self.chunks.line_bytes
-        cuts = _cuts_of(np.zeros(len(line_bytes)), line_bytes, UNIT_LINE_BYTES)
-        for start, end in pairwise(cuts.tolist()):
-            yield replace(self, chunks=self.chunks.take(np.arange(start, end)))
+    def small(self) -> "Sequence[PackUnit]":
+        """Return the chunks in units of about UNIT_LINE_BYTES.
+
+        A unit with a search stays whole, since filters mostly leave little of it.
+        """
+        stream, numbers, sizes = (
+            self.chunks.stream,
+            self.chunks.numbers,
+            self.chunks.line_bytes,
+        )
+        if self.scan.search is not None or self.line_bytes_max < UNIT_LINE_BYTES:
+            return [self]
+        group = (sizes.cumsum() - sizes) // UNIT_LINE_BYTES
+        starts = np.diff(group, prepend=-1).nonzero()[0]
+        spans = pairwise([*starts.tolist(), len(stream)])
+        return [
+            replace(self, chunks=Chunks(stream[a:b], numbers[:, a:b], Totals(*totals)))
+            for (a, b), totals in zip(
+                spans, totals_of(numbers, starts).T.tolist(), strict=True
+            )
+        ]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows of the chunks in the scan's time."""
@@ -456,30 +461,6 @@ def _kept_rows(
     return replace(batch, streams=scan.streams, stream=part.stream[batch.stream])
 
 
-def _cuts_of(pack: npt.NDArray[Any], line_bytes: _Ints, unit_bytes: int) -> _Ints:
-    """Return where chunks of another pack begin, or about so many bytes lie behind."""
-    size = np.cumsum(line_bytes) - line_bytes
-    starts = np.ones(len(pack), dtype=np.bool_)
-    starts[1:] = pack[1:] != pack[:-1]
-    first = np.maximum.accumulate(np.where(starts, np.arange(len(pack)), 0))
-    group = (size - size[first]) // unit_bytes
-    starts[1:] |= group[1:] != group[:-1]
-    return np.append(np.flatnonzero(starts), len(pack))
-
-
-def _turns_of(
-    pack: npt.NDArray[Any], chunks: Chunks, *, newest_first: bool
-) -> list[int]:
-    """Return the numbers of packs in the order in which they will be wanted."""
-    starts = np.flatnonzero(np.diff(pack.astype(np.int64), prepend=-1))
-    if newest_first:
-        times = -np.maximum.reduceat(chunks.max_ns, starts)
-    else:
-        times = np.minimum.reduceat(chunks.min_ns, starts)
-    turns: list[int] = np.argsort(times).tolist()
-    return turns
-
-
 @contextmanager
 def naming(ref: PackRef) -> Iterator[None]:
     """Name the pack in errors about what is stored."""
@@ -491,93 +472,26 @@ def naming(ref: PackRef) -> Iterator[None]:
         raise PackGone(f"pack {ref.key} is gone") from error
 
 
-def pack_units(
-    selection: ChunkSelection,
-    open_pack: OpenPack,
-    *,
-    start_ns: int,
-    end_ns: int,
-    piece_bytes: int = UNIT_LINE_BYTES,
-    is_whole: bool = False,
-    search_of: Callable[[Sequence[PackRef]], PackSearch] | None = None,
-    newest_first: bool = False,
-    kept: KeptRows | None = None,
-) -> "PackUnits":
-    """Return the selected chunks as units of about UNIT_LINE_BYTES of lines.
-
-    Where texts are sought that the filters of packs can tell, a unit is all that is
-    wanted of a pack: mostly little remains of it when it is read or cut.
-
-    Args:
-        selection: what the index found for the scan.
-        open_pack: what fetches.
-        start_ns: first time wanted.
-        end_ns: first time no longer wanted.
-        piece_bytes: lines in a piece where a unit is cut.
-        is_whole: whether a unit is all that is wanted of a pack in any case.
-        search_of: returns what searches these packs, which are in the order in which
-            they will be wanted; None if all lines are of interest.
-        newest_first: whether that begins with the newest.
-        kept: keeps what is read of single row groups.
-    """
-    pack = selection.pack
-    chunks = Chunks(selection.stream, selection.numbers)
-    unit_bytes, search = UNIT_LINE_BYTES, None
-    if is_whole or search_of is not None:
-        unit_bytes = int(chunks.line_bytes.sum()) + 1
-    if search_of is not None and len(selection):
-        turns = _turns_of(pack, chunks, newest_first=newest_first)
-        search = search_of([selection.packs[number] for number in turns])
-    cuts = _cuts_of(pack, chunks.line_bytes, unit_bytes)
-
-    def scan_of(ref: PackRef) -> PackScan:
-        times = start_ns, end_ns
-        return PackScan(
-            open_pack, ref, selection.streams, *times, piece_bytes, search, kept
-        )
-
-    return PackUnits(selection, chunks, cuts, scan_of, (start_ns, end_ns))
-
-
 class PackUnits(Sequence[PackUnit]):
-    """Units of packs, each made when it is first looked at.
+    """A unit for each pack of a selection, made when it is first looked at.
 
-    There may be thousands, of which a query for the newest lines needs a few. What
-    planning asks of all is in columns.
+    There may be thousands, of which a query for the newest lines needs a few.
 
     Args:
-        cuts: where the chunks of each unit begin, and the end.
-        scan_of: makes what the units of a pack share.
-        times: the half-open interval of the scan.
+        scan: that of any of the packs.
 
     Attributes:
-        pack: the number of each unit's pack.
         min_ns, max_ns: bounds of each unit's times.
     """
 
-    def __init__(
-        self,
-        selection: ChunkSelection,
-        chunks: Chunks,
-        cuts: _Ints,
-        scan_of: Callable[[PackRef], PackScan],
-        times: tuple[int, int],
-    ) -> None:
-        self._selection = selection
-        self._chunks = chunks
-        self._cuts = cuts
-        self._scan_of = scan_of
-        self._scans: dict[int, PackScan] = {}
+    def __init__(self, selection: ChunkSelection, scan: PackScan) -> None:
+        self._selection, self._scan = selection, scan
         self._units: dict[int, PackUnit] = {}
-        self._totals = np.zeros((4, 0), np.int64)
-        if len(selection):
-            self._totals = chunks.totals_of(cuts[:-1])
-        self.pack = selection.pack[cuts[:-1]]
-        self.min_ns: Timestamps = np.maximum(self._totals[0], times[0])
-        self.max_ns: Timestamps = np.minimum(self._totals[1], times[1] - 1)
+        self.min_ns: Timestamps = np.maximum(selection.totals[0], scan.start_ns)
+        self.max_ns: Timestamps = np.minimum(selection.totals[1], scan.end_ns - 1)
 
     def __len__(self) -> int:
-        return len(self.pack)
+        return len(self.min_ns)
 
     @overload
     def __getitem__(self, at: int) -> PackUnit: ...
@@ -592,12 +506,6 @@ class PackUnits(Sequence[PackUnit]):
         return self._units.get(at) or self._units.setdefault(at, self._made(at))
 
     def _made(self, at: int) -> PackUnit:
-        pack = int(self.pack[at])
-        scan = self._scans.get(pack)
-        if scan is None:
-            scan = self._scan_of(self._selection.packs[pack])
-            scan = self._scans.setdefault(pack, scan)
-        start, end = self._cuts[at : at + 2].tolist()
-        numbers = self._chunks.numbers[:, start:end]
-        totals = Totals(*self._totals[:, at].tolist())
-        return PackUnit(scan, Chunks(self._chunks.stream[start:end], numbers, totals))
+        found = self._selection
+        chunks = Chunks(*found.chunks_of(at), Totals(*found.totals[:, at].tolist()))
+        return PackUnit(replace(self._scan, ref=found.packs[at]), chunks)

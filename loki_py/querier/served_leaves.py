@@ -5,22 +5,17 @@ as for a local query. It shares no threads with the queries of this process, bec
 these wait for other processes.
 """
 
-from loki_py.logql.exec.log_leaf import LogEvaluator
-from loki_py.logql.exec.range_leaf import RangeEvaluator
 from collections.abc import Callable, Sequence
-from dataclasses import field
 from functools import lru_cache
 from typing import Any
 
-from loki_py.logql.exec.range_leaf import RangePartial, joined
+from loki_py.logql.exec.log_leaf import LogEvaluator
+from loki_py.logql.exec.range_leaf import RangeEvaluator, RangePartial, joined
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import LogPlan
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.scan import ReadStats
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.plan_leaf import PlanLeaf
 from loki_py.querier.result_cache import ResultCache
 
 JOINED_ROWS = 50_000
@@ -67,7 +62,9 @@ class ServedLeaves:
         expr = _parsed(asked.text)
         leaf = asked.plan(expr).leaves[question.leaf]
         evaluator = leaf.evaluator
-        sent = _Samples(evaluator, take) if isinstance(evaluator, RangeEvaluator) else None
+        sent = (
+            _Samples(evaluator, take) if isinstance(evaluator, RangeEvaluator) else None
+        )
         outcome = await self._executor.run_leaf(
             units,
             leaf.scan,
@@ -96,9 +93,6 @@ class ServedLeaves:
     def close(self) -> None:
         """Wait for the units at work."""
         self._executor.close()
-
-
-
 
 
 class _Samples:

@@ -151,28 +151,21 @@ class Querier:
 
         Raises: RequestRejected, Unavailable.
         """
-        span = self._metadata_span(tenant, request)
-        names: set[str] = set()
-        for matchers in matcher_groups(request.selectors):
-            names |= await self._sources.label_names(
-                tenant, matchers, start_ns=span.start_ns, end_ns=span.end_ns + 1
-            )
-        return sorted(names)
+        return await self.label_values(tenant, None, request)
 
     async def label_values(
-        self, tenant: str, name: str, request: MetadataRequest
+        self, tenant: str, name: str | None, request: MetadataRequest
     ) -> Sequence[str]:
         """Return the values of a label on streams with entries, sorted.
 
         Raises: RequestRejected, Unavailable.
         """
         span = self._metadata_span(tenant, request)
-        values: set[str] = set()
+        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        values: list[str] = []
         for matchers in matcher_groups(request.selectors):
-            values |= await self._sources.label_values(
-                tenant, name, matchers, start_ns=span.start_ns, end_ns=span.end_ns + 1
-            )
-        return sorted(values)
+            values += await self._sources.labels(tenant, matchers, name=name, **times)
+        return list(dict.fromkeys(sorted(values)))  # sorted runs are merged quickly
 
     async def series(self, tenant: str, request: MetadataRequest) -> Sequence[LabelSet]:
         """Return the label sets of streams with entries, sorted by their text.

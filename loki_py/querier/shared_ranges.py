@@ -26,15 +26,10 @@ class Valued:
     by_line: bool = False
     held_bytes: int = 0
 
-    def bytes_of(self, _partial: Any) -> int:
-        """Not called, like the next two: nothing is read for it any more."""
-        raise AssertionError("the result is known")
+    def add(self, *_: Any, **__: Any) -> Any:
+        raise AssertionError("nothing is read for a result that is known")
 
-    def map(self, _batch: Any) -> Any:
-        raise AssertionError("the result is known")
-
-    def add(self, _partial: Any) -> None:
-        raise AssertionError("the result is known")
+    map = bytes_of = enough = add
 
     def finish(self) -> SlicedTable:
         """Return the result."""

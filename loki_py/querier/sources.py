@@ -1,8 +1,9 @@
 """Read ingesters and object storage for a scan, and join their answers."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import TypeVar
 
 from loki_py.deletion.in_force import RemovalsInForce
@@ -118,7 +119,7 @@ class Sources:
         if start_ns != scan.start_ns:
             scan = replace(scan, start_ns=start_ns)
         asked = [ingester.select(tenant, scan) for ingester in self.ingesters]
-        selections = await self._prepared(tenant, scan.start_ns, asyncio.gather(*asked))
+        selections = await self._prepared(tenant, scan.start_ns, _all_of(asked))
         covered = frozenset[str]().union(*(each.packs_covered for each in selections))
         stored = await self.store.select(
             tenant, scan, skip=covered, stops_early=stops_early
@@ -171,9 +172,7 @@ class Sources:
         units = [unit for unit in stored.units if unit.origin in packs]
         return units if len({unit.origin for unit in units}) == len(packs) else None
 
-    async def _prepared(
-        self, tenant: str, start_ns: int, answers: "asyncio.Future[T]"
-    ) -> T:
+    async def _prepared(self, tenant: str, start_ns: int, answers: Awaitable[T]) -> T:
         """Return the ingesters' answers, after the index was refreshed too.
 
         Raises: Unavailable.
@@ -212,52 +211,42 @@ class Sources:
         removals, start_ns = await self._removals(tenant, start_ns, end_ns)
         if removals:
             return await self._kept_series(tenant, matchers, start_ns, end_ns)
-        found = await self._local_series(tenant, matchers, start_ns, end_ns)
-        return found.union(
-            await self.store.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+        asked = [
+            source.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+            for source in self.ingesters
+        ]
+        found = await _all_of(asked)
+        stored = await self.store.series(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
+        return set(stored).union(*found)
 
-    async def label_names(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> set[str]:
-        """Return the label names on such streams.
-
-        Raises: Unavailable.
-        """
-        removals, start_ns = await self._removals(tenant, start_ns, end_ns)
-        if removals:
-            kept = await self._kept_series(tenant, matchers, start_ns, end_ns)
-            return {name for labels in kept for name, _ in labels.pairs}
-        names = await self._local_labels(tenant, matchers, None, start_ns, end_ns)
-        return names.union(
-            await self.store.label_names(
-                tenant, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-        )
-
-    async def label_values(
+    async def labels(
         self,
         tenant: str,
-        name: str,
         matchers: Sequence[Matcher],
         *,
+        name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> set[str]:
-        """Return the values of one label on such streams.
+    ) -> list[str]:
+        """Return the label names of such streams, or the values of one label.
+
+        Those of each source are sorted, and may repeat those of another.
 
         Raises: Unavailable.
         """
         removals, start_ns = await self._removals(tenant, start_ns, end_ns)
         if removals:
             kept = await self._kept_series(tenant, matchers, start_ns, end_ns)
-            return {labels.get(name) for labels in kept} - {""}
-        values = await self._local_labels(tenant, matchers, name, start_ns, end_ns)
-        return values.union(
-            await self.store.label_values(
-                tenant, name, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-        )
+            return labels_in(kept, name)
+        times = {"start_ns": start_ns, "end_ns": end_ns}
+        asked = [
+            each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
+        ]
+        found = await _all_of(asked)
+        stored = await self.store.labels(tenant, matchers, name=name, **times)
+        return list(chain(stored, *found))
 
     async def _kept_series(
         self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
@@ -270,34 +259,17 @@ class Sources:
         async with self._series_turns:
             return await asyncio.to_thread(streams_with_entries, found.units)
 
-    async def _local_series(
-        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
-    ) -> set[LabelSet]:
-        found = await asyncio.gather(
-            *(
-                ingester.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
-                for ingester in self.ingesters
-            )
-        )
-        return {labels for each in found for labels in each}
 
-    async def _local_labels(
-        self,
-        tenant: str,
-        matchers: Sequence[Matcher],
-        name: str | None,
-        start_ns: int,
-        end_ns: int,
-    ) -> set[str]:
-        """Return the label names of ingesters' streams, or the values of one label."""
-        times = {"start_ns": start_ns, "end_ns": end_ns}
-        found = await asyncio.gather(
-            *(
-                ingester.labels(tenant, matchers, name=name, **times)
-                for ingester in self.ingesters
-            )
-        )
-        return set().union(*found)
+async def _all_of(asked: Sequence[Awaitable[T]]) -> Sequence[T]:
+    """Return all answers; a single one is awaited without the cost of a task."""
+    return [await asked[0]] if len(asked) == 1 else await asyncio.gather(*asked)
+
+
+def labels_in(streams: Iterable[LabelSet], name: str | None) -> list[str]:
+    """Return the label names of streams, or the values of one label; sorted."""
+    if name is None:
+        return sorted({name for labels in streams for name, _ in labels.pairs})
+    return sorted({labels.get(name) for labels in streams} - {""})
 
 
 def _joined(

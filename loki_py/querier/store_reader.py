@@ -24,8 +24,8 @@ from loki_py.errors import (
     DataUnreadable,
     ObjectNotFound,
 )
-from loki_py.index.chunk_table import ChunkSelection, ChunkTable, PackRef
-from loki_py.index.files import IndexFile, decode_index_file
+from loki_py.index.chunk_table import ChunkSelection, ChunkTable
+from loki_py.index.files import IndexFile, PackRef, decode_index_file
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -33,7 +33,6 @@ from loki_py.model.object_keys import index_day_prefix, prefix_of
 from loki_py.model.scan import (
     NOTHING_SKIPPED,
     LabelNeedles,
-    Needles,
     ReadStats,
     Scan,
     Skipped,
@@ -42,7 +41,13 @@ from loki_py.model.values import dataclass
 from loki_py.querier.filter_search import FilterSearch
 from loki_py.querier.index_repair import rebuild_index
 from loki_py.querier.kept_objects import KeptObjects
-from loki_py.querier.pack_units import UNIT_LINE_BYTES, PackUnit, naming, pack_units
+from loki_py.querier.pack_units import (
+    UNIT_LINE_BYTES,
+    PackScan,
+    PackUnit,
+    PackUnits,
+    naming,
+)
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
@@ -101,9 +106,6 @@ FETCH_THREADS = 8
 CHUNKS_AT_ONCE_MAX = 10_000
 """Up to this many chunks are searched on the event loop: a thread costs more."""
 
-CHUNKS_TOGETHER_MAX = 1_000
-"""The same for chunks that match, of which more is needed."""
-
 _ROW_GROUP_ALONE_BYTES = 1
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
@@ -136,22 +138,24 @@ class _TenantIndex:
 
     Attributes:
         listed_ns: when files were listed, monotonic, by the first day listed.
-        bytes: memory of the table, about.
+        size_bytes: memory of the table, about.
         repaired: damaged index files whose packs were read instead.
         missing: descriptions of data that cannot be read.
     """
 
     table: ChunkTable = field(default_factory=ChunkTable)
     listed_ns: dict[int, int] = field(default_factory=dict)
-    bytes: int = 0
+    size_bytes: int = 0
     repaired: set[str] = field(default_factory=set)
     missing: tuple[str, ...] = ()
     refreshing: asyncio.Lock = field(default_factory=asyncio.Lock)
     writing: threading.Lock = field(default_factory=threading.Lock)
 
-    def add(self, key: str, file: IndexFile) -> None:
+    def add(self, key: str, file: IndexFile | bytes) -> None:
+        """Add an index file; one is decoded at a time, since that takes much memory."""
         with self.writing:
-            self.table.add(key, file)
+            decoded = file if isinstance(file, IndexFile) else decode_index_file(file)
+            self.table.add(key, decoded)
             self._count()
 
     def remove(self, key: str) -> None:
@@ -160,7 +164,7 @@ class _TenantIndex:
             self._count()
 
     def _count(self) -> None:
-        self.bytes = self.table.nbytes + FILE_BYTES * len(self.table.keys)
+        self.size_bytes = self.table.nbytes + FILE_BYTES * len(self.table.keys)
 
     def is_listed(self, first_day: int, *, since_ns: int) -> bool:
         """Return whether all files from that day on were listed since then."""
@@ -220,57 +224,57 @@ class StoreReader:
         Raises: Unavailable if the index cannot be listed.
         """
         index = await self._fresh_index(tenant, scan.start_ns)
-        found = await self._found(index.table, scan, skip)
+        select = partial(self._selected, index, scan, skip, stops_early=stops_early)
+        is_small = len(index.table) <= CHUNKS_AT_ONCE_MAX
+        return select() if is_small else await asyncio.to_thread(select)
+
+    def _selected(
+        self,
+        index: _TenantIndex,
+        scan: Scan,
+        skip: frozenset[str],
+        *,
+        stops_early: bool,
+    ) -> StoreSelection:
+        start_ns, end_ns = scan.start_ns, scan.end_ns
+        found = index.table.select(
+            scan.matchers, start_ns=start_ns, end_ns=end_ns, skip=skip
+        )
         skipped = Skipped(
             found.outside_time, found.other_streams, held_locally=found.held
         )
-        if not len(found):
+        if not found.packs:
             return StoreSelection([], missing=index.missing, skipped=skipped)
-        search_of = None
-        labels = _not_of(found.streams, scan.label_needles)
-        if labels or Sought.of(scan.needles) is not None:
-            search_of = partial(self._search_of, scan.needles, labels)
-        units = pack_units(
-            found,
+        of_pack = PackScan(
             self._packs.open,
-            start_ns=scan.start_ns,
-            end_ns=scan.end_ns,
+            found.packs[0],
+            found.streams,
+            start_ns,
+            end_ns,
             piece_bytes=_ROW_GROUP_ALONE_BYTES if stops_early else UNIT_LINE_BYTES,
-            is_whole=scan.tallied or stops_early,
-            search_of=search_of,
-            newest_first=scan.newest_first,
+            search=self._search_of(scan, found),
             kept=self._rows if stops_early else None,
         )
+        units: Sequence[PackUnit] = PackUnits(found, of_pack)
+        if not (scan.tallied or stops_early or of_pack.search):
+            units = [small for unit in units for small in unit.small()]
         return StoreSelection(
             units,
-            chunks_matched=len(found),
-            line_bytes=int(found.numbers[-1].sum()),
-            streams_matched=len(found.streams),
-            missing=index.missing,
-            skipped=skipped,
+            len(found),
+            found.line_bytes,
+            len(found.streams),
+            index.missing,
+            skipped,
         )
 
-    async def _found(
-        self, table: ChunkTable, scan: Scan, skip: frozenset[str]
-    ) -> ChunkSelection:
-        """Return the chunks for a scan; searched on a thread if they are many."""
-        find = partial(
-            table.find,
-            scan.matchers,
-            start_ns=scan.start_ns,
-            end_ns=scan.end_ns,
-            skip=skip,
-        )
-        is_small = len(table) <= CHUNKS_AT_ONCE_MAX
-        some = find() if is_small else await asyncio.to_thread(find)
-        find_more = partial(table.selection_of, some)
-        is_small = sum(map(len, some.pieces)) <= CHUNKS_TOGETHER_MAX
-        return find_more() if is_small else await asyncio.to_thread(find_more)
-
-    def _search_of(
-        self, needles: Needles, labels: LabelNeedles, packs: Sequence[PackRef]
-    ) -> FilterSearch:
-        return FilterSearch(needles, labels, packs, self._packs.open, self._pool)
+    def _search_of(self, scan: Scan, found: ChunkSelection) -> FilterSearch | None:
+        """Return the search in the packs' filters; None if they cannot help."""
+        labels = _not_of(found.streams, scan.label_needles)
+        if not labels and (not scan.needles or Sought.of(scan.needles) is None):
+            return None
+        times = -found.totals[1] if scan.newest_first else found.totals[0]
+        packs = [found.packs[at] for at in times.argsort(kind="stable").tolist()]
+        return FilterSearch(scan.needles, labels, packs, self._packs.open, self._pool)
 
     def is_prepared(self, tenant: str, start_ns: int = _FIRST_NS) -> bool:
         """Return whether a read from `start_ns` can use the index as it is."""
@@ -293,42 +297,24 @@ class StoreReader:
 
         Raises: DataUnreadable, Unavailable.
         """
-        index = await self._whole_index(tenant, start_ns)
-        return await asyncio.to_thread(
-            lambda: index.table.series(matchers, start_ns=start_ns, end_ns=end_ns)
-        )
+        select = await self._selector(tenant, matchers, start_ns, end_ns)
+        return await asyncio.to_thread(lambda: list(select().streams))
 
-    async def label_names(
-        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[str]:
-        """Return the label names of such streams.
-
-        Raises: DataUnreadable, Unavailable.
-        """
-        index = await self._whole_index(tenant, start_ns)
-        return await asyncio.to_thread(
-            lambda: index.table.label_names(matchers, start_ns=start_ns, end_ns=end_ns)
-        )
-
-    async def label_values(
+    async def labels(
         self,
         tenant: str,
-        name: str,
         matchers: Sequence[Matcher],
         *,
+        name: str | None,
         start_ns: int,
         end_ns: int,
     ) -> Sequence[str]:
-        """Return the values of a label in such streams.
+        """Return the label names of such streams, or the values of one label; sorted.
 
         Raises: DataUnreadable, Unavailable.
         """
-        index = await self._whole_index(tenant, start_ns)
-        return await asyncio.to_thread(
-            lambda: index.table.label_values(
-                name, matchers, start_ns=start_ns, end_ns=end_ns
-            )
-        )
+        select = await self._selector(tenant, matchers, start_ns, end_ns)
+        return await asyncio.to_thread(lambda: select().labels(name))
 
     def index_added(self, tenant: str, key: str, data: bytes) -> None:
         """Add an index file that this process has just written; any thread.
@@ -337,7 +323,7 @@ class StoreReader:
         """
         index = self._tenants.get(tenant)
         if index is not None:
-            index.add(key, decode_index_file(data))
+            index.add(key, data)
 
     def look_again(self) -> None:
         """Make the next read of each tenant list its index files again."""
@@ -348,11 +334,13 @@ class StoreReader:
         """Wait for running fetches."""
         self._pool.shutdown(wait=True)
 
-    async def _whole_index(self, tenant: str, start_ns: int) -> _TenantIndex:
+    async def _selector(
+        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
+    ) -> Callable[[], ChunkSelection]:
         index = await self._fresh_index(tenant, start_ns)
         for problem in index.missing:
             raise DataUnreadable(problem)
-        return index
+        return partial(index.table.select, matchers, start_ns=start_ns, end_ns=end_ns)
 
     async def _fresh_index(self, tenant: str, start_ns: int) -> _TenantIndex:
         # Known before it is listed: what is flushed from here on is either in
@@ -422,13 +410,12 @@ class StoreReader:
     async def _load(self, index: _TenantIndex, key: str) -> str | None:
         """Add an index file; return what is wrong with it."""
         try:
-            file = await self._call(lambda: decode_index_file(self._store.get(key)))
+            await self._call(lambda: index.add(key, self._store.get(key)))
         except CorruptData as error:
             return f"index file {key} is damaged: {error}"
         except ObjectNotFound:
             # Deleted since the listing: another file, listed too, replaces it.
             return None
-        index.add(key, file)
         return None
 
     async def _repair(
@@ -472,12 +459,12 @@ class StoreReader:
             del self._tenants[tenant]
 
     def _forget_oldest(self) -> None:
-        total = sum(index.bytes for index in self._tenants.values())
+        total = sum(index.size_bytes for index in self._tenants.values())
         while len(self._tenants) > 1 and (
             total > INDEX_BYTES_MAX or len(self._tenants) > TENANTS_MAX
         ):
             _, oldest = self._tenants.popitem(last=False)
-            total -= oldest.bytes
+            total -= oldest.size_bytes
 
     async def _call(self, function: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, function)

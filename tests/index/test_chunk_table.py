@@ -66,16 +66,17 @@ def table_of(*files):
 
 
 def found(selection):
-    chunks = zip(
-        selection.pack.tolist(),
-        selection.stream.tolist(),
-        *selection.numbers.tolist(),
-        strict=True,
-    )
-    return [
-        (selection.packs[pack].key, row_first, selection.streams[stream], low, high)
-        for pack, stream, low, high, row_first, _, _ in chunks
-    ]
+    """Return the chunks of a selection, whose totals must be theirs."""
+    chunks = []
+    for at, pack in enumerate(selection.packs):
+        stream, (low, high, row_first, rows, sizes) = selection.chunks_of(at)
+        min_ns, max_ns, *sums = selection.totals[:, at]
+        assert min_ns <= low.min() <= high.max() <= max_ns
+        assert sums == [len(rows), rows.sum(), sizes.sum()]
+        labels = [selection.streams[each] for each in stream]
+        columns = row_first.tolist(), labels, low.tolist(), high.tolist()
+        chunks += [(pack.key, *each) for each in zip(*columns, strict=True)]
+    return chunks
 
 
 @settings(max_examples=60)
@@ -98,12 +99,11 @@ def test_selection_equals_looking_at_each_chunk(files, asked, start_ns, end_ns):
 
     assert sorted(found(selection), key=str) == sorted(expected, key=str)
     assert set(selection.streams) == streams
-    assert set(table.series(asked, **time)) == streams
     names = {name for labels in streams for name, _ in labels.pairs}
-    assert table.label_names(asked, **time) == sorted(names)
+    assert selection.labels(None) == sorted(names)
     for name in ("app", "env", "none"):
         values = {labels.get(name) for labels in streams} - {""}
-        assert table.label_values(name, asked, **time) == sorted(values)
+        assert selection.labels(name) == sorted(values)
 
 
 def test_pack_of_a_ref_is_the_one_of_its_index_row():
@@ -138,8 +138,7 @@ def test_refs_are_sorted_by_pack_and_row():
 
     chunks = table.select([], **ALL_TIME)
 
-    places = zip(chunks.pack.tolist(), chunks.numbers[2].tolist(), strict=True)
-    assert list(places) == [(0, 0), (0, 10), (1, 0)]
+    assert [each[:2] for each in found(chunks)] == [("p1", 0), ("p1", 10), ("p2", 0)]
 
 
 def test_replaced_file_is_ignored_whichever_came_first():
@@ -222,7 +221,7 @@ def test_streams_and_packs_that_are_gone_leave_nothing_behind(monkeypatch):
     assert [ref.key for ref in last.packs] == ["p27", "p28", "p29"]
     assert {labels.get("pod") for labels in last.streams} == {"", "p27", "p28", "p29"}
     assert len(held.series) <= 10
-    assert len(held.packs) <= 10
+    assert sum(len(piece.packs) for piece in held.pieces) <= 10
 
 
 def test_many_streams_are_columns_until_somebody_looks_at_one(monkeypatch):

@@ -116,14 +116,17 @@ class Timed(FakeUnit):
 
     knows_times = True
 
+    def read_times(self, columns, stats):
+        return [self.min_ns]
+
 
 class Counting(Newest):
     """Takes units without reading them."""
 
     counts_times = True
 
-    def map_times(self, unit, columns, stats):
-        return [unit.min_ns]
+    def map_times(self, pieces):
+        return pieces
 
 
 async def test_units_answered_from_times_are_counted_as_that(executor):

@@ -85,7 +85,7 @@ class FakeStore:
     async def series(self, *_, **__):
         return []
 
-    label_names = label_values = series
+    labels = series
 
 
 BATCH = entries(

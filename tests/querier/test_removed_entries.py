@@ -109,9 +109,9 @@ async def test_series_without_entries_are_gone():
     setup.requests.mark("t", first.id, RequestState.CANCELLED)
     setup.in_force.changed("t")
     assert await setup.series() == {WEB}
-    names = await setup.sources.label_names("t", ANY, start_ns=0, end_ns=NOW)
-    values = await setup.sources.label_values("t", "app", ANY, start_ns=0, end_ns=NOW)
-    assert (names, values) == ({"app", "env"}, {"web"})
+    names = await setup.sources.labels("t", ANY, name=None, start_ns=0, end_ns=NOW)
+    values = await setup.sources.labels("t", ANY, name="app", start_ns=0, end_ns=NOW)
+    assert (names, values) == (["app", "env"], ["web"])
 
 
 async def test_expired_entries_are_gone_as_time_passes():

@@ -341,7 +341,7 @@ async def test_units_of_many_packs_are_made_when_they_are_needed(
     for start in (0, 50, 100, 150, 150, 200):
         bucket.flush(entries(50, start=start))
     asked = scan(newest_first=newest_first)
-    found = await reader.select("t", asked)
+    found = await reader.select("t", asked, stops_early=True)
     local = BatchUnit(entries(20, start=240), origin="head")
 
     units = merge.merged_with_packs([local], found.units, asked)
@@ -382,8 +382,8 @@ async def test_labels_and_series_come_from_the_index(bucket, reader):
     times = {"start_ns": NOW, "end_ns": NOW + S}
     one = (Matcher("app", MatchType.EQUAL, "app2"),)
 
-    assert list(await reader.label_names("t", (), **times)) == ["app"]
-    assert list(await reader.label_values("t", "app", one, **times)) == ["app2"]
+    assert list(await reader.labels("t", (), name=None, **times)) == ["app"]
+    assert list(await reader.labels("t", one, name="app", **times)) == ["app2"]
     assert list(await reader.series("t", one, **times)) == [STREAMS[2]]
 
 

@@ -17,7 +17,6 @@ from loki_py.logql.question import Question
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.querier.executor import QueryExecutor
 from loki_py.querier.merge import merged
-from loki_py.querier.plan_leaf import PlanLeaf
 from loki_py.querier.store_reader import StoreReader
 from loki_py.runtime.clock import ManualClock
 

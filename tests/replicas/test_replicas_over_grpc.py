@@ -16,7 +16,6 @@ from loki_py.model.components import Selection
 from loki_py.model.units import BatchUnit
 from loki_py.querier.executor import QueryExecutor
 from loki_py.querier.merge import merged
-from loki_py.querier.plan_leaf import PlanLeaf
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
 from loki_py.runtime.clock import SystemClock
