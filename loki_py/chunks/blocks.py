@@ -1,4 +1,4 @@
-"""Block files: their bytes, and the header that both twins share.
+"""The format of block files, shared by their writer and their reader.
 
 Format (docs/formats/blocks.md, version 3; 2 is read too), numbers little-endian:
 
@@ -25,8 +25,8 @@ Pure: writing to a temporary name, fsync, rename and mapping are the caller's.
 Invariants:
 - The trailer is written last: a file without a good one is torn as a whole.
 - Every byte is covered by a checksum that is compared before the byte is used:
-  that of its section, or, of lines, those of what stands before them and of the
-  runs that are wanted.
+  that of its section; or, for lines, those of the section's head and of the runs
+  that are read.
 """
 
 import struct
@@ -58,7 +58,7 @@ SCHEMAS_KEPT = 64
 """Schemas of METADATA sections that are remembered; most blocks have the same."""
 
 RUN_CHECKED_BYTES = 4 << 10
-"""Runs of a block have checksums where their lines have so many bytes on average."""
+"""Runs of a block have checksums if their lines have this many bytes on average."""
 
 FRAMES_SEED_OF_HEADER = 0
 

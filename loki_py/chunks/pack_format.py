@@ -12,7 +12,7 @@ to `checks`, in order and without gaps; a column chunk, a shelf and the tallies 
 and end where a piece does. Each piece's crc is the CRC-32C of its bytes. The crc of
 `checks` is the CRC-32C of its bytes before it and of everything after `checks`.
 
-So whoever holds the end of the object can check it, and then each column chunk
+So a reader with the end of the object can check it, and then each column chunk
 before it is decoded: Parquet's own page checksums (written too, for others)
 cover neither page headers nor the footer.
 """
@@ -116,8 +116,8 @@ def columns_of_names(
 ) -> dict[str, str]:
     """Return the columns of metadata names or fields, as many as get one.
 
-    A column is called as the name is, with a `_` behind it where another column is
-    called so, or would be for engines to which upper and lower case are the same.
+    A column has the same name, with `_` appended while that is taken. Case is ignored,
+    because some query engines ignore it.
 
     Args:
         others: columns that there are already, beside our own.

@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.labels import LabelSet
+from loki_py.model.runs import run_starts
 
 _Ints = npt.NDArray[np.int64]
 
@@ -34,7 +35,7 @@ def sort_and_deduplicate(
     batch that is in order already is returned as it is.
 
     Args:
-        ranks: as `stream_ranks` returns them, where they are known.
+        ranks: as `stream_ranks` returns them, if they are known.
     """
     if len(batch) == 0:
         return batch, 0
@@ -105,7 +106,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
 
 
 def ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None:
-    """Return where each stream comes in file order; None where two prints are equal."""
+    """Return where each stream comes in file order; None if two prints are equal."""
     order = np.argsort(prints)
     ordered = prints[order]
     if (ordered[1:] == ordered[:-1]).any():
@@ -121,7 +122,7 @@ def file_order_of(labels: LabelSet) -> tuple[int, str]:
 
 
 def _order_of(rank: StreamIndex, timestamp_ns: Timestamps) -> Rows | None:
-    """Return the stable order by (rank, timestamp), None where it is that already."""
+    """Return the stable order by (rank, timestamp), None if it is that already."""
     span_bits = (int(timestamp_ns.max()) - int(timestamp_ns.min())).bit_length()
     if int(rank.max()).bit_length() + span_bits > _KEY_BITS:
         return np.lexsort((timestamp_ns, rank))
@@ -137,7 +138,7 @@ def _later_equals(
     """Return the places in the order whose row equals an earlier one of its group.
 
     Args:
-        order: the rows of the batch in file order; None where they are in it.
+        order: the rows of the batch in file order; None if they are in it.
         same: bool[n - 1], whether place i + 1 is in the group of place i.
     """
     group = np.concatenate(([0], np.cumsum(~same)))
@@ -146,7 +147,8 @@ def _later_equals(
     places = np.flatnonzero(tied)
     rows = places if order is None else order[places]
     length = batch.line_bytes()[rows]
-    alike = _in_shared_values(_group_ids([group[places], length]))
+    ids = _group_ids([group[places], length])
+    alike = (np.bincount(ids) > 1)[ids]
     places, rows = places[alike], rows[alike]
     if len(places) == 0:
         return places
@@ -174,16 +176,12 @@ def _in_several_batches(
     key: npt.NDArray[np.uint64], owner: _Ints
 ) -> npt.NDArray[np.bool_]:
     order = np.argsort(key)
-    starts = _group_starts(key[order])
+    starts = run_starts(key[order])
     owners = owner[order]
     mixed = np.minimum.reduceat(owners, starts) != np.maximum.reduceat(owners, starts)
     several = np.empty(len(key), dtype=np.bool_)
     several[order] = np.repeat(mixed, np.diff(np.append(starts, len(key))))
     return several
-
-
-def _in_shared_values(values: _Ints) -> npt.NDArray[np.bool_]:
-    return (np.bincount(values) > 1)[values]
 
 
 def _entry_ids(batch: EntryBatch, keys: Sequence[npt.NDArray[np.integer]]) -> _Ints:
@@ -224,7 +222,7 @@ def _packed(columns: Sequence[npt.NDArray[np.integer]]) -> npt.NDArray[np.uint64
     """Return uint64[n], equal exactly for rows that agree in every column.
 
     Columns are laid side by side in the bits of one number while they fit;
-    where they do not, what is there is renumbered first.
+    if they do not, what is there is renumbered first.
     """
     packed = np.zeros(len(columns[0]), dtype=np.uint64)
     bits_used = 0
@@ -245,15 +243,9 @@ def _packed(columns: Sequence[npt.NDArray[np.integer]]) -> npt.NDArray[np.uint64
 
 def _dense_ids(keys: npt.NDArray[np.uint64]) -> _Ints:
     order = np.argsort(keys)
-    starts = _group_starts(keys[order])
+    starts = run_starts(keys[order])
     ids = np.empty(len(keys), dtype=np.int64)
     ids[order] = np.repeat(
         np.arange(len(starts)), np.diff(np.append(starts, len(keys)))
     )
     return ids
-
-
-def _group_starts(keys: npt.NDArray[np.integer]) -> _Ints:
-    """Return where each run of equal keys starts; needs one key or more."""
-    changes = keys[1:] != keys[:-1]
-    return np.flatnonzero(np.concatenate(([True], changes))).astype(np.int64)

@@ -7,7 +7,6 @@ are deleted later (`cleaning`).
 """
 
 import contextlib
-import secrets
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
@@ -36,21 +35,19 @@ from loki_py.logql.stages.promoted import StageParser
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import (
-    ULID_RANDOM_BYTES,
     ObjectKey,
     ObjectKind,
     prefix_of,
-    ulid_of,
 )
 from loki_py.model.removals import Removals, StreamRemovals
 from loki_py.model.scan import Columns
 from loki_py.model.values import dataclass
-from loki_py.runtime.clock import Clock
+from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
 HELD_BYTES = 24 << 20
-"""What a merge holds of all packs together, about; but a row group of each."""
+"""Approximate memory for all input packs; at least a row group of each is held."""
 
 FILES_AT_ONCE_MAX = 100
 """Packs of more index files are merged in several steps, each of them published."""
@@ -96,7 +93,7 @@ class Outcome:
         index_key, index: the new index file.
         replaced_packs: keys of packs that no query needs any more.
         packs_written, packs_kept: how many the index file names.
-        rows, duplicates, removed: rows read that stayed, and that did not.
+        rows, duplicates, removed: rows written, and rows dropped for either reason.
         line_bytes: lines written.
     """
 
@@ -178,10 +175,10 @@ class DayMerger:
             deleted_through_ns=deleted_through_ns,
         )
         key = self.new_key(place, "index")
-        # If this fails, nobody knows whether the file is there: the packs stay.
+        # If this fails, the file may exist all the same, so the packs must stay.
         self.store.put(key, index)
         self.at_step("index written")
-        return self._outcome_of(work, plan, written, key, index)
+        return work.outcome(plan, written, key, index)
 
     def _replaced_by(
         self,
@@ -191,7 +188,7 @@ class DayMerger:
     ) -> list[str]:
         """Return the index files that one with these packs replaces.
 
-        Raises: Superseded where it must not be written.
+        Raises: Superseded if it must not be written.
         """
         listed = set(self.store.list(work.place.prefix("index")))
         self._check_not_superseded(work.keys, listed - files.keys())
@@ -202,28 +199,6 @@ class DayMerger:
                 raise Superseded(f"another compactor deleted {entry.key}") from error
         older = {old for key in work.keys for old in files[key].replaces} & listed
         return sorted(older.union(work.keys))
-
-    def _outcome_of(
-        self,
-        work: "_Work",
-        plan: Plan,
-        written: Sequence[PackEntry],
-        key: str,
-        index: bytes,
-    ) -> Outcome:
-        names = {pack.ref.key for pack in plan.kept}
-        replaced = {pack.ref.key for pack in work.stored.packs} - names
-        return Outcome(
-            key,
-            index,
-            tuple(sorted(replaced)),
-            len(written),
-            len(plan.kept),
-            work.rows,
-            work.duplicates,
-            work.removed + plan.rows_gone,
-            sum(int(entry.chunks["bytes"].sum()) for entry in written),
-        )
 
     def _check_not_superseded(self, keys: Sequence[str], new: set[str]) -> None:
         for key in new:
@@ -236,7 +211,7 @@ class DayMerger:
 
     def new_key(self, place: TenantDay, kind: ObjectKind) -> str:
         """Return the key of an object that is written now, in the folder of the day."""
-        ulid = ulid_of(self.clock.now_ns(), secrets.token_bytes(ULID_RANDOM_BYTES))
+        ulid = new_ulid(self.clock.now_ns())
         return ObjectKey(place.tenant, kind, place.day, ulid, self.writer).text
 
     def _empty_folder(self) -> None:
@@ -275,7 +250,10 @@ class _Work:
 
     def merge(self, merge: Merge) -> list[PackEntry]:
         """Write the new packs of one merge."""
-        opened = [self.opened(pack) for pack in merge.packs]
+        opened = []
+        for pack in merge.packs:
+            with self.naming(pack):
+                opened.append(open_pack(self.merger.store, pack.ref))
         footers = [pack.footer for pack in opened]
         fields: Counter[str] = Counter()
         for footer in footers:
@@ -341,14 +319,33 @@ class _Work:
             for key in self._written:
                 self.merger.store.delete(key)
 
-    def opened(self, pack: StoredPack) -> Pack:
-        """Return an open pack. Raises: DataDamaged, Unavailable."""
-        with self.naming(pack):
-            return open_pack(self.merger.store, pack.ref)
+    @contextlib.contextmanager
+    def naming(self, pack: StoredPack) -> Iterator[None]:
+        """Turn errors about a pack into DataDamaged, naming it and its index file."""
+        try:
+            yield
+        except (CorruptData, ObjectNotFound) as error:
+            what = "gone" if isinstance(error, ObjectNotFound) else f"damaged: {error}"
+            raise DataDamaged(
+                f"pack {pack.ref.key} is {what}", index_key=self.keys[pack.file]
+            ) from error
 
-    def naming(self, pack: StoredPack) -> "_Naming":
-        """Name the pack, and its index file, in errors about its bytes."""
-        return _Naming(pack.ref.key, self.keys[pack.file])
+    def outcome(
+        self, plan: Plan, written: Sequence[PackEntry], key: str, index: bytes
+    ) -> Outcome:
+        kept = {pack.ref.key for pack in plan.kept}
+        replaced = {pack.ref.key for pack in self.stored.packs} - kept
+        return Outcome(
+            key,
+            index,
+            tuple(sorted(replaced)),
+            len(written),
+            len(plan.kept),
+            self.rows,
+            self.duplicates,
+            self.removed + plan.rows_gone,
+            sum(int(entry.chunks["bytes"].sum()) for entry in written),
+        )
 
     def _upload(self, path: Path) -> str:
         key = self.merger.new_key(self.place, "packs")
@@ -356,24 +353,6 @@ class _Work:
         self.merger.store.put(key, path)
         self.merger.at_step("pack written")
         return key
-
-
-@dataclass(frozen=True, slots=True)
-class _Naming:
-    """Turns errors about a pack's bytes into DataDamaged."""
-
-    pack_key: str
-    index_key: str
-
-    def __enter__(self) -> None:
-        """Do nothing."""
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        if isinstance(error, CorruptData | ObjectNotFound):
-            what = "gone" if isinstance(error, ObjectNotFound) else f"damaged: {error}"
-            raise DataDamaged(
-                f"pack {self.pack_key} is {what}", index_key=self.index_key
-            ) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -415,7 +394,7 @@ class _PackRun:
 def _pieces_of(
     parts: Sequence[PackPart], piece_bytes: int
 ) -> Iterator[Sequence[PackPart]]:
-    """Yield neighbouring parts that have so many bytes of lines together, about."""
+    """Yield groups of neighbouring parts with about this many bytes of lines."""
     if not parts:
         return
     ends = np.cumsum([part.line_bytes_max for part in parts])

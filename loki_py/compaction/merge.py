@@ -41,10 +41,10 @@ def merged(runs: Sequence[SortedRun], *, ahead_bytes: int = 0) -> Iterator[Entry
     """Yield the rows of all runs in steps; only whole steps are in order.
 
     Rows of a step come before those of the next; equal keys are in one step, rows of
-    earlier runs first. Runs that lie behind each other are not open at the same time.
+    earlier runs first. A run is opened only when the merge reaches its first key.
 
     Args:
-        ahead_bytes: as long as a run has less in memory, its next piece is read. Where
+        ahead_bytes: as long as a run has less in memory, its next piece is read. If
             runs have little, steps are small.
     """
     waiting = deque(sorted(enumerate(runs), key=lambda item: item[1].first))
@@ -64,13 +64,13 @@ def merged(runs: Sequence[SortedRun], *, ahead_bytes: int = 0) -> Iterator[Entry
 
 
 def _edge_of(opened: "Sequence[_Cursor]", end: Key | None) -> Key | None:
-    """Return what the next step ends before; None to take all.
+    """Return the key before which the next step ends; None to take all rows.
 
-    That is a stream's end where it can be: runs whose times lie behind each other would
-    need a step each.
+    If possible that is the end of a stream. Otherwise runs that follow each other in
+    time would need one step each.
 
     Args:
-        end: not all rows from there on are in memory.
+        end: the first key for which rows may still be unread.
     """
     each_max = STEP_ROWS // len(opened) + 1
     keys = [key for each in opened if (key := each.key_after(each_max))]
@@ -117,7 +117,7 @@ class _Cursor:
         return _key_at(self._held[-1], -1)
 
     def key_after(self, rows: int) -> Key | None:
-        """Return a later key behind so many rows; None if fewer are in memory."""
+        """Return the key of this row; None if it is not read yet, or equals `first`."""
         for batch in self._held:
             if rows < len(batch):
                 key = _key_at(batch, rows)

@@ -1,6 +1,7 @@
 """Write sorted rows to packs, one at a time for each span of time. Blocking."""
 
 from collections.abc import Callable
+from dataclasses import field
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
 
@@ -12,7 +13,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.values import dataclass
 
 PACK_BYTES = 128 << 20
-"""After so many compressed bytes another pack begins."""
+"""After this many compressed bytes another pack begins."""
 
 NewWriter: TypeAlias = Callable[[ByteSink], PackWriter]
 Upload: TypeAlias = Callable[[Path], str]
@@ -26,42 +27,34 @@ class _OpenPack:
     writer: PackWriter
 
 
+@dataclass(slots=True)
 class SpanPacks:
     """Packs of rows that come in file order; each has rows of one span.
 
-    Args:
+    Attributes:
         folder: where packs are written before their upload.
         span_ns: rows of different spans, counted from 1970, go to different packs.
         pack_bytes: size at which a pack is closed.
     """
 
-    def __init__(
-        self,
-        folder: Path,
-        new_writer: NewWriter,
-        upload: Upload,
-        *,
-        span_ns: int,
-        pack_bytes: int = PACK_BYTES,
-    ) -> None:
-        self._folder = folder
-        self._new_writer = new_writer
-        self._upload = upload
-        self._span_ns = span_ns
-        self._pack_bytes = pack_bytes
-        self._open: dict[int, _OpenPack] = {}
-        self.entries: list[PackEntry] = []
+    folder: Path
+    new_writer: NewWriter
+    upload: Upload
+    span_ns: int
+    pack_bytes: int
+    entries: list[PackEntry] = field(default_factory=list)
+    _open: dict[int, _OpenPack] = field(default_factory=dict)
 
     def append(self, batch: EntryBatch) -> None:
         """Write the rows, each to the pack of its span."""
         if not len(batch):
             return
         times = batch.timestamp_ns
-        first, last = (int(t) // self._span_ns for t in (times.min(), times.max()))
+        first, last = (int(t) // self.span_ns for t in (times.min(), times.max()))
         if first == last:
             self._append(first, batch)
             return
-        span = times // self._span_ns
+        span = times // self.span_ns
         for each in np.unique(span).tolist():
             self._append(each, batch.filter(span == each))
 
@@ -79,18 +72,18 @@ class SpanPacks:
     def _append(self, span: int, batch: EntryBatch) -> None:
         pack = self._open.get(span)
         if pack is None:
-            path = self._folder / f"{span}.parquet"
+            path = self.folder / f"{span}.parquet"
             file = path.open("wb")
-            pack = self._open[span] = _OpenPack(path, file, self._new_writer(file))
+            pack = self._open[span] = _OpenPack(path, file, self.new_writer(file))
         pack.writer.append(batch)
-        if pack.file.tell() >= self._pack_bytes:
+        if pack.file.tell() >= self.pack_bytes:
             self._finish(span)
 
     def _finish(self, span: int) -> None:
         pack = self._open[span]
         summary = pack.writer.close()
         pack.file.close()
-        key = self._upload(pack.path)
+        key = self.upload(pack.path)
         pack.path.unlink()
         del self._open[span]
         self.entries.append(

@@ -1,7 +1,6 @@
 """Process pushes before an ingester stores them.
 
 Reading order: `service`, `groups`, `preparation`, `validation`, `streams`, `refusals`,
-`rate_limits`, `reshape`, `discovery`, `generic_fields`, `levels`,
-`level_words`, `metrics`;
+`rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`;
 with several ingesters `replication` and `replicated`.
 """

@@ -35,14 +35,14 @@ Run: TypeAlias = Callable[[Key, Sequence[EntryBatch]], Awaitable[Sequence[Outcom
 
 @dataclass(slots=True)
 class _Lane:
-    """What waits under one key.
+    """The pushes that wait under one key.
 
     Attributes:
         batches, done: the waiting pushes, and the futures of their results.
-        rows, bytes: entries of them together, and their lines and metadata.
-        running: groups on their way.
-        company: pushes of the last group and those that came meanwhile; their
-            clients may all have a push for the next one, which waits for them.
+        rows, bytes: their total size, counting lines and metadata.
+        running: groups that are being stored.
+        company: how many pushes the next group waits for: those of the last group,
+            whose clients may send again, and those that came meanwhile.
         timer: ends that wait.
     """
 
@@ -54,13 +54,9 @@ class _Lane:
     company: int = 1
     timer: asyncio.TimerHandle | None = None
 
-    @property
-    def is_idle(self) -> bool:
-        return not (self.batches or self.running)
-
 
 def is_small(batch: EntryBatch) -> bool:
-    """Return whether a push may go in company."""
+    """Return whether a push may join a group."""
     return len(batch) <= ROWS_MAX and _bytes_of(batch) <= BYTES_MAX
 
 
@@ -72,8 +68,8 @@ class PushGroups(Generic[Key]):
     """Gathers pushes of one key and hands each group to `run`.
 
     Args:
-        run: stores a group; tells for each push what became of it. What it
-            raises becomes of all of them.
+        run: stores a group; returns the error of each push, or None. If it raises, all
+            pushes fail with that error.
     """
 
     def __init__(self, run: Run[Key]) -> None:
@@ -82,10 +78,7 @@ class PushGroups(Generic[Key]):
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def push(self, key: Key, batch: EntryBatch) -> None:
-        """Return once the push is stored.
-
-        Raises: what became of it.
-        """
+        """Return once the push is stored, or raise its error."""
         lane = self._lanes.get(key)
         if lane is None:
             lane = self._new_lane(key)
@@ -99,13 +92,13 @@ class PushGroups(Generic[Key]):
 
     def _new_lane(self, key: Key) -> _Lane:
         if len(self._lanes) >= LANES_MAX:
-            kept = {k: lane for k, lane in self._lanes.items() if not lane.is_idle}
-            self._lanes = kept
+            lanes = self._lanes.items()
+            self._lanes = {k: lane for k, lane in lanes if lane.batches or lane.running}
         lane = self._lanes[key] = _Lane()
         return lane
 
     def _advance(self, key: Key, lane: _Lane) -> None:
-        """Let what waits go, or see to it that it goes later."""
+        """Start the waiting group now, or make sure that it starts later."""
         is_full = lane.rows >= GROUP_ROWS_MAX or lane.bytes >= GROUP_BYTES_MAX
         if lane.running and not is_full:
             return

@@ -2,18 +2,6 @@
 
 import re
 
-LEVELS = (
-    "unknown",
-    "trace",
-    "debug",
-    "info",
-    "warn",
-    "error",
-    "critical",
-    "fatal",
-)
-UNKNOWN = 0
-
 _SPELLINGS = {
     "trace": ("trace", "trc"),
     "debug": ("debug", "dbg"),
@@ -23,6 +11,9 @@ _SPELLINGS = {
     "critical": ("critical",),
     "fatal": ("fatal",),
 }
+
+LEVELS = ("unknown", *_SPELLINGS)
+UNKNOWN = 0
 CODE_OF_VALUE = {
     word.encode(): LEVELS.index(level)
     for level, words in _SPELLINGS.items()
@@ -32,17 +23,7 @@ CODE_OF_VALUE = {
 
 CODE_OF_WORD = {
     word: CODE_OF_VALUE[word]
-    for word in (
-        b"trace",
-        b"debug",
-        b"fatal",
-        b"critical",
-        b"error",
-        b"err",
-        b"warning",
-        b"warn",
-        b"info",
-    )
+    for word in b"trace debug fatal critical error err warning warn info".split()
 }
 """What is looked for in the text of a line that has no level field."""
 
@@ -51,20 +32,14 @@ BEFORE_WORD = b" \t\n[({\"'=|"
 AFTER_WORD = BEFORE_WORD + b"])}:,!"
 """One of these, or the line's end, stands after it."""
 
-_SEVERITY_NUMBERS = (
-    (0, "unknown"),
-    (4, "trace"),
-    (8, "debug"),
-    (12, "info"),
-    (16, "warn"),
-    (20, "error"),
-    (24, "fatal"),
-)
+_SEVERITIES = ("trace", "debug", "info", "warn", "error", "fatal")
+"""OpenTelemetry gives each of these levels four numbers, starting at 1."""
+
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
 
 
 def normalised_level(value: str) -> str:
-    """Return Loki's name of a level, the value itself where it is none."""
+    """Return Loki's name of a level, the value itself if it is none."""
     code = CODE_OF_VALUE.get(value.lower().encode())
     return value if code is None else LEVELS[code]
 
@@ -74,9 +49,4 @@ def level_of_severity_number(value: str) -> str:
     if not _INTEGER.fullmatch(value):
         return "info"
     number = int(value)
-    if number < 0:
-        return "unknown"
-    for highest, level in _SEVERITY_NUMBERS:
-        if number <= highest:
-            return level
-    return "unknown"
+    return _SEVERITIES[(number - 1) // 4] if 1 <= number <= 24 else "unknown"

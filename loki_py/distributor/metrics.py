@@ -1,10 +1,12 @@
 """What a distributor counts, under Loki's names."""
 
-from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, Counter
 
-from loki_py.distributor.refusals import Refusals
+from loki_py.distributor.refusals import LINE_TOO_LONG
+from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard
 
 FORMAT = "loki"
@@ -14,129 +16,86 @@ _FORMATS_SHOWN = {"json": FORMAT, "protobuf": FORMAT}
 """Loki's own protocol is one format, however its bodies are encoded."""
 
 TENANTS_MAX = 10_000
-"""Tenants that are shown: those that pushed last. The others count from 0 again."""
+"""Only this many tenants, the last to push, have series; others restart at 0."""
 
 _NS_PER_HOUR = 3_600_000_000_000
 
 
-class _Shown:
-    """Which counters each tenant has, so that they can go with it."""
+class Sender(NamedTuple):
+    """The tenant and the protocol of a push, and the tenant's retention period."""
 
-    def __init__(self) -> None:
-        self._labels: dict[str, dict[tuple[Counter, tuple[str, ...]], Counter]] = {}
+    tenant: str
+    push_format: str
+    retention_ns: int
 
-    def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
-        """Return the counter with the labels, one of which is the tenant."""
-        own = self._labels.pop(tenant, {})
-        # Last in the dict is who pushed last.
-        self._labels[tenant] = own
-        child = own.get((counter, labels))
-        if child is None:
-            child = own[counter, labels] = counter.labels(*labels)
-            if len(self._labels) > TENANTS_MAX:
-                for gone, its in self._labels.pop(next(iter(self._labels))):
-                    gone.remove(*its)
-        return child
+    def labels(self) -> tuple[str, str, str]:
+        """Return the labels `tenant`, `retention_hours` and `format`."""
+        shown = _FORMATS_SHOWN.get(self.push_format, self.push_format)
+        return self.tenant, str(self.retention_ns // _NS_PER_HOUR), shown
 
 
 class DistributorMetrics:
     """Counters of pushes, by tenant."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        received = ("tenant", "retention_hours", "format")
-        discarded = ("reason", "tenant", "retention_hours", "policy", "format")
-        self._bytes = Counter(
+        counter = partial(Counter, registry=registry)
+        received = partial(counter, labelnames=("tenant", "retention_hours", "format"))
+        discarded = partial(
+            counter,
+            labelnames=("reason", "tenant", "retention_hours", "policy", "format"),
+        )
+        self._bytes = received(
             "loki_distributor_bytes_received_total",
             "Uncompressed bytes received per tenant, structured metadata included.",
-            received,
-            registry=registry,
         )
-        self._metadata_bytes = Counter(
+        self._metadata_bytes = received(
             "loki_distributor_structured_metadata_bytes_received_total",
             "Uncompressed bytes of structured metadata received per tenant.",
-            received,
-            registry=registry,
         )
-        self._lines = Counter(
-            "loki_distributor_lines_received_total",
-            "Lines received per tenant.",
-            received,
-            registry=registry,
+        self._lines = received(
+            "loki_distributor_lines_received_total", "Lines received per tenant."
         )
-        self._discarded_samples = Counter(
-            "loki_discarded_samples_total",
-            "Entries that were discarded, by reason.",
-            discarded,
-            registry=registry,
+        self._discarded_samples = discarded(
+            "loki_discarded_samples_total", "Entries that were discarded, by reason."
         )
-        self._discarded_bytes = Counter(
+        self._discarded_bytes = discarded(
             "loki_discarded_bytes_total",
             "Bytes of entries that were discarded, by reason; of a body that was "
             "refused before it was decoded, its size as sent.",
-            discarded,
-            registry=registry,
         )
-        self._mutated_samples = Counter(
+        self._mutated_samples = counter(
             "loki_mutated_samples_total",
             "Entries that were changed, by reason.",
             ("reason", "tenant"),
-            registry=registry,
         )
-        self._shown = _Shown()
+        # The series of each tenant, so that they can be removed together.
+        self._series: dict[str, dict[tuple[Counter, tuple[str, ...]], Counter]] = {}
 
-    def received(
-        self,
-        tenant: str,
-        *,
-        retention_ns: int,
-        push_format: str,
-        lines: int,
-        line_bytes: int,
-        metadata_bytes: int,
-    ) -> None:
-        labels = (tenant, hours(retention_ns), shown_format(push_format))
-        received_bytes = line_bytes + metadata_bytes
-        self._shown.of(self._bytes, tenant, labels).inc(received_bytes)
-        self._shown.of(self._metadata_bytes, tenant, labels).inc(metadata_bytes)
-        self._shown.of(self._lines, tenant, labels).inc(lines)
+    def received(self, sender: Sender, batch: EntryBatch) -> None:
+        tenant, labels = sender.tenant, sender.labels()
+        line_bytes = batch.total_line_bytes()
+        metadata_bytes = batch.total_metadata_bytes()
+        self._of(self._bytes, tenant, labels).inc(line_bytes + metadata_bytes)
+        self._of(self._metadata_bytes, tenant, labels).inc(metadata_bytes)
+        self._of(self._lines, tenant, labels).inc(len(batch))
 
-    def discarded(
-        self, tenant: str, refusals: Refusals, *, retention_ns: int, push_format: str
-    ) -> None:
-        for (reason, policy), entries in refusals.entries.items():
-            told = Discard(reason, entries, refusals.bytes[reason, policy])
-            self._discard(tenant, told, policy, retention_ns, push_format)
+    def discarded(self, sender: Sender, discard: Discard, policy: str = "") -> None:
+        tenant, hours, push_format = sender.labels()
+        labels = (discard.reason, tenant, hours, policy, push_format)
+        self._of(self._discarded_samples, tenant, labels).inc(discard.entries_count)
+        self._of(self._discarded_bytes, tenant, labels).inc(discard.bytes)
 
-    def discarded_by_ingester(
-        self,
-        tenant: str,
-        discards: Sequence[Discard],
-        *,
-        retention_ns: int,
-        push_format: str,
-    ) -> None:
-        for discard in discards:
-            self._discard(tenant, discard, "", retention_ns, push_format)
+    def truncated(self, tenant: str, lines: int) -> None:
+        if lines:
+            self._of(self._mutated_samples, tenant, (LINE_TOO_LONG, tenant)).inc(lines)
 
-    def _discard(
-        self, tenant: str, told: Discard, policy: str, period_ns: int, push_format: str
-    ) -> None:
-        shown = shown_format(push_format)
-        labels = (told.reason, tenant, hours(period_ns), policy, shown)
-        self._shown.of(self._discarded_samples, tenant, labels).inc(told.entries_count)
-        self._shown.of(self._discarded_bytes, tenant, labels).inc(told.bytes)
-
-    def mutated(self, tenant: str, entries_of: Mapping[str, int]) -> None:
-        for reason, entries in entries_of.items():
-            labels = (reason, tenant)
-            self._shown.of(self._mutated_samples, tenant, labels).inc(entries)
-
-
-def shown_format(push_format: str) -> str:
-    """Return the push protocol as metrics name it: `loki` or `otlp`."""
-    return _FORMATS_SHOWN.get(push_format, push_format)
-
-
-def hours(duration_ns: int) -> str:
-    """Return a retention period as metrics name it."""
-    return str(duration_ns // _NS_PER_HOUR)
+    def _of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
+        """Return a series of the tenant, which becomes the most recently used one."""
+        own = self._series[tenant] = self._series.pop(tenant, {})
+        child = own.get((counter, labels))
+        if child is None:
+            child = own[counter, labels] = counter.labels(*labels)
+            if len(self._series) > TENANTS_MAX:
+                for gone, its in self._series.pop(next(iter(self._series))):
+                    gone.remove(*its)
+        return child

@@ -1,22 +1,35 @@
 """Turn entries as they were pushed into entries as they are stored."""
 
+import re
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.discovery import LevelDiscovery
 from loki_py.distributor.generic_fields import GenericFields
 from loki_py.distributor.refusals import Refusals
-from loki_py.distributor.reshape import (
-    with_lines_cut,
-    with_plain_names,
-    with_times_apart,
-)
 from loki_py.distributor.streams import StreamResolver
 from loki_py.distributor.validation import (
     Verdict,
     validated,
 )
-from loki_py.model.batch import EntryBatch
+from loki_py.errors import ValidationFailed
+from loki_py.model.batch import (
+    REST_TYPE,
+    EntryBatch,
+    Rows,
+    has_empty,
+    null_mask_of,
+    offsets_of,
+)
+from loki_py.model.labels import NAME_PATTERN
+from loki_py.model.words import Bytes
+from loki_py.wire.text import texts_of_spans
 
 
 class Preparation:
@@ -33,10 +46,7 @@ class Preparation:
     def decide(
         self, tenant: str, batch: EntryBatch, limits: Limits, now_ns: int
     ) -> tuple[Verdict, int]:
-        """Return what is accepted, and how many of its lines were cut.
-
-        Raises nothing that concerns single entries.
-        """
+        """Return what is accepted, and how many of its lines were cut."""
         if now_ns < limits.block_ingestion_until_ns:
             return _all_blocked(tenant, batch, limits), 0
         streams = self._resolver.resolve(batch.streams, limits)
@@ -47,7 +57,7 @@ class Preparation:
     def enriched(self, verdict: Verdict, limits: Limits) -> EntryBatch:
         """Return the accepted entries as they are stored.
 
-        Raises: ValidationFailed where structured metadata has no name.
+        Raises: ValidationFailed if structured metadata has no name.
         """
         batch = with_plain_names(verdict.batch)
         if limits.increment_duplicate_timestamp:
@@ -66,6 +76,142 @@ def _all_blocked(tenant: str, batch: EntryBatch, limits: Limits) -> Verdict:
     found.say(
         refusals.blocked(tenant, policy="", until=until, status=status), status=status
     )
-    size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
-    found.count(refusals.BLOCKED, "", entries=len(batch), size_bytes=size_bytes)
+    found.discards.append((refusals.all_discarded(refusals.BLOCKED, batch), ""))
     return Verdict(batch.slice(0, 0), (), found)
+
+
+_BAD_IN_NAME = "[^a-zA-Z0-9_]"
+_LEADING_DIGIT = "^([0-9])"
+
+
+def _character_starts(data: Bytes, at: Rows) -> Rows:
+    """Move each position back to the first byte of its UTF-8 character."""
+    for _ in range(3):
+        at = at - ((data[at] & 0xC0) == 0x80)
+    return at
+
+
+def with_lines_cut(batch: EntryBatch, limits: Limits) -> tuple[EntryBatch, int]:
+    """Return the batch with over-long lines cut to the limit, and their number.
+
+    A cut line ends with the tenant's identifier, and fits the limit with it.
+    """
+    bytes_max = limits.line_bytes_max
+    if not (limits.truncate_lines and bytes_max and len(batch)):
+        return batch, 0
+    sizes = batch.line_bytes()
+    long = sizes > bytes_max
+    if not long.any():
+        return batch, 0
+    identifier = limits.truncate_identifier
+    kept_bytes = max(bytes_max - len(identifier.encode()), 0)
+    assert batch.line is not None
+    data, start = batch.line.buffers()[2], offsets_of(batch.line)[:-1]
+    end = start + np.where(long, kept_bytes, sizes)
+    end[long] = _character_starts(np.frombuffer(data, np.uint8), end[long])
+    cut = texts_of_spans(data, start, end)
+    marked = pc.binary_join_element_wise(
+        cut, pa.scalar(identifier, pa.large_string()), pa.scalar("", pa.large_string())
+    )
+    line = pc.if_else(pa.array(long), marked, cut)
+    return replace(batch, line=line), int(long.sum())
+
+
+def with_times_apart(batch: EntryBatch) -> EntryBatch:
+    """Return the batch with a nanosecond between entries of equal time.
+
+    Of each stream, an entry that has the time of the one before it and another
+    line is moved one nanosecond behind it.
+    """
+    if len(batch) < 2:
+        return batch
+    order = np.argsort(batch.stream, kind="stable")
+    stamps, streams = batch.timestamp_ns[order], batch.stream[order]
+    repeats = (np.diff(stamps) == 0) & (streams[1:] == streams[:-1])
+    if not repeats.any():
+        return batch
+    assert batch.line is not None
+    line = batch.line.take(pa.array(order))
+    differs = pc.not_equal(line[1:], line[:-1]).to_numpy(zero_copy_only=False)
+    steps = np.r_[0, np.cumsum(repeats & differs)]
+    run_start = np.r_[True, ~repeats]
+    steps -= steps[run_start][np.cumsum(run_start) - 1]
+    moved = np.empty_like(stamps)
+    moved[order] = stamps + steps
+    return replace(batch, timestamp_ns=moved)
+
+
+def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
+    """Return the batch without structured metadata that has an empty value."""
+    columns = {name: _with_values(each) for name, each in batch.metadata.items()}
+    if any(columns[name] is not each for name, each in batch.metadata.items()):
+        there = {n: each for n, each in columns.items() if each.null_count < len(each)}
+        batch = replace(batch, metadata=there)
+    rest = batch.metadata_rest
+    if rest is None:
+        return batch
+    offsets = np.asarray(rest.offsets)
+    has_value = np.diff(offsets_of(rest.items)) > 0
+    if has_value[offsets[0] : offsets[-1]].all():
+        return batch
+    kept = np.r_[0, np.cumsum(has_value)][offsets]
+    mask = pa.array(null_mask_of(rest)) if rest.null_count else None
+    there = pa.array(has_value)
+    rest = pa.MapArray.from_arrays(
+        pa.array(kept, pa.int32()),
+        rest.keys.filter(there),
+        rest.items.filter(there),
+        mask=mask,
+    )
+    return replace(batch, metadata_rest=rest.cast(REST_TYPE))
+
+
+def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
+    """Return the column with null for empty texts; itself if it has none."""
+    if not has_empty(column):
+        return column
+    is_empty = pa.array(np.diff(offsets_of(column)) == 0)
+    return pc.if_else(is_empty, pa.scalar(None, column.type), column)
+
+
+def with_plain_names(batch: EntryBatch) -> EntryBatch:
+    """Return the batch with structured-metadata names that are label names.
+
+    If two names become one, the first that an entry has counts. An empty value
+    counts as missing.
+
+    Raises: ValidationFailed if a name is empty.
+    """
+    batch = _without_empty_metadata(batch)
+    if batch.metadata_rest is None and all(map(NAME_PATTERN.fullmatch, batch.metadata)):
+        return batch
+    columns: dict[str, pa.LargeStringArray] = {}
+    for name, values in batch.metadata.items():
+        plain = plain_name(name)
+        columns[plain] = (
+            pc.coalesce(columns[plain], values) if plain in columns else values
+        )
+    return replace(batch, metadata=columns, metadata_rest=_plain_rest(batch))
+
+
+def plain_name(name: str) -> str:
+    """Return the name as a label name: other characters become `_`.
+
+    Raises: ValidationFailed if the name is empty.
+    """
+    if not name:
+        raise ValidationFailed("label name is empty")
+    plain = re.sub(_BAD_IN_NAME, "_", name)
+    return f"key_{plain}" if plain[0].isdigit() else plain
+
+
+def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
+    rest = batch.metadata_rest
+    if rest is None:
+        return None
+    if pc.any(pc.equal(rest.keys, "")).as_py():
+        raise ValidationFailed("label name is empty")
+    names = pc.replace_substring_regex(rest.keys, _BAD_IN_NAME, "_")
+    names = pc.replace_substring_regex(names, _LEADING_DIGIT, r"key_\1")
+    mask = pa.array(null_mask_of(rest)) if rest.null_count else None
+    return pa.MapArray.from_arrays(rest.offsets, names, rest.items, mask=mask)

@@ -3,15 +3,15 @@
 from collections.abc import Callable
 
 from loki_py.config.limits import Limits
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
 from loki_py.model.values import dataclass
 
 TENANTS_MAX = 100_000
-"""Buckets held, of those that pushed last; who has not for long needs none."""
+"""Only this many tenants, the last to push, keep a bucket; an idle one is full."""
 
-_NS_PER_S = 1_000_000_000
 
-UNREAD_NS_MAX = 10 * _NS_PER_S
+UNREAD_NS_MAX = 10 * NS_PER_S
 """How long bodies are refused without decoding them, at most: limits change."""
 
 
@@ -60,7 +60,7 @@ class RateLimiter:
         burst_bytes = limits.ingestion_burst_bytes
         bucket = self._bucket(tenant, burst_bytes, now_ns)
         elapsed_ns = max(now_ns - bucket.updated_ns, 0)
-        filled = bucket.bytes_left + elapsed_ns * rate_bytes / _NS_PER_S
+        filled = bucket.bytes_left + elapsed_ns * rate_bytes / NS_PER_S
         bucket.bytes_left = min(filled, burst_bytes)
         bucket.updated_ns = now_ns
         if size_bytes <= bucket.bytes_left:
@@ -68,14 +68,9 @@ class RateLimiter:
             return
         lacking = size_bytes - bucket.bytes_left
         never = size_bytes > burst_bytes or not rate_bytes
-        raise IngestionRateExceeded(
-            _text(
-                tenant,
-                f"'{entries_count}' lines totaling '{size_bytes}' bytes",
-                rate_bytes=rate_bytes,
-            ),
-            retry_after_ns=None if never else int(lacking * _NS_PER_S / rate_bytes) + 1,
-        )
+        wait_ns = None if never else int(lacking * NS_PER_S / rate_bytes) + 1
+        what = f"'{entries_count}' lines totaling '{size_bytes}' bytes"
+        raise _exceeded(tenant, what, rate_bytes, wait_ns=wait_ns)
 
     def note_refused(
         self,
@@ -103,14 +98,9 @@ class RateLimiter:
         if bucket is None or now_ns >= bucket.refused_until_ns:
             return
         if body_bytes >= bucket.refused_bytes:
-            raise IngestionRateExceeded(
-                _text(
-                    tenant,
-                    f"a body of '{body_bytes}' bytes",
-                    rate_bytes=self._rate_of(limits),
-                ),
-                retry_after_ns=bucket.refused_until_ns - now_ns,
-            )
+            wait_ns = bucket.refused_until_ns - now_ns
+            what = f"a body of '{body_bytes}' bytes"
+            raise _exceeded(tenant, what, self._rate_of(limits), wait_ns=wait_ns)
 
     def _rate_of(self, limits: Limits) -> int:
         if limits.ingestion_rate_strategy == "global":
@@ -119,16 +109,19 @@ class RateLimiter:
 
     def _bucket(self, tenant: str, burst_bytes: int, now_ns: int) -> _Bucket:
         bucket = self._buckets.pop(tenant, None) or _Bucket(burst_bytes, now_ns)
-        # Last in the dict is who pushed last.
+        # The dict is ordered by the time of the last push.
         self._buckets[tenant] = bucket
         if len(self._buckets) > TENANTS_MAX:
             del self._buckets[next(iter(self._buckets))]
         return bucket
 
 
-def _text(tenant: str, what: str, *, rate_bytes: int) -> str:
-    return (
+def _exceeded(
+    tenant: str, what: str, rate_bytes: int, *, wait_ns: int | None
+) -> IngestionRateExceeded:
+    return IngestionRateExceeded(
         f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
         f"bytes/sec) while attempting to ingest {what}, reduce log volume or contact "
-        "your Loki administrator to see if the limit can be increased"
+        "your Loki administrator to see if the limit can be increased",
+        retry_after_ns=wait_ns,
     )

@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from dataclasses import field
 
 from loki_py.errors import RequestRejected, ValidationFailed
+from loki_py.model.batch import EntryBatch
+from loki_py.model.components import Discard
 from loki_py.model.values import dataclass
 
 MISSING_LABELS = "missing_labels"
@@ -22,6 +24,25 @@ METADATA_TOO_LARGE = "structured_metadata_too_large"
 METADATA_TOO_MANY = "structured_metadata_too_many"
 RATE_LIMITED = "rate_limited"
 
+_CONTACT = "or contact your Loki administrator to"
+ENTRY_TEXTS = {
+    TOO_OLD: "entry for stream '{labels}' has timestamp too old: {value}, "
+    "oldest acceptable timestamp is: {limit}",
+    TOO_NEW: "entry for stream '{labels}' has timestamp too new: {value}",
+    LINE_TOO_LONG: "max entry size '{limit}' bytes exceeded for stream '{labels}' "
+    "while adding an entry with length '{value}' bytes",
+    METADATA_DISALLOWED: "stream '{labels}' includes structured metadata, but this "
+    "feature is disallowed. Please see "
+    f"`limits_config.allow_structured_metadata` {_CONTACT} enable it",
+    METADATA_TOO_LARGE: "stream '{labels}' has structured metadata too large: "
+    "'{value}' bytes, limit: '{limit}' bytes. Please see "
+    f"`limits_config.max_structured_metadata_size` {_CONTACT} increase it",
+    METADATA_TOO_MANY: "stream '{labels}' has too many structured metadata labels: "
+    "'{value}', limit: '{limit}'. Please see "
+    f"`limits_config.max_structured_metadata_entries_count` {_CONTACT} increase it",
+}
+"""Loki's message for each reason that concerns single entries."""
+
 MESSAGES_MAX = 100
 """Distinct messages in one answer; the rest is only counted."""
 SHOWN_CHARS_MAX = 16_384
@@ -35,11 +56,12 @@ class Refusals:
     """What was refused of one push.
 
     Attributes:
-        entries, bytes: how much, by (reason, policy), as metrics count it.
+        discards: what the metrics count, each with its stream's policy.
+        messages: how often each message for the client occurred.
+        unshown: errors of which the client gets only the number.
     """
 
-    entries: dict[tuple[str, str], int] = field(default_factory=dict)
-    bytes: dict[tuple[str, str], int] = field(default_factory=dict)
+    discards: list[tuple[Discard, str]] = field(default_factory=list)
     messages: dict[str, int] = field(default_factory=dict)
     statuses: set[int] = field(default_factory=set)
     unshown: int = 0
@@ -51,25 +73,13 @@ class Refusals:
         self.statuses.add(status)
         self._note(message, times)
 
-    def leave_out(self, times: int) -> None:
-        """Add errors of which the client gets only the number."""
-        self.unshown += times
-
-    def count(self, reason: str, policy: str, *, entries: int, size_bytes: int) -> None:
-        """Add refused entries to the metrics."""
-        key = (reason, policy)
-        self.entries[key] = self.entries.get(key, 0) + entries
-        self.bytes[key] = self.bytes.get(key, 0) + size_bytes
-
     def add(self, others: "Refusals") -> None:
         """Add what was refused of another part of the push."""
         for message, times in others.messages.items():
             self._note(message, times)
         self.statuses |= others.statuses
         self.unshown += others.unshown
-        for (reason, policy), entries in others.entries.items():
-            size_bytes = others.bytes[reason, policy]
-            self.count(reason, policy, entries=entries, size_bytes=size_bytes)
+        self.discards += others.discards
 
     def _note(self, message: str, times: int) -> None:
         if message in self.messages or len(self.messages) < MESSAGES_MAX:
@@ -79,10 +89,10 @@ class Refusals:
 
     @property
     def entries_count(self) -> int:
-        return sum(self.entries.values())
+        return sum(discard.entries_count for discard, _ in self.discards)
 
     def error(self) -> RequestRejected | None:
-        """Return the answer to the client, or None where nothing was refused."""
+        """Return the answer to the client, or None if nothing was refused."""
         if not self.messages:
             return None
         status = self.statuses.pop() if len(self.statuses) == 1 else 400
@@ -99,41 +109,8 @@ class Refusals:
 
 
 def shown(text: str) -> str:
-    """Return the text, cut where it is longer than any client wants to read."""
+    """Return the text, cut to a length that suits an error message."""
     return text if len(text) <= SHOWN_CHARS_MAX else text[:SHOWN_CHARS_MAX] + "…"
-
-
-def metadata_disallowed(labels: str) -> str:
-    return (
-        f"stream '{labels}' includes structured metadata, but this feature is "
-        "disallowed. Please see `limits_config.allow_structured_metadata` or contact "
-        "your Loki administrator to enable it"
-    )
-
-
-def metadata_too_large(labels: str, size_bytes: int, *, bytes_max: int) -> str:
-    return (
-        f"stream '{labels}' has structured metadata too large: '{size_bytes}' bytes, "
-        f"limit: '{bytes_max}' bytes. Please see "
-        "`limits_config.max_structured_metadata_size` or contact your Loki "
-        "administrator to increase it"
-    )
-
-
-def metadata_too_many(labels: str, count: int, *, count_max: int) -> str:
-    return (
-        f"stream '{labels}' has too many structured metadata labels: '{count}', "
-        f"limit: '{count_max}'. Please see "
-        "`limits_config.max_structured_metadata_entries_count` or contact your Loki "
-        "administrator to increase it"
-    )
-
-
-def line_too_long(labels: str, size_bytes: int, *, bytes_max: int) -> str:
-    return (
-        f"max entry size '{bytes_max}' bytes exceeded for stream '{labels}' while "
-        f"adding an entry with length '{size_bytes}' bytes"
-    )
 
 
 def blocked(tenant: str, *, policy: str, until: str, status: int) -> str:
@@ -142,3 +119,8 @@ def blocked(tenant: str, *, policy: str, until: str, status: int) -> str:
         f"ingestion blocked for user '{tenant}'{named} until '{until}' with status "
         f"code '{status}'"
     )
+
+
+def all_discarded(reason: str, batch: EntryBatch) -> Discard:
+    size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
+    return Discard(reason, len(batch), size_bytes)

@@ -6,7 +6,7 @@ their entries are valid. Nothing to start or stop.
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
-from typing import NamedTuple, ParamSpec, TypeVar
+from typing import ParamSpec, TypeVar
 
 import numpy as np
 
@@ -14,7 +14,7 @@ from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.groups import PushGroups, is_small
-from loki_py.distributor.metrics import FORMAT, DistributorMetrics
+from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
 from loki_py.distributor.preparation import Preparation
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.refusals import Refusals
@@ -26,11 +26,12 @@ from loki_py.errors import (
     Unavailable,
 )
 from loki_py.model.batch import EntryBatch, joined
-from loki_py.model.components import EntrySink, PushAnswer
+from loki_py.model.components import Discard, EntrySink, PushAnswer
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.tenant_threads import TenantThreads
 
 P = ParamSpec("P")
+
 T = TypeVar("T")
 
 PART_ROWS_MAX = 20_000
@@ -39,17 +40,10 @@ PART_BYTES_MAX = 2 << 20
 """The same for the bytes of their lines."""
 
 
-class Sender(NamedTuple):
-    """The tenant and the protocol of a push."""
-
-    tenant: str
-    push_format: str
-
-
 class Distributor:
     """The one way in for entries, whatever protocol brought them.
 
-    `push` returns once every entry of the push is durable. Where it raises a
+    `push` returns once every entry of the push is durable. If it raises a
     RequestRejected, entries that broke no rule may be durable all the same:
     that is Loki's partial success, and sending them again is harmless.
 
@@ -84,9 +78,9 @@ class Distributor:
         try:
             self.rate_limiter.check_body(tenant, limits, body_bytes, now_ns=now_ns)
         except IngestionRateExceeded:
-            unread = Refusals()
-            unread.count(refusals.RATE_LIMITED, "", entries=0, size_bytes=body_bytes)
-            self._count_discarded(Sender(tenant, push_format), unread)
+            sender = Sender(tenant, push_format, limits.retention_period_ns)
+            unread = Discard(refusals.RATE_LIMITED, 0, body_bytes)
+            self._metrics.discarded(sender, unread)
             raise
 
     async def push(
@@ -110,17 +104,21 @@ class Distributor:
             Unavailable: nothing is promised; the client should try again.
         """
         began_ns = self._clock.monotonic_ns()
-        await self._push(Sender(tenant, push_format), batch, body_bytes)
-        latency_ns = self._overrides.limits_of(tenant).simulated_push_latency_ns
-        if latency_ns:  # stored at once, and answered late to try out clients
+        limits = self._overrides.limits_of(tenant)
+        sender = Sender(tenant, push_format, limits.retention_period_ns)
+        if is_small(batch):
+            await self._groups.push(sender, batch)
+        else:
+            await self._push_large(sender, batch, body_bytes)
+        latency_ns = limits.simulated_push_latency_ns
+        if latency_ns:  # stored at once, and answered late to test clients
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
-    async def _push(self, sender: Sender, batch: EntryBatch, body_bytes: int) -> None:
-        if is_small(batch):
-            await self._groups.push(sender, batch)
-            return
-        self._count_received(sender, batch)
+    async def _push_large(
+        self, sender: Sender, batch: EntryBatch, body_bytes: int
+    ) -> None:
+        self._metrics.received(sender, batch)
         try:
             await self._push_alone(sender, batch)
         except IngestionRateExceeded as error:
@@ -134,9 +132,9 @@ class Distributor:
     async def _push_group(
         self, sender: Sender, batches: Sequence[EntryBatch]
     ) -> Sequence[Exception | None]:
-        """Store pushes that came together; return what became of each."""
+        """Store pushes that came together; return the outcome of each."""
         together = joined(batches)
-        self._count_received(sender, together)
+        self._metrics.received(sender, together)
         if len(batches) == 1:
             return [await self._outcome(sender, together)]
         faultless = self._faultless(sender, together)
@@ -144,7 +142,8 @@ class Distributor:
             alone = [self._outcome(sender, batch) for batch in batches]
             return await asyncio.gather(*alone)
         answer = await self._ingester.push(sender.tenant, faultless)
-        self._count_refused(sender, answer)
+        for discard in answer.discards:
+            self._metrics.discarded(sender, discard)
         return _outcomes_of(answer, faultless, batches)
 
     async def _outcome(self, sender: Sender, batch: EntryBatch) -> Exception | None:
@@ -165,17 +164,19 @@ class Distributor:
             verdict, cut_count = await self._prepared(
                 tenant, work, work.decide, tenant, part, limits, self._clock.now_ns()
             )
-            self._count_cut(sender, cut_count)
+            self._metrics.truncated(sender.tenant, cut_count)
             refused.add(verdict.refusals)
             verdicts.append(verdict)
-        self._count_discarded(sender, refused)
+        for discard, policy in refused.discards:
+            self._metrics.discarded(sender, discard, policy)
         accepted = [verdict.batch for verdict in verdicts if len(verdict.batch)]
         if accepted:
             try:
                 self._take_from_rate(sender, accepted, limits)
             except IngestionRateExceeded:
                 for each in accepted:
-                    self._count_discarded(sender, _all_limited(each))
+                    limited = refusals.all_discarded(refusals.RATE_LIMITED, each)
+                    self._metrics.discarded(sender, limited)
                 raise
         await self._store(sender, work, verdicts, refused)
 
@@ -187,7 +188,7 @@ class Distributor:
         *given: P.args,
         **named: P.kwargs,
     ) -> T:
-        """Return what the call returns; others have the event loop meanwhile."""
+        """Make the call: at once for a small push, on the thread for a large one."""
         if work is self._small:
             return call(*given, **named)
         done = self._threads.of(tenant).submit(call, *given, **named)
@@ -200,9 +201,9 @@ class Distributor:
         verdicts: Sequence[Verdict],
         refused: Refusals,
     ) -> None:
-        """Send on what was accepted.
+        """Send the accepted entries to the ingester.
 
-        Raises: RequestRejected where anything was refused, here or there; Unavailable.
+        Raises: RequestRejected if we or the ingester refused any entry; Unavailable.
         """
         tenant = sender.tenant
         limits = self._overrides.limits_of(tenant)
@@ -215,9 +216,10 @@ class Distributor:
                 tenant, work, work.enriched, verdict, limits
             )
             answer = await self._ingester.push(tenant, enriched)
-            self._count_refused(sender, answer)
             stored += len(verdict.batch)
-            refused_there += sum(each.entries_count for each in answer.discards)
+            for discard in answer.discards:
+                self._metrics.discarded(sender, discard)
+                refused_there += discard.entries_count
             rejected += answer.rejected.values()
         error = _aggregated(rejected) if rejected else refused.error()
         if isinstance(error, RequestRejected):
@@ -229,7 +231,7 @@ class Distributor:
     def _faultless(self, sender: Sender, batch: EntryBatch) -> EntryBatch | None:
         """Return the entries to store if all of them are valid, else None.
 
-        Where it returns None, nothing was counted or taken.
+        If it returns None, nothing was counted or taken.
         """
         limits = self._overrides.limits_of(sender.tenant)
         verdict, cut_count = self._small.decide(
@@ -242,7 +244,7 @@ class Distributor:
             self._take_from_rate(sender, [verdict.batch], limits)
         except RequestRejected:
             return None
-        self._count_cut(sender, cut_count)
+        self._metrics.truncated(sender.tenant, cut_count)
         return enriched
 
     def _take_from_rate(
@@ -258,40 +260,6 @@ class Distributor:
             now_ns=self._clock.monotonic_ns(),
         )
 
-    def _count_received(self, sender: Sender, batch: EntryBatch) -> None:
-        self._metrics.received(
-            sender.tenant,
-            retention_ns=self._retention_ns(sender),
-            push_format=sender.push_format,
-            lines=len(batch),
-            line_bytes=batch.total_line_bytes(),
-            metadata_bytes=batch.total_metadata_bytes(),
-        )
-
-    def _count_cut(self, sender: Sender, cut_count: int) -> None:
-        if cut_count:
-            self._metrics.mutated(sender.tenant, {refusals.LINE_TOO_LONG: cut_count})
-
-    def _count_discarded(self, sender: Sender, found: Refusals) -> None:
-        self._metrics.discarded(
-            sender.tenant,
-            found,
-            retention_ns=self._retention_ns(sender),
-            push_format=sender.push_format,
-        )
-
-    def _count_refused(self, sender: Sender, answer: PushAnswer) -> None:
-        if answer.discards:
-            self._metrics.discarded_by_ingester(
-                sender.tenant,
-                answer.discards,
-                retention_ns=self._retention_ns(sender),
-                push_format=sender.push_format,
-            )
-
-    def _retention_ns(self, sender: Sender) -> int:
-        return self._overrides.limits_of(sender.tenant).retention_period_ns
-
 
 def _parts_count(batch: EntryBatch) -> int:
     """Return in how many parts a push is worked on, some milliseconds each."""
@@ -306,21 +274,10 @@ def _parts_of(batch: EntryBatch, count: int, limits: Limits) -> Sequence[EntryBa
     return [batch.slice(at, at + rows) for at in range(0, len(batch), rows)]
 
 
-def _all_limited(batch: EntryBatch) -> Refusals:
-    limited = Refusals()
-    limited.count(
-        refusals.RATE_LIMITED,
-        "",
-        entries=len(batch),
-        size_bytes=batch.total_line_bytes() + batch.total_metadata_bytes(),
-    )
-    return limited
-
-
 def _outcomes_of(
     answer: PushAnswer, stored: EntryBatch, batches: Sequence[EntryBatch]
 ) -> list[Exception | None]:
-    """Return what became of each push of a batch that was joined from `batches`."""
+    """Return the outcome of each push of a batch that was joined from `batches`."""
     if not answer.rejected:
         return [None] * len(batches)
     push_of_row = np.repeat(np.arange(len(batches)), list(map(len, batches)))
@@ -344,8 +301,8 @@ def _outcomes_of(
 def _aggregated(rejected: Collection[LokiError]) -> LokiError:
     """Return one error for the streams that an ingester refused.
 
-    Trouble of ours comes before the caller's: it may be tried again. Of the
-    caller's, a limit (429) comes before what will never succeed.
+    An error of ours takes precedence, because the client can retry it. Among the
+    client's errors, a limit (429) takes precedence over those that are permanent.
     """
     for error in rejected:
         if not isinstance(error, RequestRejected):

@@ -21,7 +21,7 @@ SEVERITY_NUMBER = "severity_number"
 EVERY_POLICY = "*"
 
 STREAMS_MAX = 100_000
-"""Label sets of one generation, of which there are two for one value of the limits."""
+"""Label sets in a generation of the cache; each set of limits has two generations."""
 GENERATION_S = 300
 """An older generation takes no more label sets: streams may come and go all day."""
 TABLES_MAX = 64
@@ -125,7 +125,7 @@ class _Table:
         ]
 
     def _kept(self, source: LabelSet) -> ResolvedStream | None:
-        """Return what the older generation has, which the younger one takes over."""
+        """Look in the old generation, and copy a hit to the young one."""
         known = self._old.by_id.get(id(source))
         if known is not None:
             self._young.put(known)
@@ -140,7 +140,12 @@ class _Table:
             labels = LabelSet(tuple(sorted((*source.pairs, pair))))
         for generation in (self._young, self._old):
             labels = generation.labels.get(labels.text, labels)
-        policy = self._policy_of(labels) if self._policies else ""
+        policy = ""
+        for name, matchers in self._policies:
+            if selects(matchers, labels):
+                policy = name
+                break
+        severity = given.get(SEVERITY_NUMBER)
         fault = None
         if len(given) < len(source.pairs) or not _is_plainly_short(labels, limits):
             fault = fault_of(labels, limits)
@@ -152,17 +157,11 @@ class _Table:
             missing=missing,
             policy=policy,
             level=level_of_labels(given, limits.log_level_fields),
-            severity=severity_of_labels(given),
+            severity=None if severity is None else level_of_severity_number(severity),
             suspect=fault is not None or bool(missing),
         )
         self._young.put(resolved)
         return resolved
-
-    def _policy_of(self, labels: LabelSet) -> str:
-        for policy, matchers in self._policies:
-            if selects(matchers, labels):
-                return policy
-        return ""
 
     def _missing(self, labels: LabelSet, policy: str) -> tuple[str, ...]:
         by_policy = self._limits.policy_enforced_labels
@@ -207,11 +206,6 @@ def level_of_labels(labels: Mapping[str, str], names: Sequence[str]) -> str | No
     return None
 
 
-def severity_of_labels(labels: Mapping[str, str]) -> str | None:
-    number = labels.get(SEVERITY_NUMBER)
-    return None if number is None else level_of_severity_number(number)
-
-
 def fault_of(labels: LabelSet, limits: Limits) -> tuple[str, str] | None:
     """Return (reason, Loki's text) why the labels are refused, or None."""
     pairs = labels.pairs
@@ -242,7 +236,7 @@ def fault_of(labels: LabelSet, limits: Limits) -> tuple[str, str] | None:
 
 
 def _is_plainly_short(labels: LabelSet, limits: Limits) -> bool:
-    """Return whether the whole text keeps the limits of its parts, as nearly always."""
+    """Return whether the text is so short that no name or value can be too long."""
     count, bytes_max = len(labels.pairs), len(labels.text) * _CHARACTER_BYTES_MAX
     return (
         0 < count <= limits.label_names_max

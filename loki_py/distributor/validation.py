@@ -4,25 +4,24 @@ Pure: the service supplies limits and clock. Rules are checked in Loki's order;
 an entry is refused for the first that it breaks.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from operator import attrgetter
 
 import numpy as np
-import numpy.typing as npt
 
 from loki_py.config.limits import Limits
-from loki_py.config.units import print_time
+from loki_py.config.units import NS_PER_S, print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream
 from loki_py.model.batch import EntryBatch, Rows, null_mask_of
+from loki_py.model.components import Discard
+from loki_py.model.results import Mask
 from loki_py.model.values import dataclass
 
-Mask = npt.NDArray[np.bool_]
 DETECTED_LEVEL = "detected_level"
 
-_NS_PER_S = 1_000_000_000
 _INT64_MAX = 2**63 - 1
 
 
@@ -75,7 +74,7 @@ def _covered(
 ) -> tuple[EntryBatch, Sequence[ResolvedStream]]:
     """Return batch and streams without label sets that no row refers to.
 
-    An ingester must not hear of a label set that was refused.
+    Otherwise the ingester would create streams for refused label sets.
     """
     has_rows = np.bincount(batch.stream, minlength=len(streams)) > 0
     if has_rows.all():
@@ -99,7 +98,8 @@ class _Check:
 
     def streams(self, tenant: str, *, now_ns: int) -> None:
         """Refuse streams for their labels, missing labels, or blocked policy."""
-        if not self._any_stream_rule():
+        any_blocked = self._limits.block_ingestion_policy_until_ns
+        if not any_blocked and not any(map(attrgetter("suspect"), self._streams)):
             return
         counts = np.bincount(self._batch.stream, minlength=len(self._streams))
         faulty: dict[str, Mask] = {}
@@ -112,11 +112,6 @@ class _Check:
                 mask[index] = True
         for reason, mask in faulty.items():
             self._refuse(reason, mask[self._batch.stream])
-
-    def _any_stream_rule(self) -> bool:
-        return bool(self._limits.block_ingestion_policy_until_ns) or any(
-            map(attrgetter("suspect"), self._streams)
-        )
 
     def _stream_fault(
         self, tenant: str, stream: ResolvedStream, *, now_ns: int
@@ -146,27 +141,12 @@ class _Check:
         stamps = self._batch.timestamp_ns
         oldest_ns = now_ns - self._limits.sample_age_ns_max
         if self._limits.reject_old_samples and stamps.min() < oldest_ns:
-            suffix = f", oldest acceptable timestamp is: {print_time(oldest_ns)}"
-            self._refuse_entries(
-                refusals.TOO_OLD,
-                stamps < oldest_ns,
-                stamps // _NS_PER_S,
-                lambda labels, second: (
-                    f"entry for stream '{labels}' has timestamp too old: "
-                    f"{print_time(second * _NS_PER_S)}{suffix}"
-                ),
-            )
+            old, seconds = stamps < oldest_ns, stamps // NS_PER_S
+            self._refuse_entries(refusals.TOO_OLD, old, seconds, print_time(oldest_ns))
         newest_ns = min(now_ns + self._limits.creation_grace_ns, _INT64_MAX)
         if stamps.max() > newest_ns:
-            self._refuse_entries(
-                refusals.TOO_NEW,
-                stamps > newest_ns,
-                stamps // _NS_PER_S,
-                lambda labels, second: (
-                    f"entry for stream '{labels}' has timestamp too new: "
-                    f"{print_time(second * _NS_PER_S)}"
-                ),
-            )
+            new, seconds = stamps > newest_ns, stamps // NS_PER_S
+            self._refuse_entries(refusals.TOO_NEW, new, seconds)
 
     def lines(self) -> None:
         bytes_max = self._limits.line_bytes_max
@@ -175,12 +155,7 @@ class _Check:
         sizes = self._batch.line_bytes()
         if sizes.max() > bytes_max:
             self._refuse_entries(
-                refusals.LINE_TOO_LONG,
-                sizes > bytes_max,
-                sizes,
-                lambda labels, size: refusals.line_too_long(
-                    labels, size, bytes_max=bytes_max
-                ),
+                refusals.LINE_TOO_LONG, sizes > bytes_max, sizes, bytes_max
             )
 
     def metadata(self) -> None:
@@ -191,56 +166,42 @@ class _Check:
         counts = _pair_counts(batch)
         if not limits.allow_structured_metadata:
             self._refuse_entries(
-                refusals.METADATA_DISALLOWED,
-                counts > 0,
-                np.zeros(len(batch), np.int64),
-                lambda labels, _: refusals.metadata_disallowed(labels),
+                refusals.METADATA_DISALLOWED, counts > 0, np.zeros_like(counts)
             )
         sizes = _without_level(batch).metadata_bytes()
         bytes_max, count_max = limits.metadata_bytes_max, limits.metadata_names_max
         if bytes_max and sizes.max() > bytes_max:
             self._refuse_entries(
-                refusals.METADATA_TOO_LARGE,
-                sizes > bytes_max,
-                sizes,
-                lambda labels, size: refusals.metadata_too_large(
-                    labels, size, bytes_max=bytes_max
-                ),
+                refusals.METADATA_TOO_LARGE, sizes > bytes_max, sizes, bytes_max
             )
         if count_max and counts.max() > count_max:
             self._refuse_entries(
-                refusals.METADATA_TOO_MANY,
-                counts > count_max,
-                counts,
-                lambda labels, count: refusals.metadata_too_many(
-                    labels, count, count_max=count_max
-                ),
+                refusals.METADATA_TOO_MANY, counts > count_max, counts, count_max
             )
 
     def _refuse_entries(
-        self,
-        reason: str,
-        mask: Mask,
-        number: Rows,
-        message: Callable[[str, int], str],
+        self, reason: str, mask: Mask, values: Rows, limit: int | str = ""
     ) -> None:
-        """Refuse the rows of `mask`; rows of one stream and number share a text."""
+        """Refuse the rows of `mask`; rows of one stream and value share a text."""
         if self.refused is not None:
             mask = mask & ~self.refused
         rows = np.flatnonzero(mask)
         if not len(rows):
             return
-        keys = np.stack([self._batch.stream[rows].astype(np.int64), number[rows]], 1)
+        keys = np.stack([self._batch.stream[rows].astype(np.int64), values[rows]], 1)
         groups, first, times = np.unique(
             keys, axis=0, return_index=True, return_counts=True
         )
         order = np.argsort(first, kind="stable")
-        shown = order[: refusals.MESSAGES_MAX]
-        for index in shown.tolist():
+        text = refusals.ENTRY_TEXTS[reason]
+        for index in order[: refusals.MESSAGES_MAX].tolist():
             stream, value = groups[index].tolist()
             labels = refusals.shown(self._streams[stream].labels.text)
-            self.refusals.say(message(labels, value), times=int(times[index]))
-        self.refusals.leave_out(int(times[order[refusals.MESSAGES_MAX :]].sum()))
+            if reason in {refusals.TOO_OLD, refusals.TOO_NEW}:
+                value = print_time(value * NS_PER_S)
+            message = text.format(labels=labels, value=value, limit=limit)
+            self.refusals.say(message, times=int(times[index]))
+        self.refusals.unshown += int(times[order[refusals.MESSAGES_MAX :]].sum())
         self._refuse(reason, mask)
 
     def _refuse(self, reason: str, mask: Mask) -> None:
@@ -249,14 +210,10 @@ class _Check:
         policies = [stream.policy for stream in self._streams]
         streams = batch.stream[mask]
         for policy in dict.fromkeys(policies):
-            of_policy = np.array([p == policy for p in policies])[streams]
-            if of_policy.any():
-                self.refusals.count(
-                    reason,
-                    policy,
-                    entries=int(of_policy.sum()),
-                    size_bytes=int(sizes[of_policy].sum()),
-                )
+            own = sizes[np.array([p == policy for p in policies])[streams]]
+            if len(own):
+                discard = Discard(reason, len(own), int(own.sum()))
+                self.refusals.discards.append((discard, policy))
         self.refused = mask if self.refused is None else self.refused | mask
 
 

@@ -127,7 +127,7 @@ class LocalFile:
         file: the reader.
         created_ns: wall clock at which its generation was sealed.
         parts: by tenant, what is not dropped.
-        is_damaged: whether a flush left something out that can not be read.
+        is_damaged: whether a flush left something out that cannot be read.
     """
 
     generation: int
@@ -160,8 +160,8 @@ class BlockStore:
         self._dropped: dict[str, FlushRecord] = {}
         self._mapped_bytes = 0
 
-    def open_all(self) -> list[str]:
-        """Open all files; return the names of those that were set aside.
+    def open_all(self) -> None:
+        """Open all files.
 
         Blocking. Interrupted writes are removed. A file whose footer is damaged
         is renamed, not deleted: people may want to look at it.
@@ -169,13 +169,11 @@ class BlockStore:
         self._folder.mkdir(parents=True, exist_ok=True)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
-        damaged = []
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
             try:
                 self.files[int(path.stem)] = _open_file(path)
             except CorruptData as error:
                 self._set_aside(path, error)
-                damaged.append(path.name)
         self._note_missing()
         for path in sorted(self._folder.glob(f"*{FLUSHED_SUFFIX}")):
             try:
@@ -183,10 +181,8 @@ class BlockStore:
             except CorruptData as error:
                 # The record is not needed: its entries are flushed again.
                 self._set_aside(path, error)
-                damaged.append(path.name)
                 continue
             self.records[record.ulid] = record
-        return damaged
 
     def keep_damaged(self, damage: Mapping[int, str]) -> None:
         """Set aside files that a flush could not read completely. Blocking.
@@ -197,7 +193,7 @@ class BlockStore:
         for generation, reason in damage.items():
             path = self.files[generation].path
             log.error("a flush left out damaged blocks", path=str(path), reason=reason)
-            with contextlib.suppress(OSError):  # as where it is kept already
+            with contextlib.suppress(OSError):  # for example, the link exists
                 path.with_name(path.name + DAMAGED_SUFFIX).hardlink_to(path)
                 sync_folder(self._folder)
         self._note_missing()
@@ -309,8 +305,8 @@ class BlockStore:
     def take_unused(self) -> tuple[list[LocalFile], list[str]]:
         """Forget the files without parts and return them, to be removed.
 
-        And the records of dropped flushes without files. Before, a start would
-        take what the files still have of these flushes for unflushed.
+        Also return the records of dropped flushes whose files are all gone. If a record
+        were removed earlier, a restart would take the remaining parts for unflushed.
         """
         empty = [file for file in self.files.values() if not file.parts]
         for file in empty:
@@ -373,11 +369,11 @@ def write_durably(
 ) -> None:
     """Write a file that is there whole and durable, or not at all. Blocking.
 
-    Where its name can not be made durable, nor can it be that the name is gone:
-    after a crash the file may be there, whole.
+    If syncing the folder fails, removing the file is not durable either: after a crash
+    the complete file may be there.
 
     Args:
-        sync: what was written before is on disk after it.
+        sync: makes the bytes written so far durable.
         sync_names: makes the names in a folder durable.
 
     Raises: OSError.

@@ -11,11 +11,10 @@ order, or a time span of one large stream.
 
 import errno
 import io
-import secrets
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import chain, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
 
@@ -24,25 +23,23 @@ import numpy as np
 from loki_py.chunks.block_parts import BlockPart
 from loki_py.chunks.pack_writer import ByteSink, PackSummary, PackWriter
 from loki_py.chunks.promoted_fields import FieldFinder
-from loki_py.chunks.sorting import file_order_of, sort_and_deduplicate
+from loki_py.chunks.sorting import sort_and_deduplicate, stream_ranks
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.ingester.blockstore import FlushRecord, LocalFile
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.logql.stages.promoted import StageParser
-from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps, concat
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import (
-    ULID_RANDOM_BYTES,
     index_day_prefix,
     index_key,
     made_ns_of,
     pack_key,
-    ulid_of,
 )
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.values import dataclass
-from loki_py.runtime.clock import Clock
+from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
 
@@ -51,67 +48,42 @@ SLICE_BYTES = 8 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class StreamSize:
-    """The size of one stream in a flush; each flush numbers its streams.
-
-    `size_bytes` is that of lines and metadata.
-    """
-
-    number: int
-    labels: LabelSet
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
 class Slice:
-    """A portion of a flush: these streams in [start_ns, end_ns)."""
+    """A portion of a flush: the streams with these numbers, in [start_ns, end_ns)."""
 
-    numbers: tuple[int, ...]
+    numbers: Rows
     start_ns: int = FIRST_NS
     end_ns: int = LAST_NS
 
 
 def slices_of(
-    sizes: Sequence[StreamSize],
-    timestamps_of: Callable[[int], Timestamps],
+    numbers: Rows,
+    sizes: Rows,
+    timestamps_of: Callable[[Slice], Timestamps],
     *,
     slice_bytes: int = SLICE_BYTES,
 ) -> Iterator[Slice]:
     """Yield the slices in file order.
 
     Args:
-        sizes: every stream once.
-        timestamps_of: all timestamps of a stream, by number; asked for large ones.
-        slice_bytes: approximate size of a slice.
+        numbers, sizes: the streams in file order, and the bytes of each.
+        timestamps_of: reads the timestamps of a stream that needs several slices.
     """
-    waiting: list[int] = []
-    waiting_bytes = 0
-    for size in sorted(sizes, key=lambda each: file_order_of(each.labels)):
-        if waiting and waiting_bytes + size.size_bytes > slice_bytes:
-            yield Slice(tuple(waiting))
-            waiting, waiting_bytes = [], 0
-        if size.size_bytes > slice_bytes:
-            yield from _slices_of_one(
-                size, timestamps_of(size.number), slice_bytes=slice_bytes
-            )
-            continue
-        waiting.append(size.number)
-        waiting_bytes += size.size_bytes
-    if waiting:
-        yield Slice(tuple(waiting))
-
-
-def _slices_of_one(
-    size: StreamSize, timestamp_ns: Timestamps, *, slice_bytes: int
-) -> Iterator[Slice]:
-    if not len(timestamp_ns):
-        return  # nothing of it can be read
-    count = -(-size.size_bytes // slice_bytes)
-    ordered = np.sort(timestamp_ns)
-    cuts = ordered[np.linspace(0, len(ordered), count, endpoint=False, dtype=int)[1:]]
-    edges = [FIRST_NS, *np.unique(cuts).tolist(), LAST_NS]
-    for start_ns, end_ns in pairwise(edges):
-        yield Slice((size.number,), start_ns, end_ns)
+    ends = np.cumsum(sizes)
+    at = 0
+    while at < len(numbers):
+        end = int(ends.searchsorted(ends[at] - sizes[at] + slice_bytes, "right"))
+        if end > at:
+            yield Slice(numbers[at:end])
+        else:
+            end = at + 1
+            times = np.sort(timestamps_of(Slice(numbers[at:end])))
+            if len(times):  # else all of its blocks are damaged
+                count = -(-int(sizes[at]) // slice_bytes)
+                cuts = np.linspace(0, len(times), count, endpoint=False, dtype=int)[1:]
+                edges = [FIRST_NS, *np.unique(times[cuts]).tolist(), LAST_NS]
+                yield from (Slice(numbers[at:end], *span) for span in pairwise(edges))
+        at = end
 
 
 PACK_BYTES_MAX = 1 << 30
@@ -148,97 +120,136 @@ class FlushOutcome:
     damage: Mapping[int, str]
 
 
-class _StreamNumbering:
-    """Gives the streams of a flush their numbers.
-
-    Attributes:
-        streams: the label sets by number.
-    """
-
-    def __init__(self) -> None:
-        self.streams: list[LabelSet] = []
-        self._number_of: dict[str, int] = {}  # by canonical text
-        self._last: tuple[Sequence[LabelSet], StreamIndex] | None = None
-
-    def numbers_of(self, streams: Sequence[LabelSet]) -> StreamIndex:
-        """Return the numbers of a file's streams, new ones for those not seen yet."""
-        if self._last is not None and self._last[0] is streams:
-            return self._last[1]  # files with the same streams share the object
-        known = self._number_of
-        for labels in streams:
+def _numbered(
+    tenant: str, files: Sequence[LocalFile]
+) -> tuple[Sequence[LabelSet], list[StreamIndex]]:
+    """Return the streams of all files, and for each file the numbers of its streams."""
+    streams: list[LabelSet] = []
+    known: dict[str, int] = {}  # by canonical text
+    numbers: list[StreamIndex] = []
+    last = None
+    for local in files:
+        own = local.file.streams(tenant)
+        if own is last:  # files with the same streams share the object
+            numbers.append(numbers[-1])
+            continue
+        last = own
+        for labels in own:
             if labels.text not in known:
-                known[labels.text] = len(self.streams)
-                self.streams.append(labels)
-        numbers = np.array([known[labels.text] for labels in streams], np.uint32)
-        self._last = streams, numbers
-        return numbers
+                known[labels.text] = len(streams)
+                streams.append(labels)
+        numbers.append(np.array([known[labels.text] for labels in own], np.uint32))
+    return tuple(streams), numbers
 
 
-class _Source:
-    """One block file as a flush sees it: streams by number of the flush.
+class _Merge:
+    """Merges a tenant's rows of block files into packs, reading one slice ahead.
 
-    A block that can not be read is left out: no later try could read it, and what
-    is kept for its sake would fill the disk.
+    A damaged block is left out: a retry could not read it either, and the files that
+    waited for it would fill the disk.
 
     Attributes:
-        damage: what is wrong with the first of these, "" where all is well.
+        position, ahead: the next slice that has rows, and those rows; None at the end.
+        duplicates: entries that were dropped before `position`.
+        damage: by generation, what is wrong with its first damaged block.
+        met_full_disk: whether a pack did not fit on the local disk.
     """
 
     def __init__(
-        self, local: LocalFile, tenant: str, numbering: "_StreamNumbering"
+        self, tenant: str, files: Sequence[LocalFile], without: frozenset[LabelSet]
     ) -> None:
-        self._local = local
-        self._file = local.file
-        self._tenant = tenant
-        self._number_of = numbering.numbers_of(local.file.streams(tenant))
-        self.metadata_names = local.file.metadata_names(tenant)
-        self.has_rest = local.file.has_rest(tenant)
-        self.damage = ""
+        self.tenant = tenant
+        self.damage: dict[int, str] = {}
+        self.met_full_disk = False
+        self.position = self.duplicates = 0
+        self.ahead: EntryBatch | None = None
+        self._files = files
+        self._streams, self._numbers = _numbered(tenant, files)
+        self._names = sorted({n for f in files for n in f.file.metadata_names(tenant)})
+        self._has_rest = any(local.file.has_rest(tenant) for local in files)
+        self._finder = FieldFinder(StageParser())
+        self._slices = list(self._slices_without(without))
+        self.seek(0)
 
-    def release_pages(self) -> None:
-        """Release the mapped pages, since they are not read again."""
-        self._local.release_pages()
+    def seek(self, position: int) -> None:
+        """Read the first slice from this position on that has rows."""
+        self.ahead = None
+        for at in range(position, len(self._slices)):
+            if found := list(filter(len, self._read(self._slices[at], Columns()))):
+                self.position, self.ahead = at, concat(found)
+                return
 
-    def bytes_by_number(self, totals: "np.typing.NDArray[np.float64]") -> None:
-        """Add about how many bytes each stream has."""
-        with self._noting_damage():
-            sizes = self._file.stream_bytes(self._tenant, with_metadata=True)
-            totals[self._number_of] += sizes
-        self.release_pages()
+    def write(self, sink: ByteSink, instance_id: str, bytes_max: int) -> PackSummary:
+        """Write the next slices as one pack, until they have this many bytes."""
+        writer = PackWriter(
+            sink,
+            tenant=self.tenant,
+            writer=instance_id,
+            metadata_names=self._names,
+            has_rest=self._has_rest,
+        )
+        written_bytes = 0
+        while self.ahead is not None and written_bytes < bytes_max:
+            batch, dropped = sort_and_deduplicate(self.ahead)
+            self.duplicates += dropped
+            for local in self._files:
+                local.release_pages()
+            self.seek(self.position + 1)
+            batch = self._finder.added_to(batch)
+            written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
+            writer.append(batch)
+        return writer.close()
 
-    def read(
-        self, part: Slice, columns: Columns, streams: Sequence[LabelSet]
-    ) -> Iterator[EntryBatch]:
-        """Yield the slice's rows, stream numbers being those of the flush."""
-        is_in_slice = np.zeros(len(streams), np.bool_)
-        is_in_slice[list(part.numbers)] = True
-        wanted = is_in_slice.take(self._number_of)
-        if not wanted.any():
-            return
-        found: Sequence[BlockPart] = ()
-        with self._noting_damage():
-            found = self._file.select(
-                self._tenant, wanted, start_ns=part.start_ns, end_ns=part.end_ns
-            )
-        for each in found:
-            with self._noting_damage():
-                rows = self._file.rows(each, streams, self._number_of)
-                yield rows.batch(columns, ReadStats())
-        self.release_pages()
+    def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[Slice]:
+        streams = self._streams
+        sizes = np.zeros(len(streams), np.float64)
+        for local, own in zip(self._files, self._numbers, strict=True):
+            with self._noting_damage(local):
+                sizes[own] += local.file.stream_bytes(self.tenant, with_metadata=True)
+            local.release_pages()
+        every = np.arange(len(streams), dtype=np.uint32)
+        order = np.argsort(stream_ranks(streams, every))
+        if without:
+            order = order[[streams[number] not in without for number in order.tolist()]]
+        return slices_of(order, sizes[order].astype(np.int64), self._timestamps_of)
+
+    def _timestamps_of(self, part: Slice) -> Timestamps:
+        found = (batch.timestamp_ns for batch in self._read(part, _TIMES_ONLY))
+        return np.concatenate([np.zeros(0, np.int64), *found])
+
+    def _read(self, part: Slice, columns: Columns) -> Iterator[EntryBatch]:
+        """Yield the slice's rows of each block, with the flush's stream numbers."""
+        is_in_slice = np.zeros(len(self._streams), np.bool_)
+        is_in_slice[part.numbers] = True
+        for local, numbers in zip(self._files, self._numbers, strict=True):
+            wanted = is_in_slice.take(numbers)
+            if not wanted.any():
+                continue
+            found: Sequence[BlockPart] = ()
+            with self._noting_damage(local):
+                found = local.file.select(
+                    self.tenant, wanted, start_ns=part.start_ns, end_ns=part.end_ns
+                )
+            for each in found:
+                with self._noting_damage(local):
+                    yield local.file.rows(each, self._streams, numbers).batch(
+                        columns, ReadStats()
+                    )
+            local.release_pages()
 
     @contextmanager
-    def _noting_damage(self) -> Iterator[None]:
+    def _noting_damage(self, local: LocalFile) -> Iterator[None]:
         try:
             yield
         except CorruptData as error:
-            self.damage = self.damage or str(error)
+            self.damage.setdefault(local.generation, str(error))
 
 
 def pack_bytes_max(free_bytes: int) -> int:
     """Return how much a pack may hold, given the free space of the disk.
 
-    It is compressed; where it can not be, half of the room is enough. So
-    what filled a disk while the object store was away can leave it.
+    Half of it is safe even if the lines do not compress. So a disk that filled up
+    during an outage of the object store can still be flushed.
     """
     if free_bytes < ROOM_BYTES_MIN:
         return PACK_BYTES_MIN
@@ -252,24 +263,12 @@ class Flusher:
         store: where packs and index files go.
         instance_id: the writing instance; part of every key.
         folder: where packs are written before their upload.
-        free_bytes: returns the free space of the disk.
-        open_pack: makes the file of a pack.
     """
 
-    def __init__(
-        self,
-        store: ObjectStore,
-        instance_id: str,
-        folder: Path,
-        *,
-        free_bytes: Callable[[Path], int] = lambda path: shutil.disk_usage(path).free,
-        open_pack: Callable[[Path], BinaryIO] = lambda path: path.open("wb"),
-    ) -> None:
+    def __init__(self, store: ObjectStore, instance_id: str, folder: Path) -> None:
         self._store = store
         self._instance_id = instance_id
         self._folder = folder
-        self._free_bytes = free_bytes
-        self._open_pack = open_pack
 
     def start(self) -> None:
         """Make the folder and remove what an interrupted flush left in it."""
@@ -288,19 +287,16 @@ class Flusher:
         """Write the entries of the tenant in these files; durable on return.
 
         Args:
-            clock: tells when it began, and when all of it was durable.
-            without: streams that are durable elsewhere; not all there are.
+            without: streams to leave out because they are durable elsewhere. At least
+                one stream must remain.
 
-        Raises: OSError, Unavailable where the store refuses. Nothing is visible then.
+        Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
-        numbering = _StreamNumbering()
-        sources = [_Source(local, tenant, numbering) for local in files]
-        batches = _Ahead(sources, tuple(numbering.streams), without)
-        writer_of = self._writers(tenant, sources)
+        merge = _Merge(tenant, files, without)
         packs: list[PackEntry] = []
-        while batches.has_next:
-            packs.append(self._write_pack(tenant, writer_of, batches, now_ns=now_ns))
+        while merge.ahead is not None:
+            packs.append(self._write_pack(merge, now_ns=now_ns))
         ulid = new_ulid(now_ns)
         key = index_key(tenant, now_ns=now_ns, ulid=ulid, writer=self._instance_id)
         index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
@@ -311,20 +307,15 @@ class Flusher:
             generations=tuple(local.generation for local in files),
             packs=tuple(pack.key for pack in packs),
             flushed_ns=clock.now_ns(),
-            duplicates=batches.duplicates,
+            duplicates=merge.duplicates,
         )
         chunks_count = sum(len(pack.chunks) for pack in packs)
-        damage = {
-            local.generation: source.damage
-            for local, source in zip(files, sources, strict=True)
-            if source.damage
-        }
-        return FlushOutcome(record, key, index, chunks_count, damage)
+        return FlushOutcome(record, key, index, chunks_count, merge.damage)
 
     def is_replaced(self, record: FlushRecord) -> bool:
         """Return whether the flush's index file was replaced, and is gone.
 
-        Where a day has no index file at all, more probably the index was lost.
+        If a day has no index file at all, more probably the index was lost.
 
         Raises: Unavailable.
         """
@@ -335,42 +326,21 @@ class Flusher:
         day = set(self._store.list(index_day_prefix(record.tenant, written_ns=made_ns)))
         return bool(day) and key not in day
 
-    def _writers(
-        self, tenant: str, sources: Sequence[_Source]
-    ) -> Callable[[ByteSink], PackWriter]:
-        """Return what makes the writer of a pack of all these."""
-        names = sorted({n for source in sources for n in source.metadata_names})
-        has_rest = any(source.has_rest for source in sources)
-        return lambda sink: PackWriter(
-            sink,
-            tenant=tenant,
-            writer=self._instance_id,
-            metadata_names=names,
-            has_rest=has_rest,
-        )
-
-    def _write_pack(
-        self,
-        tenant: str,
-        writer_of: Callable[[ByteSink], PackWriter],
-        batches: "_Ahead",
-        *,
-        now_ns: int,
-    ) -> PackEntry:
-        """Write batches to one pack until it is full or none is left."""
+    def _write_pack(self, merge: _Merge, *, now_ns: int) -> PackEntry:
+        """Write and upload the next pack, by way of a local file if there is room."""
         key = pack_key(
-            tenant, now_ns=now_ns, ulid=new_ulid(now_ns), writer=self._instance_id
+            merge.tenant, now_ns=now_ns, ulid=new_ulid(now_ns), writer=self._instance_id
         )
         path = self._folder / key.rpartition("/")[2]
         try:
-            summary = self._on_disk(path, writer_of, batches)
+            summary = self._on_disk(path, merge)
             if summary is not None:
                 self._store.put(key, path)
         finally:
             path.unlink(missing_ok=True)
         if summary is None:
             memory = io.BytesIO()
-            summary = _put_together(writer_of(memory), batches, PACK_BYTES_MIN)
+            summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
             self._store.put(key, memory.getvalue())
         return PackEntry(
             key,
@@ -380,122 +350,28 @@ class Flusher:
             summary.chunks,
         )
 
-    def _on_disk(
-        self,
-        path: Path,
-        writer_of: Callable[[ByteSink], PackWriter],
-        batches: "_Ahead",
-    ) -> PackSummary | None:
-        """Put the next batches together in a file; None, and all left, without room."""
+    def _on_disk(self, path: Path, merge: _Merge) -> PackSummary | None:
+        """Write the next pack to a file; rewind and return None if the disk is full."""
         free_bytes = self._free_bytes(self._folder)
-        if batches.met_full_disk or free_bytes < ROOM_BYTES_MIN:
+        if merge.met_full_disk or free_bytes < ROOM_BYTES_MIN:
             return None
-        batches.mark()
+        position, duplicates = merge.position, merge.duplicates
         try:
             with self._open_pack(path) as sink:
-                return _put_together(
-                    writer_of(sink), batches, pack_bytes_max(free_bytes)
-                )
+                return merge.write(sink, self._instance_id, pack_bytes_max(free_bytes))
         except OSError as error:
             if error.errno not in _NO_ROOM:
                 raise
             _log.warning(
                 "flush goes on in memory", reason=str(error), free_bytes=free_bytes
             )
-        batches.rewind()
-        batches.met_full_disk = True
+        merge.seek(position)
+        merge.duplicates = duplicates
+        merge.met_full_disk = True
         return None
 
+    def _free_bytes(self, folder: Path) -> int:
+        return shutil.disk_usage(folder).free
 
-def _put_together(writer: PackWriter, batches: "_Ahead", bytes_max: int) -> PackSummary:
-    """Write the next batches, until they have this many bytes."""
-    written_bytes = 0
-    while batches.has_next and written_bytes < bytes_max:
-        batch = batches.take()
-        written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
-        writer.append(batch)
-    return writer.close()
-
-
-class _Ahead:
-    """Batches in file order, sorted and without duplicates, one looked at ahead.
-
-    Attributes:
-        duplicates: entries that were dropped of those taken.
-        met_full_disk: whether what was taken had to be taken again.
-    """
-
-    def __init__(
-        self,
-        sources: Sequence[_Source],
-        streams: Sequence[LabelSet],
-        without: frozenset[LabelSet],
-    ) -> None:
-        self._sources = sources
-        self._streams = streams
-        self._slices = self._slices_without(without)
-        self._taken: list[Slice] = []
-        self._finder = FieldFinder(StageParser())
-        self.duplicates = self._duplicates_marked = 0
-        self.met_full_disk = False
-        self._next = self._read_next()
-
-    @property
-    def has_next(self) -> bool:
-        return self._next is not None
-
-    def take(self) -> EntryBatch:
-        assert self._next is not None
-        part, found = self._next
-        self._taken.append(part)
-        batch, dropped = sort_and_deduplicate(found)
-        self.duplicates += dropped
-        for source in self._sources:
-            source.release_pages()
-        self._next = self._read_next()
-        return self._finder.added_to(batch)
-
-    def mark(self) -> None:
-        """Set the mark."""
-        self._taken = []
-        self._duplicates_marked = self.duplicates
-
-    def rewind(self) -> None:
-        """Go back to the mark; batches taken since then are read again."""
-        ahead = [] if self._next is None else [self._next[0]]
-        self._slices = chain(self._taken, ahead, self._slices)
-        self._next = None
-        self._taken, self.duplicates = [], self._duplicates_marked
-        self._next = self._read_next()
-
-    def _read_next(self) -> tuple[Slice, EntryBatch] | None:
-        for part in self._slices:
-            found = [batch for batch in self._read(part, Columns()) if len(batch)]
-            if found:
-                return part, concat(found)
-        return None
-
-    def _read(self, part: Slice, columns: Columns) -> Iterator[EntryBatch]:
-        for source in self._sources:
-            yield from source.read(part, columns, self._streams)
-
-    def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[Slice]:
-        totals = np.zeros(len(self._streams), np.float64)
-        for source in self._sources:
-            source.bytes_by_number(totals)
-        sizes = [
-            StreamSize(number, labels, int(totals[number]))
-            for number, labels in enumerate(self._streams)
-            if not without or labels not in without
-        ]
-        return slices_of(sizes, self._timestamps_of)
-
-    def _timestamps_of(self, number: int) -> Timestamps:
-        found = self._read(Slice((number,)), _TIMES_ONLY)
-        nothing = np.zeros(0, np.int64)
-        return np.concatenate([nothing, *(batch.timestamp_ns for batch in found)])
-
-
-def new_ulid(now_ns: int) -> str:
-    """Return the id of a flush."""
-    return ulid_of(now_ns, secrets.token_bytes(ULID_RANDOM_BYTES))
+    def _open_pack(self, path: Path) -> BinaryIO:
+        return path.open("wb")

@@ -11,8 +11,9 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.ingester.head_rows import HeadRows, OrderedRows
-from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
+from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable, grown
 from loki_py.model.batch import EntryBatch, Timestamps, concat
+from loki_py.model.runs import run_starts
 from loki_py.model.values import dataclass
 
 MERGE_FAN_IN = 64
@@ -35,8 +36,7 @@ MERGE_BYTES = 512 << 10
 pushes wait during a merge."""
 
 ORDERED_BYTES = 2 << 20
-"""About so much, columns and all, is put in order of streams at once, which takes two
-milliseconds."""
+"""About this many bytes are sorted by stream at a time; that takes 2 ms."""
 
 ROW_OVERHEAD_BYTES = 24
 """Bytes per row besides line and metadata: ref, timestamp, offset."""
@@ -62,13 +62,13 @@ class Runs:
 def runs_of(refs: Refs, timestamp_ns: Timestamps) -> Runs:
     """Return the runs of rows with equal ref; needs one row or more."""
     assert len(refs) > 0
-    starts = _starts_of(refs)
+    starts = run_starts(refs)
     ref = refs[starts]
     ordered = np.sort(ref)
     if (ordered[1:] == ordered[:-1]).any():
         order = np.argsort(refs, kind="stable")
         refs, timestamp_ns = refs[order], timestamp_ns[order]
-        starts = _starts_of(refs)
+        starts = run_starts(refs)
         ref = refs[starts]
     if len(ref) == len(refs):
         ascending = np.ones(len(ref), np.bool_)
@@ -84,13 +84,6 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> Runs:
     )
 
 
-def _starts_of(refs: Refs) -> npt.NDArray[np.int64]:
-    """Return the first row of each stretch of neighbours with equal ref."""
-    is_start = np.ones(len(refs), np.bool_)
-    np.not_equal(refs[1:], refs[:-1], out=is_start[1:])
-    return is_start.nonzero()[0]
-
-
 class Head:
     """Pieces of one tenant since the last cut, and their time bounds by stream.
 
@@ -98,13 +91,11 @@ class Head:
 
     Attributes:
         bytes: what the pieces hold, lines, metadata and overhead.
-        line_bytes: lines alone.
         rows: entries.
     """
 
     def __init__(self) -> None:
         self.bytes = 0
-        self.line_bytes = 0
         self.rows = 0
         self._ordered: list[OrderedRows] = []
         self._ordered_rows = 0
@@ -124,7 +115,6 @@ class Head:
         if not is_newer.all():
             self._may_repeat[runs.ref[~is_newer]] = True
         self.bytes += line_bytes + metadata_bytes + ROW_OVERHEAD_BYTES * len(piece)
-        self.line_bytes += line_bytes
         self.rows += len(piece)
         self._tiers[0].append(piece)
         self._short_bytes[0] += 0 if _is_long(piece) else line_bytes
@@ -135,7 +125,7 @@ class Head:
         return np.flatnonzero(self._newest_ns != NEVER_NS).astype(np.uint32)
 
     def bounds(self, refs: Refs) -> tuple[Timestamps, Timestamps]:
-        """Return (oldest_ns, newest_ns) by given ref; newest is NEVER_NS where none."""
+        """Return (oldest_ns, newest_ns) by given ref; newest is NEVER_NS if none."""
         known = refs < len(self._newest_ns)
         index = np.where(known, refs, 0)
         if not len(self._newest_ns):
@@ -144,7 +134,7 @@ class Head:
         return self._oldest_ns[index], newest_ns
 
     def streams_counts(self, *, start_ns: int, end_ns: int) -> tuple[int, int]:
-        """Return how many streams have rows that touch [start, end), and others."""
+        """Return how many streams overlap [start, end), and how many do not."""
         held = self._newest_ns != NEVER_NS
         inside = held & (self._newest_ns >= start_ns) & (self._oldest_ns < end_ns)
         inside_count = int(np.count_nonzero(inside))
@@ -153,12 +143,12 @@ class Head:
     def may_repeat(self, refs: Refs) -> bool:
         """Return whether one of these streams may have duplicates here.
 
-        Where not, each stream's rows are in order of time as they are.
+        If not, each stream's rows are in order of time as they are.
         """
         return bool(self._may_repeat[refs[refs < len(self._may_repeat)]].any())
 
     def held(self) -> HeadRows:
-        """Return what is held now."""
+        """Return a snapshot of the rows."""
         pieces = [piece for tier in reversed(self._tiers) for piece in tier]
         return HeadRows(tuple(self._ordered), pieces)
 
@@ -169,7 +159,7 @@ class Head:
         return ordered + self.rows - self._ordered_rows
 
     def put_in_order(self) -> None:
-        """Put the oldest pieces in order of their streams, if they are enough.
+        """Sort the oldest pieces by stream, if there are ORDERED_BYTES of them.
 
         Done a little at a time for queries of few streams, which find those rows
         faster from then on.
@@ -180,10 +170,8 @@ class Head:
         part = OrderedRows.of(self._oldest_taken(rows))
         self._ordered.append(part)
         self._ordered_rows += rows
-        more = len(self._newest_ns) - len(self._ordered_counts)
-        if more:
-            none = np.zeros(more, np.int64)
-            self._ordered_counts = np.concatenate((self._ordered_counts, none))
+        if len(self._newest_ns) > len(self._ordered_counts):
+            self._ordered_counts = grown(self._ordered_counts, len(self._newest_ns))
         self._ordered_counts[part.refs] += np.diff(part.first)
 
     def _oldest_taken(self, rows: int) -> list[EntryBatch]:
@@ -203,17 +191,10 @@ class Head:
 
     def _note_bounds(self, runs: Runs, table: StreamTable) -> None:
         if table.capacity > len(self._newest_ns):
-            grown = max(2 * len(self._newest_ns), table.capacity)
-            more = grown - len(self._newest_ns)
-            self._newest_ns = np.concatenate(
-                (self._newest_ns, np.full(more, NEVER_NS, np.int64))
-            )
-            self._oldest_ns = np.concatenate(
-                (self._oldest_ns, np.full(more, np.iinfo(np.int64).max, np.int64))
-            )
-            self._may_repeat = np.concatenate(
-                (self._may_repeat, np.zeros(more, np.bool_))
-            )
+            size = max(2 * len(self._newest_ns), table.capacity)
+            self._newest_ns = grown(self._newest_ns, size, NEVER_NS)
+            self._oldest_ns = grown(self._oldest_ns, size, np.iinfo(np.int64).max)
+            self._may_repeat = grown(self._may_repeat, size)
         ref = runs.ref
         newest_ns = self._newest_ns[ref]
         is_fresh = newest_ns == NEVER_NS
@@ -256,7 +237,7 @@ def _short_bytes_of(pieces: Sequence[EntryBatch]) -> int:
 def _merged_neighbours(pieces: Sequence[EntryBatch]) -> list[EntryBatch]:
     """Return the rows of `pieces` in order, in pieces near MERGED_ROWS_MAX long.
 
-    Long pieces stay what they are, and neighbours of none.
+    Long pieces are not merged, and nothing is merged across them.
     """
     merged: list[EntryBatch] = []
     group: list[EntryBatch] = []

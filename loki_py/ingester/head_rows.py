@@ -1,7 +1,7 @@
-"""What a head held at one time, and how the rows of some streams are found in it.
+"""A snapshot of a head's rows, and how to find those of some streams in it.
 
-The oldest rows may lie in order of their streams, so that those of one stream are a
-slice. The newest are looked through for each query. Pure.
+The oldest rows may be sorted by stream, so that a stream's rows are a slice. The newest
+ones are scanned by each query. Pure.
 """
 
 from collections.abc import Iterator, Sequence
@@ -11,12 +11,13 @@ import numpy.typing as npt
 
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat
+from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
 from loki_py.model.units import projected
 from loki_py.model.values import dataclass
 
 FEW_STREAMS_MAX = 16
-"""So many streams are looked up one by one; for more, all rows are looked through."""
+"""Up to this many streams are looked up one by one; for more, rows are scanned."""
 
 _SHORT_REFS = 1 << 16
 """Numbers of streams below this are sorted several times faster."""
@@ -26,7 +27,7 @@ LocalOfRef = npt.NDArray[np.int32]
 
 
 def order_of(stream: StreamIndex) -> Rows:
-    """Return rows in order of their streams, those of a stream as they come."""
+    """Return the stable order of rows by stream."""
     if int(stream.max()) < _SHORT_REFS:
         stream = stream.astype(np.uint16)
     return np.argsort(stream, kind="stable")
@@ -34,7 +35,7 @@ def order_of(stream: StreamIndex) -> Rows:
 
 @dataclass(frozen=True, slots=True)
 class OrderedRows:
-    """Rows that came one after the other, in order of their streams.
+    """Consecutive rows of a head, sorted by stream.
 
     Attributes:
         batch: rows of a stream adjoin, in order of arrival.
@@ -57,7 +58,7 @@ class OrderedRows:
         whole = concat(pieces)
         order = order_of(whole.stream)
         batch = whole.take(order)
-        starts = np.flatnonzero(np.diff(batch.stream, prepend=batch.stream[0] + 1))
+        starts = run_starts(batch.stream)
         times = batch.timestamp_ns
         return cls(
             batch,
@@ -97,7 +98,7 @@ class HeadRows:
         return sum(map(len, self.ordered)) + sum(map(len, self.pieces))
 
     def behind(self, rows: int) -> Iterator[EntryBatch]:
-        """Yield the rows behind those that came first."""
+        """Yield all rows except the first `rows` that arrived."""
         for part in self.ordered:
             if rows < len(part):
                 yield part.batch.filter(part.arrival >= rows)
@@ -108,7 +109,7 @@ class HeadRows:
             rows = max(rows - len(piece), 0)
 
     def groups(self, rows_max: int) -> "Iterator[HeadRows]":
-        """Yield the rows in groups of at most so many, or of one piece."""
+        """Yield the rows in groups of at most `rows_max`, or of one piece."""
         ordered: list[OrderedRows] = []
         pieces: list[EntryBatch] = []
         rows = 0
@@ -138,9 +139,7 @@ class HeadRows:
 
         Those of a stream come in order of arrival.
 
-        Args:
-            refs: the streams.
-            local_of_ref: which refs those are.
+        `refs` and `local_of_ref` name the same streams, as a list and as a table.
         """
         found: list[EntryBatch] = []
         is_few = len(refs) <= FEW_STREAMS_MAX
@@ -176,7 +175,7 @@ def _sought(
     for piece, cut, end in zip(pieces, cuts, ends.tolist(), strict=True):
         if cut > begin:
             own = rows[begin:cut] - first
-            # Mostly few rows are left after this, whose times are looked at.
+            # Usually few rows are left, so only their times are compared.
             times = piece.timestamp_ns[own]
             own = own[(times >= start_ns) & (times < end_ns)]
             if len(own):

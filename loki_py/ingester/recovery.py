@@ -6,13 +6,12 @@ are sealed as while serving, and no more of them may wait for their cut.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import field
 
 import numpy as np
 
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.head import runs_of
-from loki_py.ingester.stream_table import Refs, StreamTable
+from loki_py.ingester.stream_table import Refs, StreamTable, grown
 from loki_py.model.batch import EntryBatch
 from loki_py.model.values import dataclass
 from loki_py.wal.records import EntriesRecord, SeriesRecord
@@ -21,20 +20,7 @@ UNCUT_HEADS_MAX = 2
 """A segment with more full heads than this was written with other settings; it is
 sealed in parts."""
 
-
-@dataclass(slots=True)
-class ReplayCounts:
-    """What a replay found.
-
-    Attributes:
-        segments: segments read.
-        entries: entries replayed.
-        orphans: entries whose series record was damaged; they cannot be placed.
-    """
-
-    segments: int = 0
-    entries: int = 0
-    orphans: int = 0
+_UNKNOWN = np.iinfo(np.uint32).max
 
 
 @dataclass(slots=True)
@@ -43,9 +29,11 @@ class Replay:
 
     Attributes:
         generation: the open generation; the caller's `full` may replace it.
-        full: called when the generation is due, with the last segment that is
-            in heads as a whole; returns the next generation. As a rule that is
-            where a segment ends: then what it holds need not be replayed again.
+        full: seals a full generation and returns the next one. It gets the last segment
+            that was replayed completely. Generations normally end with a segment, so
+            that the segment need not be replayed again.
+        entries: entries replayed.
+        orphans: entries that were dropped because their series record was damaged.
     """
 
     generation: Generation
@@ -53,7 +41,8 @@ class Replay:
     head_bytes_max: int
     full: Callable[[Generation, int], Generation]
     now_ns: int
-    counts: ReplayCounts = field(default_factory=ReplayCounts)
+    entries: int = 0
+    orphans: int = 0
 
     def run(
         self, records: Iterable[tuple[int, SeriesRecord | EntriesRecord]]
@@ -66,7 +55,6 @@ class Replay:
                 if self.generation.bytes >= self.head_bytes_max:
                     self.generation = self.full(self.generation, segment)
                 segment, refs = number, {}
-                self.counts.segments += 1
             if isinstance(record, SeriesRecord):
                 self._add_series(record, refs)
             else:
@@ -81,9 +69,7 @@ class Replay:
         known = refs.get(record.tenant, np.zeros(0, np.uint32))
         highest = int(record.ref.max(initial=0))
         if highest >= len(known):
-            grown = np.full(max(highest + 1, 2 * len(known)), _UNKNOWN, np.uint32)
-            grown[: len(known)] = known
-            known = grown
+            known = grown(known, max(highest + 1, 2 * len(known)), _UNKNOWN)
         known[record.ref] = table.refs_of(record.labels, now_ns=self.now_ns)
         refs[record.tenant] = known
 
@@ -101,7 +87,7 @@ class Replay:
             record.metadata_rest,
         )
         is_known = placed != _UNKNOWN
-        self.counts.orphans += int(np.count_nonzero(~is_known))
+        self.orphans += int(np.count_nonzero(~is_known))
         piece = piece.filter(is_known)
         if not len(piece):
             return
@@ -109,7 +95,4 @@ class Replay:
         runs = runs_of(piece.stream, piece.timestamp_ns)
         self.generation.append(record.tenant, piece, runs, table, now_ns=self.now_ns)
         table.appended_ns[runs.ref] = self.now_ns
-        self.counts.entries += len(piece)
-
-
-_UNKNOWN = np.iinfo(np.uint32).max
+        self.entries += len(piece)

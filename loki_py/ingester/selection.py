@@ -5,7 +5,6 @@ from dataclasses import field
 
 import numpy as np
 import numpy.typing as npt
-import pyarrow as pa
 
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.ingester.head import Head
@@ -13,14 +12,13 @@ from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows, order_of
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import StreamRuns, TimeRuns
+from loki_py.model.runs import StreamRuns, TimeRuns, run_starts
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.model.units import BatchUnit, ScanUnit
+from loki_py.model.units import BatchUnit, ScanUnit, no_rows
 from loki_py.model.values import dataclass, replace
 
 EVERYTHING = Columns()
 
-_NO_LINES = pa.nulls(0, pa.large_string())
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max
@@ -36,7 +34,7 @@ class Wanted:
     Attributes:
         streams: their label sets, in the order that units index.
         refs: uint32, their refs.
-        local_of_ref: int32 by ref, position in `streams`, -1 where not wanted.
+        local_of_ref: int32 by ref, position in `streams`, -1 if not wanted.
         start_ns, end_ns: the half-open interval of the scan.
     """
 
@@ -102,7 +100,7 @@ class HeadUnit(ScanUnit):
         needed = columns if self.knows_times else EVERYTHING
         batch = selected_of(self.held, self.wanted, needed)
         if batch is None:
-            return empty_batch(self.wanted.streams)
+            return no_rows(self.wanted.streams, EVERYTHING)
         if not self.knows_times:
             batch, dropped = sort_and_deduplicate(batch)
             stats.duplicates += dropped
@@ -110,7 +108,7 @@ class HeadUnit(ScanUnit):
 
 
 def units_of_head(head: Head, wanted: Wanted, origin: str) -> list[ScanUnit]:
-    """Return the head's units for a scan; none where it has no wanted stream."""
+    """Return the head's units for a scan; none if it has no wanted stream."""
     oldest_ns, newest_ns = head.bounds(wanted.refs)
     present = (newest_ns >= wanted.start_ns) & (oldest_ns < wanted.end_ns)
     present &= newest_ns != NEVER_NS
@@ -139,13 +137,6 @@ def skipped_of_head(head: Head, wanted: Wanted, units: Sequence[ScanUnit]) -> Sk
     )
     matched = len(units[0].runs.stream) if units else 0
     return Skipped(outside_time=outside, other_streams=inside - matched)
-
-
-def empty_batch(streams: Sequence[LabelSet]) -> EntryBatch:
-    """Return a batch without rows."""
-    return EntryBatch(
-        streams, np.zeros(0, np.uint32), np.zeros(0, np.int64), _NO_LINES, {}
-    )
 
 
 def all_of(refs: Refs, table: StreamTable) -> Wanted:
@@ -178,6 +169,6 @@ def _time_runs_of(batch: EntryBatch) -> TimeRuns:
     stream, times = batch.stream, batch.timestamp_ns
     order = order_of(stream)
     stream = stream[order]
-    first = np.flatnonzero(np.diff(stream, prepend=stream[0] + 1))
+    first = run_starts(stream)
     last = np.append(first[1:], len(stream))
     return TimeRuns(batch.streams, stream[first], first, last, times[order])

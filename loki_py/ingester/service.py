@@ -21,7 +21,7 @@ import numpy.typing as npt
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded
-from loki_py.ingester.admission import Admission, AdmissionRules, admit
+from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.block_units import units_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
@@ -88,7 +88,7 @@ class Ingester:
     """One ingester; implements `model.components.IngesterClient` in its process.
 
     Args:
-        disk: what makes WAL bytes durable; tests give one that fails.
+        disk: the WAL's system calls; tests pass ones that fail.
         patterns: counts the patterns of stored lines; None if they are turned off.
     """
 
@@ -113,7 +113,9 @@ class Ingester:
         self._tails = Tails()
         self._blocks = BlockStore(settings.block_folder)
         self._cells = CellBook()
-        self._wal = _wal_of(settings, disk)
+        sync = config.wal.sync, config.wal.sync_interval_ns
+        wal = LogSettings(settings.instance_id, *sync)
+        self._wal = Log(settings.wal_folder, wal, disk=disk)
         self._cutter = Cutter(
             self._state,
             self._wal,
@@ -139,8 +141,7 @@ class Ingester:
         self._ticks: asyncio.Task[None] | None = None
         self._serving = False
         self.flush_on_stop = config.flush_on_shutdown
-        self.streams_share = 1.0
-        """The part of all streams that is ours where there are more ingesters."""
+        self.streams_share = 1.0  # of all streams; less if there are other ingesters
 
     @property
     def flushes_by_default(self) -> bool:
@@ -156,7 +157,7 @@ class Ingester:
         self._listeners.append(listener)
 
     def reason_not_ready(self) -> str | None:
-        """Return why pushes would be refused, None where they are taken."""
+        """Return why pushes would be refused, None if they are taken."""
         if not self._serving:
             return "ingester is replaying its WAL or stopping"
         return None
@@ -164,7 +165,7 @@ class Ingester:
     async def start(self) -> None:
         """Open what is on disk, replay the WAL, then serve.
 
-        Raises: OSError, UnknownVersion where the disk cannot be used.
+        Raises: OSError, UnknownVersion if the disk cannot be used.
         """
         started_ns = self._clock.monotonic_ns()
         segment_max = await asyncio.to_thread(self._recover)
@@ -225,7 +226,7 @@ class Ingester:
             refs = await self._store(tenant, table, admission.accepted, now_ns=now_ns)
             if is_news:
                 self._tails.publish(tenant, table, admission.accepted, refs)
-        return _answer_of(admission)
+        return PushAnswer(admission.rejected, tuple(admission.discards))
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what is held for a scan; see `IngesterClient.select`."""
@@ -303,7 +304,7 @@ class Ingester:
         """Append to WAL and head in one step, wait for the disk; return the refs.
 
         Both happen before the first await, so that a generation holds exactly
-        what its WAL segments hold. Where the disk fails, the entries stay in
+        what its WAL segments hold. If the disk fails, the entries stay in
         memory unacknowledged; a retry of the client makes duplicates of them,
         which are dropped.
         """
@@ -408,31 +409,19 @@ class Ingester:
         )
         for tenant in self._state.tables:
             self._state.appended_ns.setdefault(tenant, self._clock.now_ns())
-        self._metrics.wal_recovered_entries.inc(replayed.counts.entries)
+        self._metrics.wal_recovered_entries.inc(replayed.entries)
         self._metrics.wal_corruptions.labels("record").inc(stats.quarantined)
-        self._metrics.wal_corruptions.labels("orphan").inc(replayed.counts.orphans)
+        self._metrics.wal_corruptions.labels("orphan").inc(replayed.orphans)
         if stats.records or stats.quarantined:
             log.info(
                 "WAL replayed",
                 segments=stats.segments,
-                entries=replayed.counts.entries,
+                entries=replayed.entries,
                 torn_bytes=stats.torn_bytes,
                 quarantined=stats.quarantined,
                 quarantined_bytes=stats.quarantined_bytes,
             )
         return segment_max
-
-
-def _wal_of(settings: IngesterSettings, disk: Disk | None) -> Log:
-    wal = settings.config.wal
-    bounds = LogSettings(
-        settings.instance_id, sync=wal.sync, sync_interval_ns=wal.sync_interval_ns
-    )
-    return Log(settings.wal_folder, bounds, disk=disk)
-
-
-def _answer_of(admission: Admission) -> PushAnswer:
-    return PushAnswer(admission.rejected, tuple(admission.discards))
 
 
 def select(

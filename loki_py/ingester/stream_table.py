@@ -5,7 +5,7 @@ nothing refers to them. Pure: callers supply the clock.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import cast
+from typing import Any, cast
 
 import numpy as np
 import numpy.typing as npt
@@ -22,6 +22,13 @@ NEVER_NS = np.iinfo(np.int64).min
 _FIRST_CAPACITY = 64
 
 Refs = npt.NDArray[np.uint32]
+
+
+def grown(column: npt.NDArray[Any], size: int, fill: int = 0) -> npt.NDArray[Any]:
+    """Return a longer copy of the column, with `fill` in the new rows."""
+    longer = np.full(size, fill, column.dtype) if fill else np.zeros(size, column.dtype)
+    longer[: len(column)] = column
+    return longer
 
 
 class StreamTable:
@@ -62,17 +69,9 @@ class StreamTable:
         """One more than the largest ref ever given."""
         return len(self.labels)
 
-    def find(self, labels: LabelSet) -> int | None:
-        """Return the stream's ref, or None where it is not held."""
-        return self._refs.get(labels.text)
-
     def find_all(self, texts: Iterable[str]) -> list[int | None]:
         """Return the refs of streams by canonical text; None for those not held."""
         return list(map(self._refs.get, texts))
-
-    def add(self, labels: LabelSet, *, now_ns: int) -> int:
-        """Return the ref of a stream that was not held before."""
-        return self.add_all([labels], now_ns=now_ns)[0]
 
     def add_all(self, labels: Sequence[LabelSet], *, now_ns: int) -> list[int]:
         """Return the refs of streams that were not held before, each given once."""
@@ -83,7 +82,9 @@ class StreamTable:
             self.labels[ref] = each
         self.labels += labels[len(reused) :]
         while len(self.labels) > len(self.newest_ns):
-            self._grow()
+            for name, column in vars(self).items():
+                if isinstance(column, np.ndarray):
+                    setattr(self, name, grown(column, 2 * len(column)))
         held = len(self._refs)
         self._refs.update(zip([each.text for each in labels], refs, strict=True))
         assert len(self._refs) == held + len(refs), "a stream was held already"
@@ -130,8 +131,6 @@ class StreamTable:
 
     def active_count(self, *, appended_since_ns: int) -> int:
         """Return how many streams were appended to since then."""
-        if len(self._refs) == 0:
-            return 0
         active = self.appended_ns[: self.capacity] >= appended_since_ns
         if self._free:
             active[self._free] = False
@@ -149,7 +148,7 @@ class StreamTable:
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
         """Return the label sets of held refs, in order.
 
-        Of many, those asked for last are kept, with the columns that queries made.
+        The last long list is cached, with the label columns that queries made of it.
         """
         labels = cast("list[LabelSet]", self.labels)
         if len(refs) < LISTED_MIN:
@@ -166,10 +165,3 @@ class StreamTable:
         """Widen the streams' time bounds; refs may repeat."""
         np.minimum.at(self.oldest_ns, refs, oldest_ns)
         np.maximum.at(self.newest_ns, refs, newest_ns)
-
-    def _grow(self) -> None:
-        for name, value in self.__dict__.items():
-            if isinstance(value, np.ndarray):
-                grown = np.zeros(2 * len(value), value.dtype)
-                grown[: len(value)] = value
-                setattr(self, name, grown)

@@ -1,17 +1,17 @@
-"""Runs: when each stream of some entries has any, and where its rows lie."""
+"""Runs: the time range and the rows that each stream has among some entries."""
 
 from collections.abc import Sequence
 
 import numpy as np
 
-from loki_py.model.batch import StreamIndex, Timestamps
+from loki_py.model.batch import Rows, StreamIndex, Timestamps
 from loki_py.model.labels import LabelSet
 from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class StreamRuns:
-    """When each stream of a unit has entries; four columns of equal length.
+    """When each stream of a unit has entries; three columns of equal length.
 
     A stream may stand in several runs. Bounds are exact or wider, both ends
     included; every row of the unit lies in a run of its stream.
@@ -27,14 +27,14 @@ class StreamRuns:
 
     @classmethod
     def of(cls, stream: StreamIndex, timestamp_ns: Timestamps) -> "StreamRuns":
-        """Return the exact runs of rows, fastest where rows of a stream adjoin."""
+        """Return the exact runs of rows, fastest if rows of a stream adjoin."""
         if len(stream) == 0:
             return cls(stream, timestamp_ns, timestamp_ns)
-        starts = _run_starts(stream)
+        starts = run_starts(stream)
         if len(starts) * 8 > len(stream):
             order = np.argsort(stream, kind="stable")
             stream, timestamp_ns = stream[order], timestamp_ns[order]
-            starts = _run_starts(stream)
+            starts = run_starts(stream)
         return cls(
             stream[starts],
             np.minimum.reduceat(timestamp_ns, starts),
@@ -42,8 +42,12 @@ class StreamRuns:
         )
 
 
-def _run_starts(stream: StreamIndex) -> "np.typing.NDArray[np.intp]":
-    return np.flatnonzero(np.concatenate(([True], stream[1:] != stream[:-1])))
+def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:
+    """Return the first row of each run of equal neighbours."""
+    is_start = np.empty(len(keys), np.bool_)
+    is_start[:1] = True
+    np.not_equal(keys[1:], keys[:-1], out=is_start[1:])
+    return is_start.nonzero()[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +63,6 @@ class TimeRuns:
 
     streams: Sequence[LabelSet]
     stream: StreamIndex
-    first: "np.typing.NDArray[np.int64]"
-    last: "np.typing.NDArray[np.int64]"
+    first: Rows
+    last: Rows
     timestamp_ns: Timestamps

@@ -1,4 +1,4 @@
-"""The write-ahead log of one ingester: one thread, one fsync for all who wait.
+"""The write-ahead log of one ingester: one thread, one fsync per group of appends.
 
 Owns the segment files of one folder and one writer thread. The event loop
 appends; the thread takes everything queued, writes it, syncs once, and tells
@@ -45,7 +45,24 @@ Sync = Literal["always", "interval", "never"]
 
 RETRY_NS_MIN = 50_000_000
 RETRY_NS_MAX = 5_000_000_000
-"""After a failure the disk is left alone for that long; doubled up to the maximum."""
+"""The back-off after a disk failure; it doubles from the minimum to the maximum."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogSettings:
+    """How a log writes.
+
+    Attributes:
+        ingester: goes into every segment's header, for people.
+        sync: when written bytes are synced: `always` before an append returns,
+            `interval` at least every `sync_interval_ns`, `never` not by us.
+        queue_bytes_max: `check` refuses while this much waits for the disk.
+    """
+
+    ingester: str
+    sync: Sync = "always"
+    sync_interval_ns: int = 100_000_000
+    queue_bytes_max: int = 64 << 20
 
 
 @dataclass(slots=True)
@@ -64,17 +81,15 @@ class SegmentWriter:
 
     Attributes:
         stats: counters; the caller counts records, this class the rest.
-        unavailable: why the disk is left alone, "" while all is well.
-        retry_at_ns: until when, on the monotonic clock.
+        unavailable: why the last write failed; "" if it succeeded.
+        retry_at_ns: the end of the back-off, on the monotonic clock.
     """
 
     def __init__(
         self,
         folder: Path,
         disk: Disk,
-        *,
-        sync: Sync,
-        sync_interval_ns: int,
+        settings: LogSettings,
         monotonic_ns: Callable[[], int],
     ) -> None:
         self.stats = LogStats()
@@ -82,8 +97,8 @@ class SegmentWriter:
         self.retry_at_ns = 0
         self._folder = folder
         self._disk = disk
-        self._sync = sync
-        self._sync_interval_ns = sync_interval_ns
+        self._sync = settings.sync
+        self._sync_interval_ns = settings.sync_interval_ns
         self._monotonic_ns = monotonic_ns
         self._file: SegmentFile | None = None
         self._retry_ns = 0
@@ -92,15 +107,15 @@ class SegmentWriter:
 
     @property
     def number(self) -> int:
-        """The number of the open segment, 0 where none is open."""
+        """The number of the open segment, 0 if none is open."""
         return 0 if self._file is None else self._file.number
 
     def is_resting(self) -> bool:
-        """Tell whether the disk failed so shortly ago that it is left alone."""
+        """Return whether we are still backing off after a disk failure."""
         return bool(self.unavailable) and self._monotonic_ns() < self.retry_at_ns
 
     def write(self, header: SegmentHeader, buffers: Sequence[Buffer]) -> int:
-        """Append to the header's segment, opened where it is not; sync if told to.
+        """Append to the header's segment, opening it if needed; sync if configured.
 
         Returns the segment's length now.
 
@@ -126,7 +141,7 @@ class SegmentWriter:
         return self._file.bytes
 
     def seconds_to_sync(self) -> float | None:
-        """Return how long the next sync may wait; None where none is due."""
+        """Return how long the next sync may wait; None if none is due."""
         if not self._unsynced:
             return None
         due_ns = self._synced_ns + self._sync_interval_ns
@@ -171,23 +186,6 @@ class SegmentWriter:
         return DurabilityFailed(self.unavailable)
 
 
-@dataclass(frozen=True, slots=True)
-class LogSettings:
-    """How a log writes.
-
-    Attributes:
-        ingester: goes into every segment's header, for people.
-        sync: when written bytes are synced: `always` before an append returns,
-            `interval` at least every `sync_interval_ns`, `never` not by us.
-        queue_bytes_max: `check` refuses while this much waits for the disk.
-    """
-
-    ingester: str
-    sync: Sync = "always"
-    sync_interval_ns: int = 100_000_000
-    queue_bytes_max: int = 64 << 20
-
-
 class _Append(NamedTuple):
     header: SegmentHeader
     buffers: list[Buffer]
@@ -213,14 +211,8 @@ class Log:
     ) -> None:
         self._folder = folder
         self._settings = settings
-        # The writer thread's own, but for its plain attributes:
-        self._writer = SegmentWriter(
-            folder,
-            disk or Disk(),
-            sync=settings.sync,
-            sync_interval_ns=settings.sync_interval_ns,
-            monotonic_ns=monotonic_ns,
-        )
+        # Only the writer thread changes these; others may read plain attributes.
+        self._writer = SegmentWriter(folder, disk or Disk(), settings, monotonic_ns)
         self._in_hand: list[_Append] = []
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -241,7 +233,7 @@ class Log:
         Args:
             segment_min: the first segment's number is at least this.
 
-        Raises: OSError where the folder cannot be made or read.
+        Raises: OSError if the folder cannot be made or read.
         """
         make_folder(self._folder)
         self._loop = asyncio.get_running_loop()
@@ -302,12 +294,12 @@ class Log:
     ) -> "asyncio.Future[None]":
         """Return an awaitable that is done once the records are on disk.
 
-        Awaiting it raises DurabilityFailed where they may not be; `segment` of
+        Awaiting it raises DurabilityFailed if they may not be; `segment` of
         the log has then moved on, and refs given out for the old one are void.
 
         Args:
             records: written next to each other, in order.
-            segment: `Log.segment` when the records' refs were chosen. Where the
+            segment: `Log.segment` when the records' refs were chosen. If the
                 log has moved on since, the append fails.
         """
         assert self._loop is not None
@@ -379,7 +371,7 @@ class Log:
             while self._step():
                 pass
         finally:
-            # Reached by `stop`, or by a mistake of ours: nobody waits forever.
+            # Reached by `stop`, or after a bug: no append may wait forever.
             with self._changed:
                 self._stopping = True
                 waiting = [*self._in_hand, *self._queue]
@@ -405,7 +397,7 @@ class Log:
         return bool(group) or not stopping
 
     def _commit(self, items: list[_Append]) -> None:
-        """Write the items, which are of one segment; tell who waits for them."""
+        """Write the items, which belong to one segment, and settle their futures."""
         header = items[0].header
         buffers = [buffer for item in items for buffer in item.buffers]
         try:
@@ -444,7 +436,7 @@ class Log:
         self._settle([*items, *doomed], error)
 
     def _is_file_done(self) -> bool:
-        """Tell whether nothing more can come for the open file; under _changed."""
+        """Return whether nothing more can come for the open file; under _changed."""
         number = self._writer.number
         if number in {0, self._header.number}:
             return False
@@ -454,7 +446,7 @@ class Log:
         assert self._loop is not None
         if not items:
             return
-        # A loop that is closed has nobody left who waits.
+        # If the loop is closed, nothing waits for these futures any more.
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(_settle_all, items, error)
 

@@ -14,7 +14,7 @@ The columns of a series record are `ref` u32 and `labels` large_string, the cano
 text. Old ones, which are only read, have texts: name, value, name, value, … in label
 order. The columns of the entries are `ref` u32, `timestamp` i64 (ns), `line`
 large_string, one large_string `md:<name>` per name of the header, and
-`metadata_rest` map<large_string, large_string> where flag 1 is set.
+`metadata_rest` map<large_string, large_string> if flag 1 is set.
 
 A ref stands for a stream of the tenant within one segment: a series record
 comes before the first entry with its ref, in the same segment, so that every
@@ -116,7 +116,7 @@ def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> Record:
 def decode_series(payload: Buffer) -> SeriesRecord:
     """Return what `encode_series` was given.
 
-    Raises: CorruptData where the payload is not of the format.
+    Raises: CorruptData if the payload is not of the format.
     """
     buf = Decbuf(payload)
     tenant = buf.text(buf.u32le())
@@ -132,7 +132,7 @@ def decode_series(payload: Buffer) -> SeriesRecord:
 def decode_old_series(payload: Buffer) -> SeriesRecord:
     """Return the series of a record as earlier versions wrote it.
 
-    Raises: CorruptData where the payload is not of the format.
+    Raises: CorruptData if the payload is not of the format.
     """
     buf = Decbuf(payload)
     tenant_bytes, count = buf.u32le(), buf.u32le()
@@ -161,7 +161,7 @@ def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
     Args:
         refs: u32[n], the ref of each row's stream.
 
-    Raises: BodyTooLarge where the record would exceed RECORD_BYTES_MAX.
+    Raises: BodyTooLarge if the record would exceed RECORD_BYTES_MAX.
     """
     assert len(refs) == len(batch)
     assert batch.line is not None
@@ -185,7 +185,7 @@ def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
 def decode_entries(payload: Buffer) -> EntriesRecord:
     """Return the rows of a record; columns share the payload's memory.
 
-    Raises: CorruptData where the payload is not of the format.
+    Raises: CorruptData if the payload is not of the format.
     """
     buf = Decbuf(payload)
     tenant_bytes, names_count, flags = buf.u32le(), buf.u32le(), buf.u32le()

@@ -38,7 +38,7 @@ class ReplayStats:
         bytes: length of the segments read.
         torn_bytes: at the ends of segments, from writes that were cut off and
             never acknowledged.
-        quarantined: spans that were a record once, or are none we can read.
+        quarantined: spans of bytes that are damaged or cannot be decoded.
         quarantined_bytes: their length.
         reasons: what is wrong with the first REASONS_MAX of them, with file
             and byte.

@@ -16,7 +16,7 @@ Pure: bytes in, bytes out. Files, fsync and rotation are the job of `wal.log`.
 
 Invariants:
 - A record is never split across two segments.
-- Only the last record of a segment may be torn, and only where it was never
+- Only the last record of a segment may be torn, and only if it was never
   acknowledged.
 - One changed bit costs one entries record at most.
 """

@@ -2,7 +2,7 @@
 
 from fakes.entry_batches import batch_of, rows_of
 
-from loki_py.distributor.reshape import with_plain_names
+from loki_py.distributor.preparation import with_plain_names
 
 A = {"app": "a"}
 

@@ -1,5 +1,6 @@
 """Who has not pushed for long leaves nothing behind."""
 
+from fakes.ingesters import batch_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits
@@ -13,14 +14,9 @@ def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
     counted = metrics.DistributorMetrics(registry)
 
     for tenant in ("a", "b", "a", "c", "a"):
-        counted.mutated(tenant, {"line_too_long": 1})
+        counted.truncated(tenant, 1)
         counted.received(
-            tenant,
-            retention_ns=0,
-            push_format="json",
-            lines=1,
-            line_bytes=5,
-            metadata_bytes=2,
+            metrics.Sender(tenant, "json", 0), batch_of([({"a": "b"}, 1, "lines")])
         )
 
     found = {

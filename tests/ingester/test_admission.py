@@ -83,7 +83,7 @@ def test_stream_over_the_limit_is_refused_alone():
 def test_idle_streams_do_not_count_as_active():
     """A stream without appends for the idle time makes room for another."""
     table = StreamTable()
-    table.add(A, now_ns=NOW - 7200 * SECOND)
+    table.add_all([A], now_ns=NOW - 7200 * SECOND)
 
     result = push(table, batch_of((0, 0, "x"), streams=(B,)), streams_max=1)
 
@@ -169,31 +169,31 @@ def test_table_grows_without_losing_streams(size):
     table = StreamTable()
     labels = [LabelSet.of({"n": str(i)}) for i in range(size)]
 
-    refs = [table.add(item, now_ns=NOW) for item in labels]
+    refs = [table.add_all([item], now_ns=NOW)[0] for item in labels]
 
-    assert [table.find(item) for item in labels] == refs
+    assert [table.find_all([item.text])[0] for item in labels] == refs
     assert table.active_count(appended_since_ns=NOW) == size
 
 
 def test_refs_of_removed_streams_are_used_again():
     """A stream that nothing holds is forgotten after its idle time."""
     table = StreamTable()
-    table.add(A, now_ns=NOW - 100)
-    table.add(B, now_ns=NOW)
+    table.add_all([A], now_ns=NOW - 100)
+    table.add_all([B], now_ns=NOW)
 
     assert table.remove_unused(appended_before_ns=NOW - 50) == 1
-    assert table.find(A) is None
-    assert table.add(A, now_ns=NOW) == 0
+    assert table.find_all([A.text])[0] is None
+    assert table.add_all([A], now_ns=NOW)[0] == 0
 
 
 def test_held_streams_are_never_removed():
     """A stream with entries in a head or block file stays, however idle."""
     table = StreamTable()
-    ref = table.add(A, now_ns=NOW - 100)
+    ref = table.add_all([A], now_ns=NOW - 100)[0]
     table.holders[ref] = 1
 
     assert table.remove_unused(appended_before_ns=NOW) == 0
-    assert table.find(A) == ref
+    assert table.find_all([A.text])[0] == ref
 
 
 def test_label_set_that_stands_twice_is_one_stream():
@@ -237,3 +237,21 @@ def test_refused_stream_moves_no_window_of_another():
     )
 
     assert result.accepted.line.to_pylist() == ["old"]
+
+
+def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
+    """No stream is left whose rate could be checked."""
+    table = StreamTable()
+    push(table, batch_of((0, 0, "x"), streams=(A,)))
+
+    over = batch_of((0, 0, "y"), (0, -9, "z"), streams=(B,))
+    result = push(table, over, streams_max=1, window_ns=SECOND)
+
+    assert result.accepted is None
+    assert isinstance(result.rejected[0], LimitExceeded)
+
+
+def test_push_of_only_empty_lines_is_accepted():
+    result = push(StreamTable(), batch_of((0, 0, "")))
+
+    assert result.accepted.line.to_pylist() == [""]

@@ -20,7 +20,7 @@ from loki_py.model.labels import LabelSet
 def head_of(*lines_of_pushes):
     """Return a head after these pushes, each a list of lines, a second apart."""
     table, head = StreamTable(), Head()
-    table.add(LabelSet((("app", "a"),)), now_ns=0)
+    table.add_all([LabelSet((("app", "a"),))], now_ns=0)
     for second, lines in enumerate(lines_of_pushes):
         refs = np.zeros(len(lines), np.uint32)
         times = second * 10**9 + np.arange(len(lines))

@@ -6,7 +6,7 @@ import pytest
 from fakes.disks import FakeDisk
 
 from loki_py.errors import DurabilityFailed
-from loki_py.wal.log import RETRY_NS_MAX, SegmentWriter
+from loki_py.wal.log import RETRY_NS_MAX, LogSettings, SegmentWriter
 from loki_py.wal.segment import SegmentHeader
 from loki_py.wal.segment_file import segment_path
 
@@ -21,8 +21,7 @@ class WriterBench:
         self.writer = SegmentWriter(
             folder,
             self.disk.calls,
-            sync=sync,
-            sync_interval_ns=INTERVAL_NS,
+            LogSettings("", sync, INTERVAL_NS),
             monotonic_ns=lambda: self.now_ns,
         )
 
