@@ -29,9 +29,7 @@ from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.patterns.querier import PatternQuerier
 from loki_py.querier.detected_fields import Field
 from loki_py.querier.index_service import FieldsRequest, VolumeRequest
-from loki_py.querier.requests import MetadataRequest
-from loki_py.querier.selectors import matcher_groups
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import MetadataRequest, QueryCost, matcher_groups
 
 FIELDS_DEFAULT = 1_000
 _FINGERPRINT_MAX = (1 << 64) - 1

@@ -1,9 +1,8 @@
-"""Large bodies are decoded in a process of their own: nobody else waits for them.
+"""Decode large bodies in a separate process, so that other requests do not wait.
 
-What turns a body into columns holds the interpreter's lock for as long as it takes,
-up to a second for 100 MB, on whatever thread. So a body of more than SMALL_BYTES_MAX
-goes to `app/body_process.py`, which starts with the first one and ends when there was
-none for a while. It decodes one at a time, for one tenant after the other.
+Decoding holds the GIL, up to a second for 100 MB, so a thread would not help. A body of
+more than SMALL_BYTES_MAX goes to `app/body_process.py`, which starts on demand and ends
+when it is idle. It decodes one body at a time, and tenants take turns.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ class Decoder(Protocol):
 
 
 class LargeBodies:
-    """Decodes bodies here or, where they are large, in the other process."""
+    """Decodes bodies here or, if they are large, in the other process."""
 
     def __init__(self) -> None:
         self._threads = TenantThreads(1, each_max=1, name="large-bodies")
@@ -58,7 +57,7 @@ class LargeBodies:
     ) -> DecodedPush:
         """Return what the decoder makes of a body.
 
-        Raises: what the decoder raises; Overloaded where the process was lost.
+        Raises: what the decoder raises; Overloaded if the process was lost.
         """
         if len(body) <= SMALL_BYTES_MAX:
             least = min(decoded_bytes_max, SMALL_BYTES_MAX)
@@ -128,14 +127,14 @@ def read_parts(pipe: IO[bytes]) -> list[memoryview]:
 
 
 def write_object(pipe: IO[bytes], value: object) -> None:
-    """Write an object; its columns go as they lie in memory."""
+    """Write an object without copying its columns."""
     columns: list[pickle.PickleBuffer] = []
     data = pickle.dumps(value, protocol=5, buffer_callback=columns.append)
     write(pipe, data, *(column.raw() for column in columns))
 
 
 def read(pipe: IO[bytes]) -> object:
-    """Return the object that was written, its columns where they were read to.
+    """Return the object that was written, without copying its columns.
 
     Raises: EOFError.
     """
@@ -150,7 +149,7 @@ def _write_all(pipe: IO[bytes], part: bytes | memoryview) -> None:
 
 
 def _read_all(pipe: IO[bytes], size: int) -> memoryview:
-    # Nothing is cleared first, which would hold the lock.
+    # Not zeroed, because that would hold the GIL.
     found = np.empty(size, np.uint8).data
     left = found
     while left:

@@ -17,7 +17,7 @@ _SAMPLE_VALUES = 512
 _TEXT = pa.large_string()
 
 FEW_POINTS = 500
-"""So few points are encoded one by one: that takes less time than calling Arrow."""
+"""Up to this many points are encoded one by one, which is faster than calling Arrow."""
 
 
 def texts_of(values: Floats) -> list[str]:

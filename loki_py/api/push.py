@@ -17,6 +17,7 @@ from loki_py.api.bodies import BytesInFlight, Holding, read_body
 from loki_py.api.context import REFUSED, ApiContext
 from loki_py.api.errors import Failure, failure_of
 from loki_py.api.large_bodies import Decoder, LargeBodies
+from loki_py.distributor.metrics import FORMAT
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded
 from loki_py.model.values import dataclass
@@ -28,7 +29,6 @@ PUSH_ROUTES = {
     "/api/prom/push": "api_prom_push",
 }
 LEGACY_PATH = "/api/prom/push"
-LOKI_FORMAT = "loki"
 
 REFUSED_BYTES_PER_S = 16 << 20
 """How fast a connection may send bodies that are refused unread."""
@@ -262,5 +262,5 @@ def loki_route(
     def how(_tenant: str, path: str) -> Mapping[str, Any]:
         return {"legacy": path == LEGACY_PATH}
 
-    acceptor = Acceptor(PushDecoder(), distributor, context, caps, LOKI_FORMAT, how)
+    acceptor = Acceptor(PushDecoder(), distributor, context, caps, FORMAT, how)
     return PushRoute(acceptor, _DIALECT)

@@ -3,7 +3,7 @@
 from typing import Any
 
 from loki_py.model.scan import ReadStats, Skipped
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import QueryCost
 
 _CACHES = (
     "chunk",
@@ -45,11 +45,42 @@ _DATAOBJ_FIELDS = (
 )
 
 
+_SKIPPED = {
+    "chunks": {
+        "outsideTime": ("outside_time", "Outside the time range."),
+        "otherStreams": ("other_streams", "Of streams that are not selected."),
+        "heldLocally": ("held_locally", "In packs that an ingester still has."),
+        "otherReplicas": ("other_replicas", "Another replica has the same entries."),
+    },
+    "units": {
+        "read": ("units_read", "Units that were read."),
+        "timesOnly": ("units_timed", "Answered from timestamps; no line was read."),
+        "repeated": ("units_repeated", "Not read: other units had all their entries."),
+        "limitReached": ("units_unneeded", "Not read: the limit was reached before."),
+    },
+    "blocks": {
+        "searched": ("blocks_searched", "Searched as a whole, not line by line."),
+        "withoutText": ("blocks_without", "Searched blocks that lack the text."),
+    },
+    "rowGroups": {
+        "withoutText": ("groups_without", "Not read: their filters lack the text."),
+    },
+    "lines": {
+        "withoutText": ("rows_without", "In these row groups, of matching streams."),
+        "summedUp": ("rows_summed", "Not read: the tallies of packs counted them."),
+    },
+}
+"""Each key's attribute (of `Skipped` for chunks, else of `ReadStats`) and meaning."""
+
+_NO_CACHES = {name: dict.fromkeys(_CACHE_FIELDS, 0) for name in _CACHES}
+_NO_DATAOBJ = dict.fromkeys(_DATAOBJ_FIELDS, 0)
+
+
 def stats_of(cost: QueryCost) -> dict[str, Any]:
     """Return the whole object, every key present, for Loki's clients.
 
-    Heads are told under `ingester`, blocks and packs under `querier`. Beside what
-    Loki tells, `skipped` says what was not read, and why.
+    Heads are counted under `ingester`, blocks and packs under `querier`. `skipped` is
+    our addition: what was not read, and why.
     """
     read = cost.read
     has_metadata = read.metadata_bytes > 0
@@ -80,7 +111,7 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
                 headChunkLines=read.head_rows,
             ),
         },
-        "cache": {name: dict.fromkeys(_CACHE_FIELDS, 0) for name in _CACHES},
+        "cache": _NO_CACHES,
         "index": {
             "totalChunks": read.chunks_matched,
             "postFilterChunks": read.chunks_read,
@@ -96,27 +127,11 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
 
 def _skipped_of(skipped: Skipped, read: ReadStats) -> dict[str, dict[str, int]]:
     return {
-        "chunks": {
-            "outsideTime": skipped.outside_time,
-            "otherStreams": skipped.other_streams,
-            "heldLocally": skipped.held_locally,
-            "otherReplicas": skipped.other_replicas,
-        },
-        "units": {
-            "read": read.units_read,
-            "timesOnly": read.units_timed,
-            "repeated": read.units_repeated,
-            "limitReached": read.units_unneeded,
-        },
-        "blocks": {
-            "searched": read.blocks_searched,
-            "withoutText": read.blocks_without,
-        },
-        "rowGroups": {"withoutText": read.groups_without},
-        "lines": {
-            "withoutText": read.rows_without,
-            "summedUp": read.rows_summed,
-        },
+        kind: {
+            key: getattr(skipped if kind == "chunks" else read, name)
+            for key, (name, _) in keys.items()
+        }
+        for kind, keys in _SKIPPED.items()
     }
 
 
@@ -172,35 +187,8 @@ def _store_of(
         "chunkRefsFetchTime": 0,
         "congestionControlLatency": 0,
         "pipelineWrapperFilteredLines": 0,
-        "dataobj": dict.fromkeys(_DATAOBJ_FIELDS, 0),
+        "dataobj": _NO_DATAOBJ,
     }
-
-
-_SKIPPED = {
-    "chunks": {
-        "outsideTime": "Of another time.",
-        "otherStreams": "Of streams that the selector does not select.",
-        "heldLocally": "Of packs whose entries an ingester has at hand.",
-        "otherReplicas": "Of replicas, because another has the same entries.",
-    },
-    "units": {
-        "read": "Units that were read.",
-        "timesOnly": "Units answered from times alone: no line was read.",
-        "repeated": "Not read: all their entries were read elsewhere.",
-        "limitReached": "Not read: those before had as many lines as asked for.",
-    },
-    "blocks": {
-        "searched": "Blocks searched as a whole before any line was looked at.",
-        "withoutText": "Those of them in which no line has what is sought.",
-    },
-    "rowGroups": {
-        "withoutText": "Of packs: not read, as their filters lack what is sought.",
-    },
-    "lines": {
-        "withoutText": "In these row groups, of matching streams.",
-        "summedUp": "Of packs whose sums by span of time answered for them.",
-    },
-}
 
 
 def _object_of(properties: dict[str, Any], **more: Any) -> dict[str, Any]:
@@ -212,12 +200,12 @@ _SKIPPED_SCHEMA = _object_of(
         kind: _object_of(
             {
                 reason: {"type": "integer", "minimum": 0, "description": text}
-                for reason, text in reasons.items()
+                for reason, (_, text) in reasons.items()
             }
         )
         for kind, reasons in _SKIPPED.items()
     },
-    description="What was not read, and why; beside what Loki tells.",
+    description="What was not read, and why; Loki has no such key.",
 )
 _ANSWER_SCHEMA = _object_of(
     {

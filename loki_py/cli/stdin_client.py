@@ -23,7 +23,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import ReadStats
 from loki_py.model.units import BatchUnit
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import QueryCost
 
 STREAM = LabelSet.of({"source": "logcli"})
 SERIES_MAX = 1024

@@ -30,7 +30,7 @@ KEY_DELETED_THROUGH = b"loki_py.deleted_through_ns"
 
 ZSTD_LEVEL = 3
 DICTIONARY_BYTES_MAX = 256 << 20
-"""Labels and packs are always dictionaries: beyond, Parquet would spell them out."""
+"""Large enough that Parquet never falls back from dictionaries to plain encoding."""
 
 _TEXTS = pa.dictionary(pa.int32(), pa.string())
 _TIMESTAMP = pa.timestamp("ns", tz="UTC")
@@ -77,13 +77,7 @@ class PackRef:
 
 @dataclass(frozen=True, slots=True)
 class PackEntry:
-    """One pack and its chunks, as an index file names them.
-
-    Attributes:
-        key: object key of the pack.
-        object_bytes, footer_bytes, sha256: from its PackSummary.
-        chunks: one row per chunk, columns `model.chunk_refs.CHUNK_COLUMNS`.
-    """
+    """The fields of `PackRef`, and the pack's chunks as rows of `CHUNK_COLUMNS`."""
 
     key: str
     object_bytes: int
@@ -97,14 +91,13 @@ class IndexFile:
     """A decoded index file.
 
     Attributes:
-        replaces: keys of the index files that this one stands for.
+        replaces: keys of the index files that this one replaces.
         labels: canonical texts of the streams, distinct, as an Arrow column.
         packs: the packs that chunks lie in.
         chunks: one row per chunk: `series` (u32, position in `labels`), `pack`
             (u32, position in `packs`), and the numbers of
             `model.chunk_refs.CHUNK_COLUMNS`, times in ns.
-        deleted_through_ns: its packs have nothing that was to be deleted by
-            requests made until then.
+        deleted_through_ns: delete requests made up to this time have been applied.
     """
 
     tenant: str

@@ -6,6 +6,7 @@ is proportional to the label pairs of the streams held.
 """
 
 from array import array
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
@@ -22,10 +23,10 @@ SELECTIONS_MAX = 16
 """Answers to `select` that are kept: people ask for the same streams again."""
 
 _VECTOR_VALUES_MIN = 64
-"""Below, a call per value is cheaper than a column of values."""
+"""For fewer values, a call per value is cheaper than a column."""
 
 _VECTOR_STREAMS_MIN = 64
-"""Below, a loop over label pairs is cheaper than columns of them."""
+"""For fewer streams, a loop over label pairs is cheaper than columns of them."""
 
 _REGEXP_CHARS = frozenset("\\.+*?()[]{}^$")
 _NEGATED = frozenset({MatchType.NOT_EQUAL, MatchType.NOT_REGEXP})
@@ -37,7 +38,7 @@ def values_matched(
     """Return bool[len(values)]: whether the matcher matches each value.
 
     Args:
-        values: distinct values, but for places that are not in use.
+        values: distinct, except for unused slots.
         position_of: where each value in use stands in `values`.
     """
     literals = literals_of(matcher)
@@ -106,7 +107,7 @@ class LabelIndex:
 
     def __init__(self) -> None:
         self._labels: dict[int, LabelSet] = {}
-        self._columns: dict[str, _Column] = {}
+        self._columns: defaultdict[str, _Column] = defaultdict(_Column)
         self._held = bytearray()  # by ref, 1 where a stream has it
         self._selected: dict[tuple[Matcher, ...], Refs] = {}
 
@@ -123,10 +124,7 @@ class LabelIndex:
         self._held[ref] = 1
         columns = self._columns
         for name, value in labels.pairs:
-            column = columns.get(name)
-            if column is None:
-                column = columns[name] = _Column()
-            column.add(ref, value)
+            columns[name].add(ref, value)
 
     def add_all(self, refs: Sequence[int], labels: Sequence[LabelSet]) -> None:
         """Make streams findable; many at once cost a fraction of one after another."""
@@ -143,13 +141,10 @@ class LabelIndex:
         np.frombuffer(self._held, np.uint8)[numbers] = 1
         texts = pa.array([each.text for each in labels], pa.string())
         for name, positions, values in pairs_by_name(texts):
-            column = self._columns.get(name)
-            if column is None:
-                column = self._columns[name] = _Column()
-            column.add_all(numbers[positions], values)
+            self._columns[name].add_all(numbers[positions], values)
 
     def remove(self, ref: int) -> None:
-        """Forget the stream; KeyError where `ref` is unknown."""
+        """Forget the stream; KeyError if `ref` is unknown."""
         for name, value in self._labels.pop(ref).pairs:
             column = self._columns[name]
             column.remove(ref, value)
@@ -302,7 +297,7 @@ class _Column:
         if self._gone:
             self._drop_gone()
         if self._settled is None:
-            # Copies: an array that lends its bytes cannot grow.
+            # Copies: an array cannot grow while numpy has a view of it.
             self._settled = (
                 np.array(self._refs, dtype=np.uint32),
                 np.array(self._codes, dtype=np.uint32),

@@ -26,7 +26,7 @@ SHIFT_MAX = 43
 """The longest: 2.4 hours."""
 
 CELLS_MAX = 4_096
-"""Cells that are told of one selection, unless there are more streams."""
+"""The most cells that describe one selection, unless there are more streams."""
 
 _Ints = npt.NDArray[np.int64]
 _Sums = npt.NDArray[np.uint64]
@@ -38,7 +38,7 @@ class Cells:
 
     Attributes:
         shift: the length of a slice is 2^shift ns.
-        stream: whose, by position.
+        stream: position of the stream.
         slice: i64, the slice's begin divided by its length.
         count: i64, entries.
         total: u64, the sum of the entries' numbers (`digests.keys_in_stream`).
@@ -67,13 +67,8 @@ class Cells:
         assert shift >= self.shift
         if shift == self.shift:
             return self
-        return _summed(
-            shift,
-            self.stream,
-            self.slice >> (shift - self.shift),
-            self.count,
-            self.total,
-        )
+        slices = self.slice >> (shift - self.shift)
+        return _summed(shift, self.stream, slices, self.count, self.total)
 
 
 NO_CELLS = Cells(
@@ -86,19 +81,14 @@ NO_CELLS = Cells(
 
 
 def cells_of(batch: EntryBatch) -> Cells:
-    """Return the cells of a batch, the shortest; it must have all its columns."""
+    """Return the cells with the shortest slices; the batch must have all columns."""
     slices = batch.timestamp_ns >> SHIFT_MIN
-    return _summed(
-        SHIFT_MIN,
-        batch.stream,
-        slices,
-        np.ones(len(batch), np.int64),
-        keys_in_stream(batch),
-    )
+    ones = np.ones(len(batch), np.int64)
+    return _summed(SHIFT_MIN, batch.stream, slices, ones, keys_in_stream(batch))
 
 
 def added(parts: Sequence[Cells]) -> Cells:
-    """Return the cells of all parts together, as long as the longest's."""
+    """Return the sum of all parts, with the longest slices that any of them has."""
     if not parts:
         return NO_CELLS
     shift = max(part.shift for part in parts)
@@ -129,7 +119,7 @@ def at_most(cells: Cells, cells_max: int) -> Cells:
 
 
 def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
-    """Return the shift of the shortest slices of which a span has at most so many."""
+    """Return the smallest shift that cuts the span into at most `slices_max` slices."""
     for shift in range(SHIFT_MIN, SHIFT_MAX):
         if (end_ns >> shift) - (start_ns >> shift) < slices_max:
             return shift
@@ -141,7 +131,7 @@ def _summed(
 ) -> Cells:
     """Return each stream and slice once, in order.
 
-    Neighbours are added before all are sorted, which mostly they are already.
+    Rows are usually in order, so neighbours are added first and sorted only if needed.
     """
     cells = Cells(shift, stream, slices, count, total)
     if not len(slices):

@@ -20,11 +20,7 @@ from loki_py.model.values import dataclass
 
 
 class InstanceLost(Unavailable):
-    """An instance did not answer, or not to the end; others may hold the same.
-
-    Attributes:
-        instance_id: which one.
-    """
+    """An instance did not answer, or broke off; other replicas may have its data."""
 
     def __init__(self, instance_id: str, why: str) -> None:
         super().__init__(f"ingester {instance_id}: {why}")
@@ -36,7 +32,7 @@ class Discard:
     """Entries of a stream that were refused for one reason, as metrics name it.
 
     Attributes:
-        stream: position in the batch's `streams`; -1 where nobody said.
+        stream: position in the batch's `streams`; -1 if unknown.
     """
 
     reason: str
@@ -68,13 +64,11 @@ class Selection:
         packs_covered: keys of packs all of whose entries the units hold, so
             that the reader must not read those packs too.
         chunks_matched: chunks that matched streams and time.
-        missing: what the ingester once held and cannot read any more, in words.
+        missing: warnings about data that the ingester can no longer read.
         streams: the label sets that cells refer to.
-        cells: what the units hold, in sums, to compare replicas by; None where
-            they must be compared by their entries. Takes how many there may be,
-            unless there are more streams. Blocking.
-        cells_counted: whether the cells are known already and few, so that to ask
-            for them on an event loop is cheaper than on a thread.
+        cells: given a limit, returns the cells by which replicas are compared. None if
+            entries must be compared instead. Blocking.
+        cells_counted: whether `cells` is cheap enough to call on the event loop.
         ingesters_count: how many answered.
         skipped: chunks that are held and in no unit.
     """
@@ -96,7 +90,7 @@ class EntrySink(Protocol):
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store the batch; returns once what is accepted is on disk, fsynced.
 
-        Raises: Unavailable where nothing of the batch was accepted.
+        Raises: Unavailable if nothing of the batch was accepted.
         """
         ...
 
@@ -119,7 +113,7 @@ class EntrySource(Protocol):
 
 
 class LabelledSource(EntrySource, Protocol):
-    """An `EntrySource` that tells labels without making label sets of all streams."""
+    """An `EntrySource` that lists labels without making a label set per stream."""
 
     async def labels(
         self,
@@ -144,14 +138,14 @@ class IngesterClient(EntrySink, EntrySource, Protocol):
     async def flush(self) -> None:
         """Write everything held to object storage; returns when it is durable.
 
-        Raises: Unavailable where the object store refuses.
+        Raises: Unavailable if the object store refuses.
         """
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Arrivals:
-    """What came since the last look.
+    """The entries that a tail has received since it last asked.
 
     Attributes:
         batches: entries in the order in which they became durable.
@@ -178,7 +172,7 @@ class Following(Protocol):
     async def arrivals(self) -> Arrivals:
         """Return what came since the last call; wait while that is nothing.
 
-        Raises: Unavailable where entries could be missed from now on.
+        Raises: Unavailable if entries could be missed from now on.
         """
         ...
 
@@ -191,10 +185,10 @@ class EntryFeed(Protocol):
     """One ingester, or all of them, as a tail sees it."""
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        """Return what follows new entries of matching streams.
+        """Subscribe to new entries of matching streams.
 
         Every entry that becomes durable after it has begun comes once, after it
-        is durable, or is counted as dropped where nobody took it in time.
+        is durable, or is counted as dropped if the reader is too slow.
 
         Raises: Unavailable.
         """
@@ -225,7 +219,7 @@ class PatternSource(Protocol):
     ) -> HeldPatterns:
         """Return what it counted of matching streams in [start, end).
 
-        What is not held any more was in the object store before the answer.
+        Counts that have left memory are already in the object store.
 
         Raises: Unavailable.
         """
@@ -240,13 +234,13 @@ class PatternSources(Protocol):
     ) -> Sequence[HeldPatterns]:
         """Return what they hold; replicas count the same lines.
 
-        Raises: Unavailable where more of them are missing than may be.
+        Raises: Unavailable if too many of them do not answer.
         """
         ...
 
 
 class ReadSource(EntrySource, PatternSource, Protocol):
-    """One ingester, as what reads from all of them sees it."""
+    """One ingester, as the reader of all replicas sees it."""
 
 
 class PatternCounter(PatternSource, Protocol):

@@ -1,10 +1,8 @@
-"""A number for each entry, equal for the copies of one entry.
+"""A 64-bit hash of each entry, equal for the copies of one entry.
 
-Replicas are compared by it: 8 bytes and a timestamp instead of a line. The
-number covers stream, time, line and metadata; two entries of one stream and time
-that differ have equal numbers with a chance of 1 in 2^64.
-
-The same entry has the same number in every process whose `KIND` is the same.
+Replicas compare hash and timestamp instead of lines. The hash covers stream, time, line
+and metadata; two different entries collide with a chance of 1 in 2^64. Processes with
+the same `KIND` compute the same hashes.
 """
 
 import numpy as np
@@ -15,7 +13,7 @@ from loki_py.model.batch import EntryBatch, Timestamps
 from loki_py.model.values import dataclass
 
 KIND = f"2-polars-{pl.__version__}"
-"""How numbers are made: the hash function is polars', which may change it."""
+"""Identifies the hash function, which may change with the version of polars."""
 
 _Keys = npt.NDArray[np.uint64]
 _SPREAD = np.uint64(0x9E3779B97F4A7C15)
@@ -24,7 +22,7 @@ _HALF = np.uint64(32)
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """The entries of a unit, by number.
+    """The entries of a unit, by hash.
 
     Attributes:
         keys: u64[n].
@@ -55,32 +53,32 @@ class Digests:
 
 
 def digests_of(batch: EntryBatch) -> Digests:
-    """Return the numbers of the batch's entries; it must have all its columns."""
+    """Return the hashes of the batch's entries; it must have all its columns."""
     return Digests(keys_of(batch), batch.timestamp_ns)
 
 
 def keys_of(batch: EntryBatch) -> _Keys:
-    """Return u64[n]: the number of each entry."""
+    """Return u64[n]: the hash of each entry."""
     if not len(batch):
         return np.zeros(0, np.uint64)
     used = np.unique(batch.stream)
     streams = np.zeros(int(used[-1]) + 1, np.uint64)
     streams[used] = [batch.streams[n].fingerprint for n in used.tolist()]
-    return _numbers_of(batch, streams[batch.stream] * _SPREAD)
+    return _with_content(batch, streams[batch.stream] * _SPREAD)
 
 
 def keys_in_stream(batch: EntryBatch) -> _Keys:
-    """Return u64[n]: a number of each entry that says nothing of its stream.
+    """Return u64[n]: a hash of each entry without its stream.
 
-    The sum of some tells about them what one tells about an entry.
+    The sum of these hashes is a good hash of a set of entries.
     """
     if not len(batch):
         return np.zeros(0, np.uint64)
-    keys = _numbers_of(batch, np.zeros(len(batch), np.uint64))
+    keys = _with_content(batch, np.zeros(len(batch), np.uint64))
     return (keys ^ keys >> _HALF) * _SPREAD
 
 
-def _numbers_of(batch: EntryBatch, keys: _Keys) -> _Keys:
+def _with_content(batch: EntryBatch, keys: _Keys) -> _Keys:
     keys = (keys ^ batch.timestamp_ns.view(np.uint64)) * _SPREAD
     keys ^= _hashes(pl.Series(pl.from_arrow(batch.line)))
     pairs = _pairs_of(batch)
@@ -88,7 +86,7 @@ def _numbers_of(batch: EntryBatch, keys: _Keys) -> _Keys:
 
 
 def _pairs_of(batch: EntryBatch) -> "_Keys | None":
-    """Return u64[n]: a number of each entry's metadata, 0 for none; None for no name.
+    """Return u64[n]: a hash of each entry's metadata, 0 for none; None for no name.
 
     A sum over names and values, so that neither their order counts nor which of
     the names have columns and which are in the map.
@@ -116,7 +114,7 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
 
 
 def _mixed(names: _Keys, values: _Keys) -> _Keys:
-    """Return a number for each pair; sums of different pairs differ."""
+    """Return a hash for each pair; sums of different pairs differ."""
     found = (names * _SPREAD ^ values) * _SPREAD
     found = (found ^ found >> _HALF) * _SPREAD
     mixed: _Keys = found ^ found >> _HALF

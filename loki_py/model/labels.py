@@ -10,18 +10,8 @@ from loki_py.errors import CorruptData
 NAME_PATTERN = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 _PAIR = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\]|\\.)*)"(?:, )?')
 _ESCAPE = re.compile(r"\\(?:x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8}|[abfnrtv\"\\])")
-_SHORT_ESCAPES = {
-    "\a": "\\a",
-    "\b": "\\b",
-    "\f": "\\f",
-    "\n": "\\n",
-    "\r": "\\r",
-    "\t": "\\t",
-    "\v": "\\v",
-    '"': '\\"',
-    "\\": "\\\\",
-}
-_SHORT = {escape[1:]: char for char, escape in _SHORT_ESCAPES.items()}
+_SHORT = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True))
+_SHORT_ESCAPES = {char: f"\\{letter}" for letter, char in _SHORT.items()}
 
 
 def _is_printable(text: str) -> bool:
@@ -92,7 +82,7 @@ class LabelSet:
         return labels
 
     def __getattr__(self, name: str) -> object:
-        """Make what a slot does not have yet."""
+        """Compute an attribute on first use."""
         make = _MAKERS.get(name)
         if make is None:
             raise AttributeError(name)
@@ -101,7 +91,7 @@ class LabelSet:
         return made
 
     def get(self, name: str) -> str:
-        """Return the label's value, "" where the label is missing."""
+        """Return the label's value, "" if the label is missing."""
         return self.as_dict.get(name, "")
 
     def __str__(self) -> str:
@@ -178,7 +168,7 @@ def labels_of_canonical(text: str) -> LabelSet:
 
     Not for what clients write, which may be spaced and ordered freely.
 
-    Raises: CorruptData where no label set prints so.
+    Raises: CorruptData if the text is not canonical.
     """
     if not (text.startswith("{") and text.endswith("}")):
         raise CorruptData(f"label set {text!r} has no braces")

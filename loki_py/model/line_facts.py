@@ -1,7 +1,7 @@
-"""What was found out about stored lines, so that it is not found out again.
+"""Cache facts about stored lines, for example that they are plain JSON.
 
-Stored lines never change. Their source keeps, for each of its runs of lines, what
-somebody found who looked at all of them; batches of it refer to that.
+Stored lines never change. When a stage has checked all lines of a run, the run's source
+keeps the result, and later batches refer to it.
 """
 
 from collections.abc import Sequence
@@ -52,8 +52,8 @@ class RunsOfLines:
     Attributes:
         known: of all the source's runs.
         run: int64, which runs.
-        rows: int64, how many rows of each; None where those may not be all lines
-            of the run, so that they tell nothing of it.
+        rows: int64, how many rows of each; None if those may not be all lines
+            of the run, so that nothing can be learned about it.
     """
 
     known: KnownRuns
@@ -81,7 +81,7 @@ class LineFacts:
 
     @classmethod
     def joined(cls, facts: Sequence["LineFacts | None"]) -> "LineFacts | None":
-        """Return the facts of batches, one after the other; None where one has none."""
+        """Return the facts of batches, one after the other; None if one has none."""
         sources: list[RunsOfLines] = []
         for each in facts:
             if each is None:
@@ -110,7 +110,7 @@ class LineFacts:
         return self._rows is not None
 
     def of_some(self) -> "LineFacts":
-        """Return what is known of any of the rows."""
+        """Return the facts for an arbitrary subset of the rows; it cannot learn."""
         return LineFacts([replace(source, rows=None) for source in self.sources])
 
     def slice(self, start: int, end: int) -> "LineFacts":
@@ -121,7 +121,7 @@ class LineFacts:
         return part
 
     def note(self, fact: str, where: _Mask) -> None:
-        """Take for which of these rows a fact holds, all of which were looked at."""
+        """Record for each of these rows whether the fact holds."""
         assert self._rows is not None
         assert len(where) == self._end - self._start
         self._noted[fact, self._start] = where
@@ -142,7 +142,7 @@ class LineFacts:
 
 
 def _rows_of(sources: Sequence[RunsOfLines]) -> _Ints | None:
-    """Return how many rows the runs have; None where that is not known of all."""
+    """Return how many rows the runs have; None if that is not known of all."""
     rows = [source.rows for source in sources if source.rows is not None]
     if not rows or len(rows) < len(sources):
         return None

@@ -21,13 +21,13 @@ class LineParser(Protocol):
     ) -> "tuple[pa.Array, dict[str, pa.Array]]":
         """Return which parser's fields each line has, and these fields of it.
 
-        Lines of which that is not sure are null in all columns.
+        Doubtful lines are null in all columns.
         """
         ...
 
 
 class FieldsAsked(Protocol):
-    """The fields that a query needs where it needs nothing else of lines."""
+    """The fields that a query needs if it needs nothing else of lines."""
 
     @property
     def parser(self) -> str:

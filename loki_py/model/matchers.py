@@ -51,13 +51,8 @@ class Matcher:
         return f"{self.name}{self.type.value}{quote(self.value)}"
 
 
-def _quiet_options() -> "re2.Options":
-    options = re2.Options()
-    options.log_errors = False
-    return options
-
-
-_QUIET = _quiet_options()
+_QUIET = re2.Options()
+_QUIET.log_errors = False
 
 
 def selects(matchers: Sequence[Matcher], labels: LabelSet) -> bool:

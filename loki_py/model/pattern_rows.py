@@ -19,7 +19,7 @@ from loki_py.model.removals import Removals
 from loki_py.model.runs import StreamRuns
 
 SPAN_NS = 10_000_000_000
-"""Times are starts of spans of so long, counted from 1970."""
+"""Times are starts of spans of this length, counted from 1970."""
 
 PatternRows: TypeAlias = "pa.Table"
 
@@ -75,9 +75,9 @@ class RowsBuilder:
 
 
 def check_rows(rows: "pa.Table") -> PatternRows:
-    """Return the rows; for those that another program made.
+    """Validate rows that come from another process or from a file.
 
-    Raises: CorruptData where they are none.
+    Raises: CorruptData if they are invalid.
     """
     if rows.schema.remove_metadata() != SCHEMA:
         raise CorruptData(f"rows of patterns have the columns {rows.schema.names}")
@@ -95,7 +95,7 @@ def selected_rows(
 ) -> PatternRows:
     """Return the rows of matching streams whose spans begin in [start, end).
 
-    Raises: CorruptData where a stream is no label set.
+    Raises: CorruptData if a stream is no label set.
     """
     if not len(rows):
         return rows

@@ -1,7 +1,7 @@
 """Long work is done in pieces; between two of them it may be made to wait, or end.
 
-So that one tenant's work does not hold up another's, and none is done for a client
-that has left. Work that nobody asked for just goes on. Pure.
+This keeps one tenant from holding up another, and stops work for a client that has
+left. Background work, which has no request, is never interrupted. Pure.
 """
 
 from contextvars import ContextVar
@@ -29,7 +29,7 @@ def next_piece() -> None:
 
     Others wait for as long as a piece takes: it should be some milliseconds.
 
-    Raises: ClientGone where nobody waits for the result any more.
+    Raises: ClientGone if the request has ended.
     """
     asker = asks.get()
     if asker is not None:

@@ -14,7 +14,7 @@ from typing import TypeAlias
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps
+from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, selects
 from loki_py.model.runs import StreamRuns
@@ -29,7 +29,7 @@ FIRST_NS = int(np.iinfo(np.int64).min)
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """Entries that somebody deleted.
+    """The entries that a delete request covers.
 
     Attributes:
         matchers: what their streams match, all of them.
@@ -104,13 +104,7 @@ FOR_EVER = Retention()
 
 @dataclass(frozen=True, slots=True)
 class Removals:
-    """All that is deleted or expired of one tenant at one moment.
-
-    Attributes:
-        requests: the deletions.
-        retention: how long entries are kept.
-        now_ns: the moment.
-    """
+    """All that is deleted or expired of one tenant at the time `now_ns`."""
 
     requests: tuple[Removal, ...] = ()
     retention: Retention = FOR_EVER
@@ -208,8 +202,8 @@ class StreamRemovals:
         self._match(stream)
         kept: Mask = timestamp_ns >= self._kept_from_ns[stream]
         for request, matched in zip(self.removals.requests, self._matched, strict=True):
-            hit = kept & matched[stream] & _is_in_time(request, timestamp_ns)
-            rows = np.flatnonzero(hit)
+            hit = (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)
+            rows = np.flatnonzero(hit & kept & matched[stream])
             if request.passes is not None and len(rows):
                 rows = rows[request.passes(batch.take(rows))]
             kept[rows] = False
@@ -227,7 +221,3 @@ class StreamRemovals:
             if period_ns := retention.period_ns_of(labels):
                 self._kept_from_ns[position] = now_ns - period_ns
             self._is_known[position] = True
-
-
-def _is_in_time(request: Removal, timestamp_ns: Timestamps) -> Mask:
-    return (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)

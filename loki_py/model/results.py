@@ -48,7 +48,7 @@ class Streams:
             in the direction of the query.
         timestamp_ns: int64[n].
         line: large_string[n].
-        categories: set where the caller asked for categorised labels; `labels`
+        categories: set if the caller asked for categorised labels; `labels`
             are then stream labels alone.
     """
 
@@ -86,7 +86,7 @@ class Vector:
 
     Attributes:
         labels: s label sets, distinct unless label_replace made them equal; in
-            label order, or in value order where the query sorts.
+            label order, or in value order if the query sorts.
         timestamp_ns: the evaluation time.
         values: float64[s].
     """

@@ -1,7 +1,7 @@
 """Shares: which rows of a selection one replica answers for.
 
-Replicas that hold the same share them out: each answers for some streams. Where
-they differ, in some time, all answer and are compared.
+If replicas hold the same entries, each answers for some of the streams. For times in
+which they differ, all of them answer and their entries are compared.
 
 Pure.
 """
@@ -39,7 +39,7 @@ class Share:
 
     def __post_init__(self) -> None:
         is_whole = self.spans == ALWAYS and bool(self.streams.all())
-        # Asked for once a unit.
+        # Computed once, because every unit asks for it.
         object.__setattr__(self, "is_whole", is_whole)
 
     def runs_of(self, runs: StreamRuns) -> StreamRuns:

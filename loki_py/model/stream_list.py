@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 from loki_py.model.labels import LabelSet
 
 LISTED_MIN = 10_000
-"""From so many streams on, columns are worth it."""
+"""Columns pay off for at least this many streams."""
 
 MISSING = -1
 """The code of a label that a stream does not have."""
@@ -61,14 +61,12 @@ class HeldStreams(StreamList):
 
     @property
     def names(self) -> Sequence[str]:
-        """Every label name that occurs."""
         if self._names is None:
             found = (name for labels in self._streams for name, _ in labels.pairs)
             self._names = list(dict.fromkeys(found))
         return self._names
 
     def coded(self, name: str) -> Coded:
-        """Return a label of all streams."""
         found = self._coded.get(name)
         if found is None:
             # Two threads may both come here; what they find is equal.

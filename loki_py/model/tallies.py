@@ -10,7 +10,7 @@ from loki_py.model.batch import StreamIndex
 from loki_py.model.values import dataclass
 
 LEVEL = "detected_level"
-"""The structured metadata that entries are also told apart by."""
+"""The structured metadata by which tallies are split."""
 
 _Ints = npt.NDArray[np.int64]
 _FIRST_NS, _LAST_NS = np.iinfo(np.int64).min, np.iinfo(np.int64).max
@@ -18,17 +18,17 @@ _FIRST_NS, _LAST_NS = np.iinfo(np.int64).min, np.iinfo(np.int64).max
 
 @dataclass(frozen=True, slots=True)
 class FieldTallies:
-    """Entries of one span of tallies and value of a field each, in any order.
+    """Entry counts by span and by the value of one field, in any order.
 
-    Spans are missing of which not all lines are of the one shape.
+    A span is left out unless all of its lines have the same shape.
 
     Attributes:
         span: position of the span's first tally by level.
         values: what values there are; "" stands for none.
         value: position in `values`.
         entries: how many there are.
-        is_text: whether `name=value` is in the lines just as often, once in each that
-            has the field and with nothing but a space behind.
+        is_text: whether the text `name=value` occurs exactly once in each line that has
+            the field, in no other, and is followed by nothing but a space.
     """
 
     span: _Ints
@@ -42,7 +42,7 @@ class FieldTallies:
 class Tallies:
     """Entries of one stream, span of time and level each; columns of equal length.
 
-    All entries of a stream and span lie behind each other in their source.
+    All entries of a stream and span are consecutive rows of their source.
 
     Attributes:
         row, rows: where those of the span lie, of all levels.
@@ -53,7 +53,7 @@ class Tallies:
         line_bytes, metadata_bytes: how long their lines and metadata are.
         stream: which stream it is, as its user numbers them.
         fields: tallies of the same entries, by the name of a field and the shape of
-            the lines. Those of a source only; not of some of its tallies.
+            the lines. `take` and `joined` drop them.
     """
 
     row: _Ints
@@ -73,7 +73,7 @@ class Tallies:
 
     @classmethod
     def joined(cls, tallies: "Sequence[Tallies]", starts: Sequence[int]) -> "Tallies":
-        """Return those of several sources whose rows lie behind each other.
+        """Concatenate the tallies of several sources, numbering rows consecutively.
 
         Args:
             starts: the first row of each source.
@@ -114,7 +114,7 @@ class Tallies:
     ) -> "Tallies":
         """Return one tally for each of some runs of rows and level.
 
-        But those of a run of which some entries have no tallies stay as they are.
+        If a run has entries without tallies, its tallies are returned unchanged.
 
         Args:
             row_first, rows: where the runs lie, ascending.

@@ -1,8 +1,8 @@
-"""How much of what all tenants share one of them may hold, and whose turn is next.
+"""Limit each tenant's share of a common resource, and let tenants take turns.
 
-A tenant may hold up to LEFT_FREE times what it leaves free: alone three quarters of
-everything, and whoever comes next always finds something, however many there are.
-Nobody counts tenants, and what nobody else wants is not kept from anyone.
+A tenant may hold up to LEFT_FREE times what it leaves free. Alone it gets three
+quarters, and the next tenant always finds something left. The rule needs no count of
+tenants and reserves nothing for idle ones.
 
 Pure. Not thread-safe.
 """
@@ -34,10 +34,10 @@ class Shares:
         self.taken = 0
 
     def take(self, tenant: Hashable, amount: int, *, own: int = 0) -> bool:
-        """Take so much more, and return True; or return False, and nothing is taken.
+        """Take the amount if the tenant may have it; return whether it was taken.
 
         Args:
-            own: what the request that asks holds of it already. A tenant's only
+            own: how much the calling request already holds. A tenant's only
                 request may have all that is free.
         """
         held = self._held.get(tenant, 0)
@@ -82,7 +82,7 @@ class FairQueue(Generic[T]):
     def push(self, tenant: str, item: T) -> None:
         """Put an item behind the others of its tenant.
 
-        Raises: LimitExceeded where too many of the tenant wait.
+        Raises: LimitExceeded if too many of the tenant wait.
         """
         queue = self._waiting.get(tenant, ())
         if self._outstanding_max and len(queue) >= self._outstanding_max:
@@ -92,7 +92,7 @@ class FairQueue(Generic[T]):
     def pop(self) -> tuple[str, T] | None:
         """Return the first item of the tenant whose turn it is, None for none.
 
-        Tenants that have their share at work are passed over.
+        Tenants that already use their whole share are skipped.
         """
         for tenant, queue in self._waiting.items():
             if not self._shares.take(tenant, 1):

@@ -9,10 +9,7 @@ _UNSUPPORTED = re.compile(r"[^a-zA-Z0-9!\-_.*'()]")
 
 
 def check_tenant(tenant: str) -> None:
-    """Refuse what can be no tenant.
-
-    Raises: TenantInvalid.
-    """
+    """Raise TenantInvalid unless this is a valid tenant ID."""
     bad = _UNSUPPORTED.search(tenant)
     if bad:
         raise TenantInvalid(

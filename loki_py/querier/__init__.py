@@ -1,6 +1,6 @@
 """Answer queries from ingesters and object storage.
 
-Reading order: `stats`, `shared_ranges`, `requests`; `limits`, `selectors`, `texts`;
+Reading order: `shared_ranges`, `requests`; `limits`, `texts`;
 `pack_units`, `overlap`, `small_units`, `merge`, `kept_units`; `volume` and
 `detected_fields` (what Grafana asks beside queries), `tail_entries`
 (tails); `kept_objects`, `result_cache`; then what does I/O: `leaf_run`, `memory`,

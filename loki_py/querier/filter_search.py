@@ -1,4 +1,4 @@
-"""Search the content filters of packs, of many at once where the store is far away."""
+"""Search the content filters of packs, of many at once if the store is far away."""
 
 import threading
 import time
@@ -14,8 +14,8 @@ from loki_py.model.scan import LabelNeedles, Needles, ReadStats
 from loki_py.querier.pack_units import OpenPack
 
 FAR_NS = 10_000_000
-"""If it takes longer to look at a pack, others are looked at meanwhile. Where files are
-near, that would cost more than it saves."""
+"""If one pack takes longer than this, the next ones are searched in parallel. For local
+files that would cost more than it saves."""
 
 PACKS_AT_ONCE = 8
 """Packs that one search looks at ahead of their turn."""
@@ -94,7 +94,7 @@ class FilterSearch:
             found.set_result((groups, stats))
 
     def _sought_in(self, pack: Pack) -> Sought | None:
-        """Return what lines of interest hold, unless the pack has it as metadata."""
+        """Return the texts to look for, without values that may be in metadata."""
         values: tuple[str, ...] = ()
         if not pack.footer.has_rest:
             names = pack.footer.metadata_names

@@ -11,6 +11,7 @@ from uuid import UUID
 import numpy as np
 
 from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
@@ -22,11 +23,14 @@ from loki_py.model.values import dataclass
 from loki_py.querier import limits as rules
 from loki_py.querier.detected_fields import Field, fields_of, values_of
 from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.requests import MetadataRequest, RangeRequest
-from loki_py.querier.selectors import matcher_groups
+from loki_py.querier.requests import (
+    MetadataRequest,
+    QueryCost,
+    RangeRequest,
+    matcher_groups,
+)
 from loki_py.querier.service import Querier
 from loki_py.querier.sources import Selected, Sources
-from loki_py.querier.stats import QueryCost
 from loki_py.querier.summed_units import without_summed
 from loki_py.querier.volume import (
     Tally,
@@ -37,7 +41,6 @@ from loki_py.querier.volume import (
 )
 from loki_py.runtime.clock import Clock
 
-_NS_PER_S = 1_000_000_000
 SPLIT_GAP_NS = 1_000_000
 """The timestamp of an interval is this long before the next interval, as in Loki."""
 
@@ -100,7 +103,7 @@ class _NoWatch:
 
 
 class IndexQuerier:
-    """Answers these requests for all tenants.
+    """Answers these requests; all methods may raise RequestRejected or Unavailable.
 
     Args:
         querier: runs the log queries in whose lines fields are searched.
@@ -121,18 +124,10 @@ class IndexQuerier:
         self._clock = clock
 
     async def stats(self, tenant: str, request: MetadataRequest) -> IndexStats:
-        """Return the totals of the selected streams.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Return the totals of the selected streams."""
         [matchers] = matcher_groups(request.selectors)
-        volumes, cost = await self._volumes(
-            tenant,
-            matchers,
-            start_ns=request.start_ns,
-            end_ns=request.end_ns,
-            edges_ns=np.array([request.start_ns]),
-        )
+        edges_ns = np.array([request.start_ns])
+        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
         return IndexStats(
             len(volumes.used),
             cost.read.chunks_matched,
@@ -143,10 +138,7 @@ class IndexQuerier:
     async def volume(
         self, tenant: str, request: VolumeRequest
     ) -> tuple[Vector | Matrix, QueryCost]:
-        """Return bytes by series: one value for the whole range, or one per interval.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Return bytes by series, for the whole range or for each interval."""
         limits = self._overrides.limits_of(tenant)
         if not limits.volume_enabled:
             raise RequestRejected("not found", status=404)
@@ -161,13 +153,7 @@ class IndexQuerier:
                 end_ns=request.end_ns,
                 step_ns=request.step_ns,
             )
-        volumes, cost = await self._volumes(
-            tenant,
-            matchers,
-            start_ns=request.start_ns,
-            end_ns=request.end_ns,
-            edges_ns=edges_ns,
-        )
+        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
         found = await self._executor.call(
             lambda: series_volumes(
                 volumes,
@@ -187,20 +173,14 @@ class IndexQuerier:
     async def detected_labels(
         self, tenant: str, request: MetadataRequest
     ) -> Mapping[str, int]:
-        """Return the labels that are useful for filtering, with their number of values.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Return how many values each label has that is useful for filtering."""
         series = await self._querier.series(tenant, request)
         return await self._executor.call(lambda: _counts_of(series), tenant=tenant)
 
     async def detected_fields(
         self, tenant: str, request: FieldsRequest
     ) -> Mapping[str, Field]:
-        """Return the fields of the newest lines of a query.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Return the fields of the newest lines of a query."""
         sample = await self._sample(tenant, request)
         return await self._executor.call(
             lambda: fields_of(sample, count_max=request.limit), tenant=tenant
@@ -209,10 +189,7 @@ class IndexQuerier:
     async def detected_field_values(
         self, tenant: str, name: str, request: FieldsRequest
     ) -> Sequence[str]:
-        """Return the values that a field has in the newest lines of a query.
-
-        Raises: RequestRejected, Unavailable.
-        """
+        """Return the values that a field has in the newest lines of a query."""
         sample = await self._sample(tenant, request)
         return await self._executor.call(
             lambda: values_of(sample, name, count_max=request.limit), tenant=tenant
@@ -227,7 +204,7 @@ class IndexQuerier:
                 query=request.query,
                 start_ns=request.start_ns,
                 end_ns=request.end_ns,
-                step_ns=_NS_PER_S,
+                step_ns=NS_PER_S,
                 limit=request.line_limit,
                 categorized=True,
             ),
@@ -239,19 +216,18 @@ class IndexQuerier:
         self,
         tenant: str,
         matchers: Sequence[Matcher],
-        *,
-        start_ns: int,
-        end_ns: int,
+        request: MetadataRequest | VolumeRequest,
         edges_ns: "np.typing.NDArray[np.int64]",
     ) -> tuple[Volumes, QueryCost]:
         """Return the volumes of [start, end), and what reading them cost."""
         limits = self._overrides.limits_of(tenant)
+        start_ns, end_ns = request.start_ns, request.end_ns
         rules.check_labels(limits, matchers)
         span = rules.metadata_span(
             limits, start_ns=start_ns, end_ns=end_ns, now_ns=self._clock.now_ns()
         )
         scan = Scan(tuple(matchers), span.start_ns, end_ns, _IN_PLACE, tallied=True)
-        timeout_s = limits.query_timeout_ns / _NS_PER_S or None
+        timeout_s = limits.query_timeout_ns / NS_PER_S or None
         return await self._sources.whole(
             lambda: self._tallied(tenant, scan, Tally(edges_ns), timeout_s)
         )
@@ -312,7 +288,6 @@ class IndexQuerier:
 
 
 def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:
-    """Return how many values each label has that is useful for filtering."""
     values: dict[str, set[str]] = {}
     for labels in series:
         for name, value in labels.pairs:
@@ -322,9 +297,7 @@ def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:
 
 def is_told(name: str, values: set[str]) -> bool:
     """Return whether a label is useful for filtering: not all its values are ids."""
-    if name in _KEPT_LABELS:
-        return True
-    return not all(map(_is_id, values))
+    return name in _KEPT_LABELS or not all(map(_is_id, values))
 
 
 def _is_id(value: str) -> bool:

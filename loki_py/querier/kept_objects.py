@@ -1,4 +1,4 @@
-"""Objects that were used last, as many as a bound of memory allows."""
+"""An LRU cache of objects, limited by their memory."""
 
 import threading
 from collections import OrderedDict
@@ -9,11 +9,7 @@ T = TypeVar("T")
 
 
 class KeptObjects(Generic[T]):
-    """Keeps objects by key; those used longest ago go first. For any thread.
-
-    Args:
-        bytes_max: what they may take together.
-    """
+    """Objects by key, up to `bytes_max` in total. Thread-safe."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -22,7 +18,6 @@ class KeptObjects(Generic[T]):
         self._bytes = 0
 
     def get(self, key: Hashable) -> T | None:
-        """Return the object, None if it is not kept."""
         with self._lock:
             found = self._kept.get(key)
             if found is None:
@@ -31,7 +26,6 @@ class KeptObjects(Generic[T]):
             return found[0]
 
     def put(self, key: Hashable, kept: T, size_bytes: int) -> None:
-        """Keep an object, which takes so much memory."""
         with self._lock:
             if key in self._kept:
                 return

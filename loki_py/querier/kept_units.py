@@ -6,8 +6,9 @@ what is kept. Units that no removal touches are passed on as they are.
 Pure: units read, on whatever thread calls them.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 import numpy as np
 
@@ -20,6 +21,8 @@ from loki_py.model.values import dataclass
 from loki_py.querier.pack_units import PackUnit
 
 _TIMES_ONLY = Columns(line=False, metadata=frozenset())
+
+_Unit = TypeVar("_Unit", bound=ScanUnit)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,16 +48,26 @@ class KeptUnit(WrappedUnit):
         return kept if wanted is columns else projected(kept, columns)
 
 
+def _with_removals(
+    units: Iterable[_Unit], removals: Removals
+) -> Iterator[tuple[_Unit, StreamRemovals]]:
+    """Yield each unit with its removals; units with the same streams share them."""
+    known: dict[int, StreamRemovals] = {}
+    for unit in units:
+        streams = unit.streams
+        if id(streams) not in known:
+            known[id(streams)] = removals.over(streams)
+        yield unit, known[id(streams)]
+
+
 def without_gone(units: Iterable[PackUnit], removals: Removals) -> list[PackUnit]:
-    """Return units without chunks that are gone whole, touched ones apart.
+    """Drop fully removed chunks, and move partly removed ones to units of their own.
 
     So what no removal touches is still answered from the index or from times.
     """
     found = []
-    known: dict[int, StreamRemovals] = {}
-    for unit in units:
+    for unit, own in _with_removals(units, removals):
         runs = unit.runs
-        own = known.setdefault(id(unit.streams), removals.over(unit.streams))
         touched = own.touched(runs)
         if not touched.any():
             found.append(unit)
@@ -71,9 +84,7 @@ def without_gone(units: Iterable[PackUnit], removals: Removals) -> list[PackUnit
 def kept_units(units: Iterable[ScanUnit], removals: Removals) -> list[ScanUnit]:
     """Return the units, less what is removed."""
     found: list[ScanUnit] = []
-    known: dict[int, StreamRemovals] = {}
-    for unit in units:
-        own = known.setdefault(id(unit.streams), removals.over(unit.streams))
+    for unit, own in _with_removals(units, removals):
         runs = unit.runs
         if not own.touched(runs).any():
             found.append(unit)
@@ -83,7 +94,7 @@ def kept_units(units: Iterable[ScanUnit], removals: Removals) -> list[ScanUnit]:
 
 
 def streams_with_entries(units: Sequence[ScanUnit]) -> set[LabelSet]:
-    """Return the label sets of which entries stay; reads only where that is unsure."""
+    """Return the streams that still have entries; reads rows only if in doubt."""
     found: set[LabelSet] = set()
     unsure: list[tuple[KeptUnit, set[int]]] = []
     for unit in units:

@@ -1,15 +1,17 @@
 """Check queries against the limits of their tenant, with Loki's texts.
 
+A check that fails raises LimitBroken or another RequestRejected.
 Pure: the caller supplies the clock and the limits.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 import re2
 
 from loki_py.config.limits import BlockedQuery, Limits
 from loki_py.errors import LimitExceeded, QueryInvalid, RequestRejected
 from loki_py.logql import ast
+from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.literals import print_go_duration, print_prometheus_duration
 from loki_py.model.matchers import Matcher
 from loki_py.model.values import dataclass
@@ -38,15 +40,12 @@ class Span:
 def check_query(
     limits: Limits, text: str, expr: ast.Expr, *, tags: Mapping[str, str]
 ) -> None:
-    """Check the number of matchers, the ranges and `blocked_queries`.
-
-    Raises: RequestRejected.
-    """
+    """Check the number of matchers, the ranges and `blocked_queries`."""
     if not limits.query_parallelism_max or not limits.tsdb_query_parallelism_max:
         raise LimitExceeded("querying is disabled, please contact your Loki operator")
     if any(_blocks(blocked, text, expr, tags) for blocked in limits.blocked_queries):
         raise QueryBlocked("query blocked by policy")
-    ranges = list(ranges_of(expr))
+    ranges = [each.range for each in all_ranges_of(expr)]
     groups = [expr.matchers] if isinstance(expr, ast.LogQuery) else []
     groups += [each.query.matchers for each in ranges]
     count = sum(map(len, groups))
@@ -58,15 +57,15 @@ def check_query(
         )
     for matchers in groups:
         check_labels(limits, matchers)
+    most_ns = limits.query_range_ns_max
     for each in ranges:
-        _check_range(limits, each.range_ns)
+        if most_ns and each.range_ns > most_ns:
+            asked, limit = map(print_prometheus_duration, (each.range_ns, most_ns))
+            raise LimitBroken(f"[interval] value exceeds limit: [{asked}] > [{limit}]")
 
 
 def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
-    """Check that a selector has the matchers that the tenant's limits require.
-
-    Raises: LimitBroken.
-    """
+    """Check that a selector has the matchers that the tenant's limits require."""
     present = [matcher.name for matcher in matchers]
     missing = [name for name in limits.required_labels if name not in present]
     if missing:
@@ -84,10 +83,7 @@ def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
 
 
 def check_entries(limits: Limits, limit: int) -> None:
-    """Check the `limit` of a log query.
-
-    Raises: LimitBroken.
-    """
+    """Check the `limit` of a log query."""
     most = limits.query_entries_max
     if most and limit > most:
         raise LimitBroken(
@@ -110,10 +106,7 @@ def clamped_span(
 
 
 def check_length(limits: Limits, length_ns: int) -> None:
-    """Check the time range that a query reads, including ranges and offsets.
-
-    Raises: LimitBroken.
-    """
+    """Check the time range that a query reads, including ranges and offsets."""
     most_ns = limits.query_length_ns_max
     if most_ns and length_ns > most_ns:
         raise LimitBroken(
@@ -126,9 +119,7 @@ def check_length(limits: Limits, length_ns: int) -> None:
 def metadata_span(limits: Limits, *, start_ns: int, end_ns: int, now_ns: int) -> Span:
     """Return the time range that a request for labels may read.
 
-    It ends before it starts if all of it is too old.
-
-    Raises: LimitBroken.
+    It ends before it starts if all of it is too old. Checks its length too.
     """
     lookback_ns = limits.query_lookback_ns_max
     if end_ns < start_ns:
@@ -145,10 +136,7 @@ def metadata_span(limits: Limits, *, start_ns: int, end_ns: int, now_ns: int) ->
 
 
 def check_bytes(limits: Limits, size_bytes: int) -> None:
-    """Check the bytes of lines that a query reads, or would read.
-
-    Raises: LimitBroken.
-    """
+    """Check the bytes of lines that a query reads, or would read."""
     most = limits.query_bytes_read_max
     if most and size_bytes > most:
         raise LimitBroken(
@@ -167,10 +155,7 @@ def check_bytes(limits: Limits, size_bytes: int) -> None:
 
 
 def check_chunks(limits: Limits, count: int) -> None:
-    """Check how many chunks a query would read.
-
-    Raises: LimitBroken.
-    """
+    """Check how many chunks a query would read."""
     most = limits.query_chunks_max
     if most and count > most:
         raise LimitBroken(
@@ -179,21 +164,10 @@ def check_chunks(limits: Limits, count: int) -> None:
         )
 
 
-def ranges_of(expr: ast.Expr) -> Iterator[ast.LogRange]:
-    """Yield the ranges of a metric query, in the order written."""
-    match expr:
-        case ast.RangeAggregation():
-            yield expr.range
-        case ast.VectorAggregation() | ast.LabelReplace():
-            yield from ranges_of(expr.operand)
-        case ast.BinaryOperation():
-            yield from ranges_of(expr.left)
-            yield from ranges_of(expr.right)
-
-
 def reach_ns_of(expr: ast.Expr) -> int:
     """Return how far before its first point a query reads."""
-    return max((each.range_ns + each.offset_ns for each in ranges_of(expr)), default=0)
+    ranges = [each.range for each in all_ranges_of(expr)]
+    return max((each.range_ns + each.offset_ns for each in ranges), default=0)
 
 
 def query_type_of(expr: ast.Expr) -> str:
@@ -209,15 +183,6 @@ def hash_of(text: str) -> int:
     for byte in text.encode():
         value = (value * _FNV_PRIME) & 0xFFFFFFFF ^ byte
     return value
-
-
-def _check_range(limits: Limits, range_ns: int) -> None:
-    most_ns = limits.query_range_ns_max
-    if most_ns and range_ns > most_ns:
-        raise LimitBroken(
-            f"[interval] value exceeds limit: [{print_prometheus_duration(range_ns)}] >"
-            f" [{print_prometheus_duration(most_ns)}]"
-        )
 
 
 def _blocks(

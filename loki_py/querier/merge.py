@@ -39,16 +39,16 @@ KEPT_ROWS_MAX = 4 * 1024 * 1024
 """Rows whose stream and time are kept for comparing further units, 12 bytes each."""
 
 KEPT_ENTRIES_MAX = 128 * 1024
-"""Rows that are kept completely for this, where sources overlap at their edges."""
+"""Rows that are kept completely for this, if sources overlap at their edges."""
 
 MADE_AT_ONCE_MAX = 24
-"""Up to so many units of packs are made before it is known which are needed."""
+"""With fewer units of packs, all are constructed at once; otherwise on demand."""
 
 NARROWED_ROWS_MIN = 200_000
 """Of larger units only the overlapping time is read for comparing, and not kept."""
 
 _BY_NUMBER: Sequence[LabelSet] = ()
-"""Stands for the label sets where `stream` holds numbers of all sources."""
+"""Stands for the label sets if `stream` holds numbers of all sources."""
 
 _TIMES_ONLY = Columns(line=False, metadata=frozenset())
 _EVERYTHING = Columns()
@@ -61,7 +61,7 @@ def merged(units: Sequence[ScanUnit], scan: Scan) -> list[ScanUnit]:
     """Return the units in the scan's order, no entry twice.
 
     Args:
-        units: of all sources; where entries repeat, earlier units keep them, so
+        units: of all sources; if entries repeat, earlier units keep them, so
             sources that are cheap to read stand first.
     """
     return in_order(distinct_units(units), scan)
@@ -75,7 +75,7 @@ def in_order(units: Sequence[ScanUnit], scan: Scan) -> list[ScanUnit]:
 
 
 class MergedUnits(Sequence[ScanUnit]):
-    """Units in the scan's order, those of most packs made when they are looked at.
+    """Units in the scan's order; most units of packs are constructed on demand.
 
     Args:
         apart: the places in `packs` of those units that are not in `first`.
@@ -116,9 +116,9 @@ class MergedUnits(Sequence[ScanUnit]):
 def merged_with_packs(
     local: Sequence[ScanUnit], packs: PackUnits, scan: Scan
 ) -> Sequence[ScanUnit]:
-    """Return what `merged` does. Of many packs, few units are made if times differ.
+    """Like `merged`, but construct units of packs on demand unless they overlap.
 
-    Units that other processes evaluate are put together later, so all are made then.
+    If other processes evaluate some units, all are constructed: they are grouped later.
     """
     if len(packs) < MADE_AT_ONCE_MAX or any(unit.maps for unit in local):
         return merged([*local, *packs], scan)
@@ -184,7 +184,7 @@ class _Shared:
         return found
 
     def keep_digests(self, position: int, own: Digests) -> tuple[Digests, Digests]:
-        """Return them in their order and by key, for others too where there is room."""
+        """Return the digests in row order and by key; cache them if there is room."""
         found = own, own.by_key()
         if self.kept_digests_rows + len(own) <= KEPT_ROWS_MAX:
             self.kept_digests_rows += len(own)
@@ -234,7 +234,7 @@ class _Shared:
     def keys_in(self, batch: EntryBatch, rows: Rows) -> _Keys:
         """Return a number for each given row, equal for equal streams and times.
 
-        Rows that differ may have equal numbers too, rarely; whoever uses them
+        Rows that differ may have equal numbers too, rarely, so the caller
         compares the rows.
         """
         number = self.numbers.of(batch.streams, batch.stream[rows]).view(np.uint64)
@@ -277,8 +277,11 @@ class DistinctUnit(WrappedUnit):
         if columns != _EVERYTHING:
             whole = _read_again(self.unit, _EVERYTHING, stats)
         rows = self.common.rows_with(suspects, whole, window)
-        doubtful = whole.take(rows)
-        repeated = rows[self._repeated(doubtful, peers, window, suspects, stats)]
+        doubtful, is_held = whole.take(rows), np.zeros(len(rows), np.bool_)
+        for peer in peers:
+            theirs = self.common.entries_of(peer, suspects, window, stats)
+            is_held[_rows_held_by(theirs, doubtful, self.common.numbers)] = True
+        repeated = rows[is_held]
         if len(repeated) == 0:
             return batch
         stats.duplicates += len(repeated)
@@ -289,7 +292,7 @@ class DistinctUnit(WrappedUnit):
     def _read_by_digest(
         self, columns: Columns, peers: Sequence[int], stats: ReadStats
     ) -> EntryBatch:
-        """Return the same; nothing is fetched where peers hold every row."""
+        """Return the same; nothing is fetched if peers hold every row."""
         mine, _ = self.common.digests_of(self.position, stats)
         repeated = self._held_by(peers, mine, stats)
         stats.duplicates += int(repeated.sum())
@@ -311,10 +314,10 @@ class DistinctUnit(WrappedUnit):
         peers: Sequence[int],
         stats: ReadStats,
     ) -> EntryBatch:
-        """Return the rows that no peer holds, judged by numbers.
+        """Return the rows that no peer holds, compared by digests.
 
         Args:
-            batch: what was read, perhaps without rows in which nothing was found.
+            batch: the rows that were read; a line search may have left some out.
         """
         mine = self._digests_of(batch, columns, stats)
         repeated = self._held_by(peers, mine, stats)
@@ -328,7 +331,7 @@ class DistinctUnit(WrappedUnit):
     def _digests_of(
         self, batch: EntryBatch, columns: Columns, stats: ReadStats
     ) -> Digests:
-        """Return the numbers of all rows, of which some columns were read."""
+        """Return the digests of all rows, from the batch if it has all columns."""
         is_whole = self.unit is self.common.units[self.position]
         if is_whole and columns != _EVERYTHING:
             return self.common.digests_of(self.position, stats)[0]
@@ -344,7 +347,7 @@ class DistinctUnit(WrappedUnit):
     def _held_by(
         self, peers: Sequence[int], mine: Digests, stats: ReadStats
     ) -> npt.NDArray[np.bool_]:
-        """Return bool[n], whether a peer has each entry, judged by its number."""
+        """Return bool[n], whether a peer has each entry, compared by digest."""
         held = np.zeros(len(mine), np.bool_)
         for peer in peers:
             held |= mine.held_in(self.common.digests_of(peer, stats)[1])
@@ -375,21 +378,6 @@ class DistinctUnit(WrappedUnit):
                     suspects.append(hits)
         return peers, np.concatenate(suspects)
 
-    def _repeated(
-        self,
-        mine: EntryBatch,
-        peers: Sequence[int],
-        window: Window,
-        suspects: _Keys,
-        stats: ReadStats,
-    ) -> npt.NDArray[np.bool_]:
-        """Return bool[n]: whether a peer holds each row of `mine`."""
-        repeated = np.zeros(len(mine), dtype=np.bool_)
-        for peer in peers:
-            theirs = self.common.entries_of(peer, suspects, window, stats)
-            repeated[_rows_held_by(theirs, mine, self.common.numbers)] = True
-        return repeated
-
 
 def _read_again(unit: ScanUnit, columns: Columns, stats: ReadStats) -> EntryBatch:
     """Read for comparison: what is fetched counts, lines are counted once only."""
@@ -401,24 +389,11 @@ def _read_again(unit: ScanUnit, columns: Columns, stats: ReadStats) -> EntryBatc
 
 def _rows_held_by(other: EntryBatch, mine: EntryBatch, numbers: StreamNumbers) -> Rows:
     """Return the rows of `mine` that `other` holds too."""
-    in_map = mine.metadata_rest is not None or other.metadata_rest is not None
-    return duplicate_rows(
-        [_comparable(batch, numbers, in_map=in_map) for batch in (other, mine)]
-    )[1]
-
-
-def _comparable(
-    batch: EntryBatch, numbers: StreamNumbers, *, in_map: bool
-) -> EntryBatch:
-    """Return the batch with streams by number.
-
-    Args:
-        in_map: whether to move all metadata to the map, because a name that is
-            a column here may be in the map of what this is compared with.
-    """
-    batch = replace(
-        batch,
-        streams=_BY_NUMBER,
-        stream=numbers.of(batch.streams, batch.stream).astype(np.uint32),
-    )
-    return with_names_in_rest(batch, keep=()) if in_map else batch
+    both = []
+    for batch in (other, mine):
+        stream = numbers.of(batch.streams, batch.stream).astype(np.uint32)
+        both.append(replace(batch, streams=_BY_NUMBER, stream=stream))
+    if mine.metadata_rest is not None or other.metadata_rest is not None:
+        # A name that is a column in one batch may be in the other's map.
+        both = [with_names_in_rest(batch, keep=()) for batch in both]
+    return duplicate_rows(both)[1]

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
-from loki_py.model.runs import StreamRuns
+from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
@@ -55,9 +55,7 @@ class Window:
     def rows_of(self, batch: EntryBatch) -> Rows:
         """Return the rows that lie in the window of their stream."""
         rows = self.rows_in_time(batch.timestamp_ns)
-        return rows[self._contains(batch.stream[rows], batch.timestamp_ns[rows])]
-
-    def _contains(self, stream: StreamIndex, timestamp_ns: Timestamps) -> _Bools:
+        stream, timestamp_ns = batch.stream[rows], batch.timestamp_ns[rows]
         last = len(self.runs.stream) - 1
         at = np.minimum(np.searchsorted(self.runs.stream, stream), last)
         found: _Bools = (
@@ -65,7 +63,7 @@ class Window:
             & (timestamp_ns >= self.runs.min_ns[at])
             & (timestamp_ns <= self.runs.max_ns[at])
         )
-        return found
+        return rows[found]
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +126,8 @@ class Overlaps:
         hull = StreamRuns.of(
             np.concatenate((stream, stream)), np.concatenate((low, high))
         )
-        by_stream = np.argsort(hull.stream, kind="stable")
-        return Window(
-            np.unique(self.unit[other[real]]).tolist(),
-            _one_run_a_stream(hull, by_stream),
-        )
+        peers = np.unique(self.unit[other[real]]).tolist()
+        return Window(peers, _one_run_a_stream(hull))
 
 
 def overlaps_of(units: Sequence[ScanUnit], numbers: StreamNumbers) -> Overlaps | None:
@@ -222,7 +217,7 @@ def _bounds_of(
 def shared_times(low: Timestamps, high: Timestamps) -> Spans | None:
     """Return when there are entries of several origins, None if never.
 
-    Packs of different days are told apart here, at little cost for each.
+    This cheaply rules out packs of different days.
 
     Args:
         low: the oldest time of each origin.
@@ -260,9 +255,10 @@ def _clusters(number: _Ints, low: Timestamps, high: Timestamps) -> tuple[_Ints, 
     return order, np.flatnonzero(opens)
 
 
-def _one_run_a_stream(runs: StreamRuns, order: npt.NDArray[np.intp]) -> StreamRuns:
+def _one_run_a_stream(runs: StreamRuns) -> StreamRuns:
+    order = np.argsort(runs.stream, kind="stable")
     stream = runs.stream[order]
-    starts = np.flatnonzero(np.concatenate(([True], stream[1:] != stream[:-1])))
+    starts = run_starts(stream)
     return StreamRuns(
         stream[starts],
         np.minimum.reduceat(runs.min_ns[order], starts),

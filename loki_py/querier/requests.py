@@ -3,10 +3,14 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 
+from loki_py.errors import QueryInvalid
+from loki_py.logql import ast
+from loki_py.logql.parser import parse
+from loki_py.model.matchers import Matcher
 from loki_py.model.results import Result
+from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Skipped
 from loki_py.model.values import dataclass
 from loki_py.querier.shared_ranges import SharedRanges
-from loki_py.querier.stats import QueryCost
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,9 +24,9 @@ class RangeRequest:
         limit: entries that a log query returns at most, positive.
         newest_first: the direction of a log query.
         interval_ns: least time between entries of a stream, 0 for every entry.
-        categorized: whether labels are told apart by where they come from.
-        tags: what the caller says of the query, lower-case names.
-        afresh: whether to use no results that were kept, and keep none.
+        categorized: return stream labels, metadata and parsed labels separately.
+        tags: the caller's query tags, with lower-case names.
+        afresh: bypass the result cache.
     """
 
     query: str
@@ -66,6 +70,61 @@ class MetadataRequest:
     start_ns: int
     end_ns: int
     selectors: Sequence[str] = ()
+
+
+MatcherGroups = Sequence[tuple[Matcher, ...]]
+
+
+def matcher_groups(selectors: Sequence[str]) -> MatcherGroups:
+    """Return the matchers of each selector; without one, a group that matches all.
+
+    Raises: QueryInvalid.
+    """
+    if not selectors or (len(selectors) == 1 and _is_empty(selectors[0])):
+        return [()]
+    return [_matchers_of(text) for text in selectors]
+
+
+def _matchers_of(text: str) -> tuple[Matcher, ...]:
+    if _is_empty(text):
+        raise QueryInvalid(f"0 matchers in group: {text}")
+    expr = parse(text)
+    if isinstance(expr, ast.LogQuery) and not expr.stages:
+        return expr.matchers
+    raise QueryInvalid("only label matchers are supported")
+
+
+def _is_empty(text: str) -> bool:
+    return "".join(text.split()) == "{}"
+
+
+@dataclass(frozen=True, slots=True)
+class QueryCost:
+    """What one query cost.
+
+    Attributes:
+        read: cost of reading, summed over all leaves of the plan.
+        exec_ns: duration without `queue_ns`.
+        queue_ns: time in the queue.
+        subqueries_count: parts that the query was split into.
+        rows_kept: entries left after the pipeline.
+        rows_returned: entries in the answer.
+        streams_matched: streams that the selectors match.
+        ingesters_reached: ingesters that were queried.
+        bytes_estimated: line bytes of all matching chunks, from the index.
+        skipped: chunks that were not read.
+    """
+
+    read: ReadStats = field(default_factory=ReadStats)
+    exec_ns: int = 0
+    queue_ns: int = 0
+    subqueries_count: int = 1
+    rows_kept: int = 0
+    rows_returned: int = 0
+    streams_matched: int = 0
+    ingesters_reached: int = 0
+    bytes_estimated: int = 0
+    skipped: Skipped = NOTHING_SKIPPED
 
 
 @dataclass(frozen=True, slots=True)

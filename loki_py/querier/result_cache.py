@@ -5,13 +5,14 @@ one. All grids of one step have their points at its multiples; therefore a resul
 for every range of time whose rows of the unit it contains. A panel that is refreshed
 reads only what is new.
 
-A result that cannot be found, read or believed is made again, and so is an old one:
-kept results would hide for ever that a unit was damaged since.
+A missing or damaged result is computed again. Results also expire; otherwise they would
+hide for ever that a unit was damaged later.
 """
 
 import struct
 from collections.abc import Sequence
 from dataclasses import field, replace
+from itertools import groupby
 from typing import Any
 from zlib import crc32
 
@@ -47,28 +48,28 @@ RESULTS_BYTES_MAX = 64 << 20
 """Memory for the results of all tenants; those used longest ago go first."""
 
 PARTIALS_BYTES_MAX = 32 << 20
-"""Memory for those of them that are kept ready for use as well."""
+"""Memory for results that are also kept decoded."""
 
 RESULT_BYTES_MAX = 1 << 20
 """A larger result is not kept: reading the unit again costs about as much."""
 
 UNITS_LOOKED_UP_MAX = 512
-"""Up to this many units it is asked before a query whether their results are kept."""
+"""Results are looked up before a query runs if it has at most this many units."""
 
 READY_BYTES = 500
-"""About what a result takes that is ready, and as much again for each series."""
+"""Approximate overhead of a decoded result, and of each of its series."""
 
 RESULT_AGE_S_MAX = 86_400
 """The units of results are read again after at most this time."""
 
 RESULTS_VERSION = 1
-"""Grows when LogQL comes to another result, or what is stored has another form."""
+"""Increase this if LogQL's results or the stored format change."""
 
 _LENGTH = struct.Struct("<I")
 
 
-class _Told(msgspec.Struct, array_like=True):
-    """What stands before the columns of a stored result: of which time it is."""
+class _Header(msgspec.Struct, array_like=True):
+    """Precedes the columns of a stored result, with the time range that it covers."""
 
     start_ns: int
     end_ns: int
@@ -100,7 +101,7 @@ class ResultCache:
     ) -> "LeafResults | None":
         """Return the results of one leaf; None if there are none to use or to keep.
 
-        None are kept of lines, nor of a single moment, which is not asked for again.
+        Log queries are not cached, nor are single points, which are rarely repeated.
         """
         if question.afresh or question.instant or isinstance(expr, LogQuery):
             return None
@@ -124,7 +125,7 @@ class ResultCache:
 
 @dataclass(frozen=True, slots=True)
 class _Ready:
-    """A result as it is stored, but for its bytes, and of which time it is."""
+    """A decoded result, and the time range that it covers."""
 
     start_ns: int
     end_ns: int
@@ -133,10 +134,10 @@ class _Ready:
 
 @dataclass(frozen=True, slots=True)
 class KnownUnits(UnitGroup[ScanUnit]):
-    """Neighbouring units whose results are ready, as one: adding each costs more.
+    """Neighbouring units with cached results, joined because that is cheaper to add.
 
     Attributes:
-        partial: of all of them, placed.
+        partial: their joint result, in the buckets of this query.
     """
 
     partial: RangePartial
@@ -144,7 +145,7 @@ class KnownUnits(UnitGroup[ScanUnit]):
     is_local = True
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Never called: whoever makes such units has their results."""
+        """Never called: `LeafResults.found` always has the result."""
         del columns, stats
         raise AssertionError("the results of these units are known")
 
@@ -158,10 +159,10 @@ class LeafResults:
         near: for units whose name other processes do not know.
         plan: the leaf without its range of time, and the steps of the grid.
         now_s: when the query was asked.
-        shift: between the buckets of these windows and those that are stored; 0 where
+        shift: between the buckets of these windows and those that are stored; 0 if
             samples come with their times instead of buckets.
         inside: the first bucket, or time, of the windows, and the one behind the last.
-        kept_from_ns: entries before it are expired, be it in the middle of a unit.
+        kept_from_ns: entries before it are expired, even in the middle of a unit.
     """
 
     ready: KeptObjects[_Ready]
@@ -176,43 +177,33 @@ class LeafResults:
     _keys: dict[int, tuple[ScanUnit, bytes]] = field(default_factory=dict)
 
     def since(self, start_ns: int) -> "LeafResults":
-        """Return the same, where entries before the start are expired."""
+        """Return a copy that treats entries before `start_ns` as expired."""
         is_cut = start_ns > self.windows.start_ns
         return replace(self, kept_from_ns=start_ns) if is_cut else self
 
     def joined(self, units: Sequence[ScanUnit]) -> Sequence[ScanUnit]:
         """Return the units, neighbours as one if their results are ready.
 
-        Wrapped units may take long to find a name, and the event loop waits for this.
+        Wrapped units are skipped: naming them is too slow for the event loop.
         """
         if len(units) > UNITS_LOOKED_UP_MAX:
             return units
         found: list[ScanUnit] = []
-        known: list[tuple[ScanUnit, RangePartial]] = []
-        for unit in (*units, None):
-            partial = None
-            if unit is not None and not isinstance(unit, WrappedUnit):
-                partial = self._ready_of(unit)
-            if unit is not None and partial is not None:
-                known.append((unit, partial))
-                continue
-            if known:
-                some, partials = zip(*known, strict=True)
+        pairs = zip(units, map(self._ready_of, units), strict=True)
+        for is_missing, group in groupby(pairs, lambda pair: pair[1] is None):
+            some, partials = zip(*group, strict=True)
+            if is_missing:
+                found += some
+            else:
                 found.append(KnownUnits(some, self._placed(joined(partials))))
-                known = []
-            if unit is not None:
-                found.append(unit)
         return found
 
     def _ready_of(self, unit: ScanUnit) -> RangePartial | None:
-        key = self._key_of(unit)
+        key = b"" if isinstance(unit, WrappedUnit) else self._key_of(unit)
         ready = self.ready.get(key) if key else None
-        if (
-            ready is None
-            or not ready.start_ns <= unit.min_ns <= unit.max_ns < ready.end_ns
-        ):
-            return None
-        return ready.partial
+        if ready and ready.start_ns <= unit.min_ns <= unit.max_ns < ready.end_ns:
+            return ready.partial
+        return None
 
     def missing(self, units: Sequence[ScanUnit]) -> list[ScanUnit]:
         """Return the units whose results are not in this process, and wrapped ones."""
@@ -234,7 +225,7 @@ class LeafResults:
             age = (self.now_s + crc32(name.encode())) // RESULT_AGE_S_MAX
             what = f"{age} {self.plan}"
             key = cache_key(object_key=name, what=what) if name else b""
-            # The unit is kept as well, so that no other gets its identity.
+            # The unit is kept as well, so that its id is not reused.
             known = self._keys[id(unit)] = (unit, key)
         return known[1]
 
@@ -253,13 +244,13 @@ class LeafResults:
         if payload is None:
             return None
         try:
-            told, partial = _decoded(payload)
+            header, partial = _decoded(payload)
         except (CorruptData, msgspec.MsgspecError, struct.error, ValueError):
             return None
-        if unit.min_ns < told.start_ns or unit.max_ns >= told.end_ns:
+        if unit.min_ns < header.start_ns or unit.max_ns >= header.end_ns:
             return None
         stats.results_found += 1
-        self._keep_ready(key, _Ready(told.start_ns, told.end_ns, partial))
+        self._keep_ready(key, _Ready(header.start_ns, header.end_ns, partial))
         return [(self._placed(partial),)]
 
     def _keep_ready(self, key: bytes, ready: _Ready) -> None:
@@ -268,12 +259,7 @@ class LeafResults:
         size = READY_BYTES * (1 + len(ready.partial.labels))
         self.ready.put(key, ready, size + sum(column.nbytes for column in columns))
 
-    def keep(
-        self,
-        unit: ScanUnit,
-        partials: Sequence[Any],
-        stats: ReadStats,
-    ) -> None:
+    def keep(self, unit: ScanUnit, partials: Sequence[Any], stats: ReadStats) -> None:
         """Keep what the leaf made of all of the unit's rows."""
         key = self._key_of(unit)
         parts = [part for each in partials for part in each]
@@ -313,20 +299,20 @@ class LeafResults:
 def _encoded(start_ns: int, end_ns: int, partial: RangePartial) -> bytes:
     ((samples, columns),) = encode_partial((partial,))
     assert isinstance(samples, SamplesTold)
-    head = msgspec.msgpack.encode(_Told(start_ns, end_ns, samples))
+    head = msgspec.msgpack.encode(_Header(start_ns, end_ns, samples))
     return b"".join((_LENGTH.pack(len(head)), head, *columns))
 
 
-def _decoded(payload: bytes) -> tuple[_Told, RangePartial]:
+def _decoded(payload: bytes) -> tuple[_Header, RangePartial]:
     """Return a stored result.
 
-    Raises: CorruptData and others where it is none.
+    Raises: CorruptData or an error of the decoders if the bytes are invalid.
     """
     (length,) = _LENGTH.unpack_from(payload)
     head, columns = payload[_LENGTH.size :][:length], payload[_LENGTH.size + length :]
-    told = msgspec.msgpack.decode(head, type=_Told)
-    answer = MapAnswered([told.samples])
+    header = msgspec.msgpack.decode(head, type=_Header)
+    answer = MapAnswered([header.samples])
     (partials,) = decode_partials(answer, memoryview(columns), ())
     assert isinstance(partials, tuple)
     (partial,) = partials
-    return told, partial
+    return header, partial

@@ -30,13 +30,13 @@ from loki_py.querier.requests import (
     InstantRequest,
     MetadataRequest,
     QueryAnswer,
+    QueryCost,
     RangeRequest,
+    matcher_groups,
 )
 from loki_py.querier.result_cache import ResultCache
-from loki_py.querier.selectors import matcher_groups
 from loki_py.querier.shared_ranges import SharedRanges, Valued
 from loki_py.querier.sources import Selected, Sources
-from loki_py.querier.stats import QueryCost
 from loki_py.querier.summed_units import without_summed
 from loki_py.runtime.clock import Clock
 

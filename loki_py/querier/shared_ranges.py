@@ -1,7 +1,7 @@
 """Ranges that several queries ask for at one time: each is read once.
 
-A rule records how many errors there are, and another has an alert where they are many:
-both are about the same range.
+For example, a recording rule counts errors and an alerting rule compares the same
+count with a threshold.
 """
 
 from dataclasses import replace
@@ -14,7 +14,7 @@ from loki_py.logql.plan import Leaf, MetricPlan
 from loki_py.model.values import dataclass
 
 RANGES_MAX = 100
-"""So many are kept of the queries at one time."""
+"""Ranges that are kept for one evaluation time."""
 
 
 @dataclass(slots=True)
@@ -32,7 +32,6 @@ class Valued:
     map = bytes_of = enough = add
 
     def finish(self) -> SlicedTable:
-        """Return the result."""
         return self.table
 
 
@@ -52,7 +51,7 @@ class SharedRanges:
         return replace(plan, leaves=tuple(leaves))
 
     def keep(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
-        """Keep the ranges of a plan that was run; return it with them valued."""
+        """Keep the ranges of a plan that was run; return it with their results."""
         names = ranges_of(with_pushed_groupings(expr))
         for name, leaf in zip(names, plan.leaves, strict=True):
             if name not in self._known and len(self._known) < RANGES_MAX:

@@ -1,7 +1,7 @@
-"""Chunks of packs that tallies answer for, and what is left to be read of them.
+"""Answer from the tallies of packs, and find the rows that must still be read.
 
-Only whole packs' units are asked: what is deleted in part, or repeats other entries,
-comes as another kind of unit and is read.
+Only plain pack units qualify. A unit that is partly deleted or may repeat other entries
+is wrapped in another kind of unit, and is read.
 """
 
 import asyncio
@@ -27,15 +27,15 @@ PACKS_AT_ONCE = 32
 """Packs whose tallies one thread looks at."""
 
 TALLIES_AT_ONCE = 1 << 16
-"""Packs are looked at as one until they have so many tallies, of some 70 bytes: small
-packs cost more calls than work."""
+"""Packs are processed together up to this many tallies (70 bytes each), because for
+small packs the calls cost more than the work."""
 
 _Ints = npt.NDArray[np.int64]
 _Mask = npt.NDArray[np.bool_]
 
 
 class TalliesEvaluator(Protocol):
-    """What can do with tallies in the place of entries."""
+    """An evaluator that can use tallies instead of entries."""
 
     def sums(
         self,
@@ -48,11 +48,11 @@ class TalliesEvaluator(Protocol):
         ...
 
     def chosen(self, streams: Sequence[LabelSet], tallies: Tallies) -> Tallies | None:
-        """Return the tallies of a pack that tell what is asked; None if none do."""
+        """Return the pack's tallies that answer the query; None if none do."""
         ...
 
     def are_alike(self, min_ns: _Ints, max_ns: _Ints) -> _Mask:
-        """Return for spans of time whether all times in them count for the same."""
+        """Return for each span whether all its times fall into the same windows."""
         ...
 
     def map_tallies(self, streams: Sequence[LabelSet], tallies: Tallies) -> Any:
@@ -92,12 +92,8 @@ async def without_summed(
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
-    """What is wanted of a pack, and what its tallies tell.
-
-    Attributes:
-        rows: those of the whole pack.
-    """
+class _Tallied:
+    """The selected units of a pack, its tallies, and the rows of the whole pack."""
 
     units: Sequence[PackUnit]
     tallies: Tallies
@@ -111,31 +107,31 @@ def _summed(
     partials: list[Any] = []
     left: list[PackUnit] = []
     stats = ReadStats()
-    told: list[_Told] = []
+    tallied: list[_Tallied] = []
     held = 0
     for number, units in enumerate(packs, 1):
-        one = _told(units, evaluator, stats)
+        one = _tallied(units, evaluator, stats)
         if one is None:
             left += units
         else:
-            told.append(one)
+            tallied.append(one)
             held += len(one.tallies)
-        if told and (number == len(packs) or held >= TALLIES_AT_ONCE):
+        if tallied and (number == len(packs) or held >= TALLIES_AT_ONCE):
             next_piece()
-            stack = _Stack.of(told)
+            stack = _Stack.of(tallied)
             found = stack.found(evaluator)
             if len(found):
                 stats.rows_summed += int(found.entries.sum())
                 partials.append(evaluator.map_tallies(units[0].streams, found))
             left += stack.less(found)
-            told, held = [], 0
+            tallied, held = [], 0
     return partials, left, stats
 
 
-def _told(
+def _tallied(
     units: Sequence[PackUnit], evaluator: TalliesEvaluator, stats: ReadStats
-) -> _Told | None:
-    """Return what the tallies of a pack tell; None if they don't do."""
+) -> _Tallied | None:
+    """Return a pack's tallies; None if they cannot answer the query."""
     scan = units[0].scan
     try:
         pack = scan.open_pack(scan.ref, stats)
@@ -144,7 +140,7 @@ def _told(
             return None
         tallies = pack.tallies()
     except LokiError:
-        return None  # Whoever reads the units is told.
+        return None  # reading the units will report the error
     if tallies is None:
         return None
     chosen = evaluator.chosen(scan.streams, tallies)
@@ -154,13 +150,13 @@ def _told(
     chunks = chunks.take(np.argsort(chunks.row_first))
     inside = (chunks.min_ns >= scan.start_ns) & (chunks.max_ns < scan.end_ns)
     if (inside & evaluator.are_alike(chunks.min_ns, chunks.max_ns)).all():
-        # Questions about whole days need no more than this, and few of them.
+        # One tally per chunk is enough, as for queries about whole days.
         coarse = pack.tallies_by_chunk() if chosen is tallies else None
         if coarse is None:
             times = chunks.min_ns, chunks.max_ns
             coarse = chosen.by_run(chunks.row_first, chunks.rows, *times)
         chosen = coarse
-    return _Told(units, chosen, pack.footer.rows)
+    return _Tallied(units, chosen, pack.footer.rows)
 
 
 def _joined(units: Sequence[PackUnit]) -> Chunks:
@@ -174,34 +170,36 @@ def _joined(units: Sequence[PackUnit]) -> Chunks:
 
 @dataclass(frozen=True, slots=True)
 class _Stack:
-    """Packs of one selection as if they were one: their rows lie behind each other.
+    """Several packs treated as one, with their rows numbered consecutively.
 
     Attributes:
-        told: the packs.
+        tallied: the packs.
         starts: the first row of each.
         chunks: what is wanted of all of them, in the order of rows.
     """
 
-    told: Sequence[_Told]
+    tallied: Sequence[_Tallied]
     starts: _Ints
     chunks: Chunks
 
     @classmethod
-    def of(cls, told: Sequence[_Told]) -> "_Stack":
-        rows = np.array([each.rows for each in told])
+    def of(cls, tallied: Sequence[_Tallied]) -> "_Stack":
+        rows = np.array([each.rows for each in tallied])
         starts = np.cumsum(rows) - rows
-        chunks = _joined([unit for each in told for unit in each.units])
-        counts = [sum(len(u.chunks.rows) for u in each.units) for each in told]
+        chunks = _joined([unit for each in tallied for unit in each.units])
+        counts = [sum(len(u.chunks.rows) for u in each.units) for each in tallied]
         first = chunks.row_first + np.repeat(starts, counts)
         order = np.argsort(first)
         chunks = chunks.take(order)
         chunks.row_first[:] = first[order]
-        return cls(told, starts, chunks)
+        return cls(tallied, starts, chunks)
 
     def found(self, evaluator: TalliesEvaluator) -> Tallies:
         """Return the tallies that count."""
-        chunks, scan = self.chunks, self.told[0].units[0].scan
-        tallies = Tallies.joined([t.tallies for t in self.told], self.starts.tolist())
+        chunks, scan = self.chunks, self.tallied[0].units[0].scan
+        tallies = Tallies.joined(
+            [t.tallies for t in self.tallied], self.starts.tolist()
+        )
         begins = np.searchsorted(tallies.row, chunks.row_first)
         counts = np.diff(begins, prepend=0, append=len(tallies))
         chunk = np.repeat(np.arange(-1, len(begins)), counts)
@@ -235,7 +233,7 @@ class _Stack:
         is_whole = rows == chunks.rows[chunk]
         return [
             replace(
-                self.told[number].units[0],
+                self.tallied[number].units[0],
                 chunks=left.take(some),
                 has_whole_chunks=whole,
             )

@@ -26,25 +26,14 @@ _ESCAPE = re.compile(
     r"|u(?P<u>[0-9a-fA-F]{4})|U(?P<U>[0-9a-fA-F]{8})|(?P<bad>.))",
     re.DOTALL,
 )
-_SHORT = {
-    "a": "\a",
-    "b": "\b",
-    "f": "\f",
-    "n": "\n",
-    "r": "\r",
-    "t": "\t",
-    "v": "\v",
-    "\\": "\\",
-    "'": "'",
-    '"': '"',
-}
+_SHORT = dict(zip("abfnrtv\\'\"", "\a\b\f\n\r\t\v\\'\"", strict=True))
 _BYTE_ESCAPE = re.compile(r"\\x(..)|\\(...)")
 
 
 def parse_labels(text: str) -> LabelSet:
     """Return the label set of a label text; empty values mean "no label".
 
-    A name that is given twice stays twice: refusing it is the distributor's.
+    A name that is given twice stays twice: the distributor refuses it.
 
     Raises: ValidationFailed with Loki's text; BodyTooLarge.
     """
@@ -55,7 +44,7 @@ def parse_labels(text: str) -> LabelSet:
 def labels_of_json(labels: dict[str, str]) -> LabelSet:
     """Return the label set of a JSON push's `stream` object.
 
-    Raises: ValidationFailed with Loki's text where a name is no label name.
+    Raises: ValidationFailed with Loki's text if a name is no label name.
     """
     if not all(map(str.isidentifier, labels)) or not "".join(labels).isascii():
         # Loki prints the object and parses the text, so its errors count
@@ -66,16 +55,10 @@ def labels_of_json(labels: dict[str, str]) -> LabelSet:
 
 
 def check_labels_bytes(size_bytes: int) -> None:
-    """Raise BodyTooLarge where a stream's label text is larger than any may be."""
-    if size_bytes > LABELS_BYTES_MAX:
-        raise BodyTooLarge(
-            f"request body too large: {size_bytes} bytes, "
-            f"limit: {LABELS_BYTES_MAX} bytes"
-        )
+    check_count(size_bytes, what="bytes", count_max=LABELS_BYTES_MAX)
 
 
 def check_count(count: int, *, what: str, count_max: int) -> None:
-    """Raise BodyTooLarge where a body holds more of something than any may."""
     if count > count_max:
         raise BodyTooLarge(
             f"request body too large: {count} {what}, limit: {count_max} {what}"

@@ -4,7 +4,7 @@
     entry  := [ns, line] | [ns, line, {name: value}]     all of them strings
     legacy := {"streams": [{"labels": text, "entries": [{"ts": time, "line": line}]}]}
 
-Bodies that are as the documentation has them become columns at once (`push_columns`).
+Bodies of exactly the documented form become columns at once (`push_columns`).
 Any other one is decoded again by a more tolerant decoder, which knows Loki's errors.
 """
 
@@ -95,7 +95,6 @@ class JsonDecoder:
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        _check_brackets(body)
         return _guarded(self._decode, body)
 
     def decode_legacy(self, body: bytes) -> EntryBatch:
@@ -103,7 +102,6 @@ class JsonDecoder:
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        _check_brackets(body)
         return _guarded(self._decode_legacy, body)
 
     def _decode(self, body: bytes) -> EntryBatch:
@@ -128,7 +126,11 @@ class JsonDecoder:
         )
 
     def _metadata_of(self, entries: Sequence[_Entry]) -> tuple[Any, Any]:
-        objects = self._decoded_metadata([entry.metadata for entry in entries])
+        texts = [bytes(entry.metadata) or b"{}" for entry in entries]
+        # Refuse huge metadata before it is decoded.
+        check_labels_bytes(max(map(len, texts), default=0))
+        objects = self._metadata.decode(b"[" + b",".join(texts) + b"]")
+        del texts  # frees a copy of all metadata
         return metadata_columns(
             np.repeat(np.arange(len(objects)), list(map(len, objects))),
             pa.array(list(chain.from_iterable(objects)), pa.large_string()),
@@ -138,12 +140,6 @@ class JsonDecoder:
             ),
             count=len(entries),
         )
-
-    def _decoded_metadata(self, raw: Sequence[msgspec.Raw]) -> list[dict[str, str]]:
-        texts = [bytes(text) or b"{}" for text in raw]
-        # One entry's metadata is decoded only if it is not itself a bomb.
-        check_labels_bytes(max(map(len, texts), default=0))
-        return self._metadata.decode(b"[" + b",".join(texts) + b"]")
 
     def _parsed_labels(self, key: bytes) -> LabelSet:
         check_labels_bytes(len(key))
@@ -171,7 +167,7 @@ class JsonDecoder:
 
 
 def _check_brackets(body: bytes) -> None:
-    """Raise BodyTooLarge for a body of more tiny values than memory is for."""
+    """Raise BodyTooLarge if decoding the body would make too many objects."""
     if len(body) <= BRACKETS_MAX:
         return
     data = np.frombuffer(body, np.uint8)
@@ -182,6 +178,7 @@ def _check_brackets(body: bytes) -> None:
 
 def _guarded(decode: Callable[[bytes], EntryBatch], body: bytes) -> EntryBatch:
     """Return what `decode` returns; every way a body can be bad is a rejection."""
+    _check_brackets(body)
     try:
         return decode_json(body, decode)
     except RecursionError:

@@ -23,7 +23,7 @@ from loki_py.model.results import (
     Vector,
 )
 from loki_py.model.scan import ReadStats, Skipped
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import QueryCost
 
 S = 1_000_000_000
 

@@ -14,8 +14,7 @@ from loki_py.model.results import Vector
 from loki_py.patterns.querier import Pattern, PatternAnswer
 from loki_py.querier.detected_fields import Field
 from loki_py.querier.index_service import FieldsRequest, IndexStats, VolumeRequest
-from loki_py.querier.requests import MetadataRequest
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import MetadataRequest, QueryCost
 from loki_py.runtime.clock import ManualClock
 from loki_py.runtime.metrics import RequestMetrics, new_registry
 

@@ -10,7 +10,7 @@ import pytest
 from loki_py.api.stats import stats_of
 from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import QueryCost
 from loki_py.runtime.logs import LogLevel
 
 

@@ -7,8 +7,7 @@ import pyarrow as pa
 
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
-from loki_py.querier.requests import QueryAnswer
-from loki_py.querier.stats import QueryCost
+from loki_py.querier.requests import QueryAnswer, QueryCost
 
 
 class FakeQueries:

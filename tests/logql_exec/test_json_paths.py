@@ -118,3 +118,8 @@ def test_deeply_nested_line_is_answered():
     for stage in ('json b="b"', "json"):
         found = lines(ask(f'{{app="a"}} | {stage} | b="x"', store))
         assert list(found) == [(("app", "a"), ("b", "x"))]
+
+
+def test_name_of_many_words_is_left_to_the_line_reader_at_once():
+    """Listing its 2^39 paths would never end."""
+    assert not NestedFields(["_".join("a" * 40)]).is_usable

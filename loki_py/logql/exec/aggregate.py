@@ -1,10 +1,9 @@
 """Aggregations over series: tables in, a table out.
 
-What comes in may be one table, or the series of one table some at a time.
+The input may come in slices, each with some of the series.
 """
 
-from collections.abc import Callable, Iterable
-from typing import TypeAlias
+from collections.abc import Iterable
 
 import numpy as np
 
@@ -16,7 +15,8 @@ from loki_py.logql.exec.reductions import AGGREGATIONS
 from loki_py.logql.exec.table import Table, check_size, stacked, with_values
 from loki_py.model.results import Floats, Labels
 
-_Choice: TypeAlias = Callable[[Iterable[Table], ast.VectorAggregation], Table]
+_TOP = {VectorFunction.TOPK, VectorFunction.APPROX_TOPK, VectorFunction.BOTTOMK}
+SORTS = {VectorFunction.SORT, VectorFunction.SORT_DESC}
 
 
 def grouped_labels(labels: Labels, grouping: Grouping | None) -> Labels:
@@ -33,19 +33,23 @@ def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
     """Return the aggregation of the series of all tables.
 
     Args:
-        tables: one or more; the series of each behind those of the last in order.
+        tables: one or more, in label order.
 
-    Raises: LimitExceeded where they are too many to be held.
+    Raises: LimitExceeded if they are too many to be held.
     """
-    choose = _CHOICES.get(node.function)
-    if choose is not None:
-        return choose(tables, node)
+    if node.function in SORTS:
+        return _sorted(tables, descending=node.function is VectorFunction.SORT_DESC)
+    if node.function in _TOP:
+        best: list[Table] = []
+        for table in tables:
+            best = [_top_of(stacked([*best, table]) if best else table, node)]
+        return best[0]
     function = AGGREGATIONS[node.function]
     reduction = function.reduction
     ids: dict[Labels, int] = {}
     state: Fields = ()
     points = 0
-    # Rounding depends on the order, so that is one that does not depend on storage.
+    # Rounding depends on the order, so use label order and not storage order.
     for table in map(Table.sorted, tables):
         points = table.values.shape[1]
         group = np.array(
@@ -73,22 +77,12 @@ def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
     return Table(list(ids), values.reshape(shape), present).with_points()
 
 
-def _top(
-    tables: Iterable[Table], node: ast.VectorAggregation, *, largest: bool
-) -> Table:
+def _top_of(table: Table, node: ast.VectorAggregation) -> Table:
     """Keep the k largest (or smallest) of each group at each time.
 
-    Of equal values those first in label order stay, whatever was read first.
+    Ties go to the series that is first in label order, whatever was read first.
     """
-    best: Table | None = None
-    for table in tables:
-        both = table if best is None else stacked((best, table))
-        best = _top_of(both, node, largest=largest)
-    assert best is not None
-    return best
-
-
-def _top_of(table: Table, node: ast.VectorAggregation, *, largest: bool) -> Table:
+    largest = node.function is not VectorFunction.BOTTOMK
     assert node.parameter is not None
     table = table.sorted()
     groups: dict[Labels, list[int]] = {}
@@ -128,12 +122,3 @@ def _sorted(tables: Iterable[Table], *, descending: bool) -> Table:
     column = table.values[:, 0] if table.values.shape[1] else np.zeros(len(table))
     order = np.argsort(-column if descending else column, kind="stable")
     return table.take(order)
-
-
-_CHOICES: dict[VectorFunction, _Choice] = {
-    VectorFunction.TOPK: lambda tables, node: _top(tables, node, largest=True),
-    VectorFunction.APPROX_TOPK: lambda tables, node: _top(tables, node, largest=True),
-    VectorFunction.BOTTOMK: lambda tables, node: _top(tables, node, largest=False),
-    VectorFunction.SORT: lambda tables, _: _sorted(tables, descending=False),
-    VectorFunction.SORT_DESC: lambda tables, _: _sorted(tables, descending=True),
-}

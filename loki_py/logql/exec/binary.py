@@ -20,7 +20,7 @@ _ARITHMETIC: dict[BinaryOp, Callable[[Floats, Floats], Floats]] = {
     BinaryOp.MODULO: np.fmod,
     BinaryOp.POWER: np.power,
 }
-"""Of samples: dividing by zero is no number. Constants follow IEEE 754 instead."""
+"""For samples, division by zero gives NaN. Constants follow IEEE 754 instead."""
 
 _DUPLICATE = (
     "found duplicate series on the {} hand-side;many-to-many matching not "
@@ -38,7 +38,7 @@ def binary(
 ) -> Table:
     """Return the operation's outcome; the parser has folded what has two numbers.
 
-    Raises: QueryInvalid where series do not match one to one, or as grouped.
+    Raises: QueryInvalid if series do not match one to one, or as grouped.
     """
     with np.errstate(all="ignore"):
         if not isinstance(left, Table):
@@ -70,27 +70,22 @@ def _signature(node: ast.BinaryOperation, labels: Labels) -> Labels:
 
 
 def _set_operation(node: ast.BinaryOperation, left: Table, right: Table) -> Table:
-    points = left.values.shape[1]
     if node.op is BinaryOp.OR:
-        there = _presence(node, left)
-        nowhere = np.zeros(points, dtype=np.bool_)
-        hidden = [there.get(_signature(node, one), nowhere) for one in right.labels]
-        masked = right.present & ~np.array(hidden, np.bool_).reshape(len(right), points)
+        masked = right.present & ~_matched(node, right, left)
         return _joined(left, Table(right.labels, right.values, masked)).with_points()
-    there = _presence(node, right)
-    nowhere = np.zeros(points, dtype=np.bool_)
-    found = [there.get(_signature(node, one), nowhere) for one in left.labels]
-    mask = np.array(found, np.bool_).reshape(len(left), points)
-    keep = mask if node.op is BinaryOp.AND else ~mask
+    keep = _matched(node, left, right) == (node.op is BinaryOp.AND)
     return Table(left.labels, left.values, left.present & keep).with_points()
 
 
-def _presence(node: ast.BinaryOperation, table: Table) -> dict[Labels, Mask]:
+def _matched(node: ast.BinaryOperation, table: Table, other: Table) -> Mask:
+    """Return for each point of `table` whether a matching series of `other` has it."""
     there: dict[Labels, Mask] = {}
-    for i, labels in enumerate(table.labels):
+    for labels, present in zip(other.labels, other.present, strict=True):
         key = _signature(node, labels)
-        there[key] = there[key] | table.present[i] if key in there else table.present[i]
-    return there
+        there[key] = there[key] | present if key in there else present
+    nowhere = np.zeros(table.present.shape[1], dtype=np.bool_)
+    found = [there.get(_signature(node, one), nowhere) for one in table.labels]
+    return np.array(found, np.bool_).reshape(table.present.shape)
 
 
 def _joined(left: Table, right: Table) -> Table:
@@ -113,13 +108,7 @@ def _joined(left: Table, right: Table) -> Table:
 
 
 class _Result(NamedTuple):
-    """A series of the result, by point in time.
-
-    Attributes:
-        values: float64.
-        present: whether there is a value.
-        matched: whether two series met, whatever came of it.
-    """
+    """A series of the result; `matched` includes points that a comparison dropped."""
 
     values: Floats
     present: Mask
@@ -156,7 +145,7 @@ def _by_signature(
 ) -> dict[Labels, list[int]]:
     """Return the series of the "one" side by signature.
 
-    Raises: QueryInvalid where two of them are present at the same time.
+    Raises: QueryInvalid if two of them are present at the same time.
     """
     found: dict[Labels, list[int]] = {}
     for j, labels in enumerate(one.labels):
@@ -196,7 +185,7 @@ def _put(
 ) -> None:
     """Add a result series; equal labels at one time are an error.
 
-    A match counts even where a comparison drops its value, as in Loki.
+    A match counts even if a comparison drops its value, as in Loki.
     """
     old = out.get(labels)
     if old is None:

@@ -1,7 +1,7 @@
 """Evaluation times, and windows over them as runs of buckets.
 
 The time line is cut at every edge that a window can have: at each evaluation
-time T and, where the range is no multiple of the step, at each T - range. A
+time T and, if the range is no multiple of the step, at each T - range. A
 window is then a run of whole buckets, all runs are equally long, and entries
 are summed up once per bucket however many windows they are in.
 """
@@ -46,11 +46,7 @@ def instant_grid(time_ns: int) -> Grid:
 
 @dataclass(frozen=True)
 class Windows:
-    """The windows (T - offset - range, T - offset] of a grid's times.
-
-    Attributes:
-        buckets: how many buckets there are; windows outside are not asked for.
-    """
+    """The windows (T - offset - range, T - offset] of a grid's times."""
 
     grid: Grid
     range_ns: int
@@ -104,7 +100,7 @@ class Windows:
         return self.grid.start_ns // self.grid.step_ns * each
 
     def bucket_of(self, timestamp_ns: Ints) -> Ints:
-        """Return each time's bucket, -1 where no window covers it."""
+        """Return each time's bucket, -1 if no window covers it."""
         step_ns = self._step_ns
         back = self.grid.start_ns - self.offset_ns - timestamp_ns
         behind = back // step_ns
@@ -118,7 +114,7 @@ class Windows:
 
     @cached_property
     def edges_ns(self) -> "Ints | None":
-        """The edges of the buckets; None where a bucket is no plain span of time.
+        """The edges of the buckets; None if a bucket is no plain span of time.
 
         Bucket k holds the times in (edges[k], edges[k + 1]].
         """

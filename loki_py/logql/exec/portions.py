@@ -1,4 +1,4 @@
-"""Evaluate a batch whole, or in portions where templates make too much text of it."""
+"""Evaluate a batch whole, or in portions if templates make too much text of it."""
 
 from collections.abc import Callable, Iterator
 from typing import TypeVar
@@ -15,7 +15,7 @@ def in_portions(
 ) -> Iterator[tuple[int, T]]:
     """Yield the first row of each portion and what comes of it, in order.
 
-    Raises: TemplatesTooLarge where they make too much of one line.
+    Raises: TemplatesTooLarge if they make too much of one line.
     """
     waiting = [(0, len(batch))]
     while waiting:

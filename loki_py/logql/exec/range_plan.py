@@ -1,5 +1,6 @@
 """From a range aggregation to its scan and evaluator."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from loki_py.logql import ast
@@ -54,21 +55,21 @@ def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
             return expr
 
 
+def all_ranges_of(expr: ast.Expr) -> Iterator[ast.RangeAggregation]:
+    """Yield the range aggregations of a query, in the order written."""
+    match expr:
+        case ast.RangeAggregation():
+            yield expr
+        case ast.VectorAggregation() | ast.LabelReplace():
+            yield from all_ranges_of(expr.operand)
+        case ast.BinaryOperation():
+            yield from all_ranges_of(expr.left)
+            yield from all_ranges_of(expr.right)
+
+
 def ranges_of(expr: ast.MetricExpr) -> list[ast.RangeAggregation]:
-    """Return the distinct range aggregations of an expression."""
-    found: list[ast.RangeAggregation] = []
-    rest: list[ast.MetricExpr] = [expr]
-    while rest:
-        match rest.pop():
-            case ast.RangeAggregation() as aggregation:
-                found.append(aggregation)
-            case ast.VectorAggregation() | ast.LabelReplace() as outer:
-                rest.append(outer.operand)
-            case ast.BinaryOperation(_, left, right):
-                rest += [right, left]
-            case _:
-                pass
-    return list(dict.fromkeys(found))
+    """Return the distinct ones, which are the leaves of the plan."""
+    return list(dict.fromkeys(all_ranges_of(expr)))
 
 
 def windows_of(aggregation: ast.RangeAggregation, grid: Grid) -> Windows:
@@ -77,7 +78,7 @@ def windows_of(aggregation: ast.RangeAggregation, grid: Grid) -> Windows:
 
 def evaluator_of(aggregation: ast.RangeAggregation, windows: Windows) -> RangeEvaluator:
     if aggregation.function is RangeFunction.ABSENT_OVER_TIME:
-        # Nothing is asked but whether there are samples, so one series is enough.
+        # Only the presence of samples matters, so one series is enough.
         aggregation = replace(aggregation, grouping=ast.Grouping(labels=()))
     unwrap = aggregation.range.unwrap
     samples: Samples = entries

@@ -1,7 +1,7 @@
 """Reductions: how samples of one series and bucket become one, and then a value.
 
 A reduction's state is a tuple of float64 arrays whose first is the number of
-samples; where that is 0 the others do not matter.
+samples; if that is 0 the others do not matter.
 """
 
 from collections.abc import Callable
@@ -60,7 +60,7 @@ COUNT = Reduction(lambda values, _, __: (_ones(values),), _sums, _added)
 SUM = Reduction(lambda values, _, __: (_ones(values), values), _sums, _added)
 
 
-def _extreme(ufunc: np.ufunc, empty: float) -> Reduction:
+def _extreme(ufunc: np.ufunc) -> Reduction:
     """Return the reduction by np.fmin or np.fmax; NaN loses against any number."""
 
     def fold(group: Ints, count: int, fields: Fields) -> Fields:
@@ -69,18 +69,14 @@ def _extreme(ufunc: np.ufunc, empty: float) -> Reduction:
         return _sum(group, count, fields[0]), best
 
     def combine(a: Fields, b: Fields) -> Fields:
-        x, y = _or_empty(a, empty), _or_empty(b, empty)
+        x, y = np.where(a[0] > 0, a[1], np.nan), np.where(b[0] > 0, b[1], np.nan)
         return a[0] + b[0], ufunc(x, y)
 
-    return Reduction(lambda values, _, __: (_ones(values), values), fold, combine)
+    return Reduction(SUM.begin, fold, combine)
 
 
-def _or_empty(fields: Fields, empty: float) -> Floats:
-    return np.where(fields[0] > 0, fields[1], empty)
-
-
-MIN = _extreme(np.fmin, np.nan)
-MAX = _extreme(np.fmax, np.nan)
+MIN = _extreme(np.fmin)
+MAX = _extreme(np.fmax)
 
 
 def _moments_fold(group: Ints, count: int, fields: Fields) -> Fields:
@@ -127,14 +123,8 @@ def _edge(*, last: bool) -> Reduction:
 
     def begin(values: Floats, timestamp_ns: Ints, ranks: Floats) -> Fields:
         seconds, nanos = np.divmod(timestamp_ns, 1_000_000_000)
-        ones = _ones(values)
-        return (
-            ones,
-            seconds.astype(np.float64),
-            nanos.astype(np.float64),
-            ranks,
-            values,
-        )
+        times = seconds.astype(np.float64), nanos.astype(np.float64)
+        return _ones(values), *times, ranks, values
 
     def fold(group: Ints, count: int, fields: Fields) -> Fields:
         order = np.lexsort((fields[3], fields[2], fields[1], group))

@@ -1,6 +1,7 @@
-"""Summaries: samples by series, kept as they come and valued per window at the end."""
+"""Summaries: collect samples by series, and compute each window's value at the end."""
 
 import itertools
+from functools import partial
 from typing import Protocol
 
 import numpy as np
@@ -17,17 +18,16 @@ from loki_py.logql.exec.whole_windows import (
     WindowRuns,
     counter_rates,
     group_quantiles,
-    quantiles_at,
+    quantiles,
 )
 from loki_py.model.results import Floats
 from loki_py.model.values import dataclass
 
 _HELD_STATES_MAX = 1_000_000
-"""States held before equal ones are folded, or twice as many as that left last."""
+"""States are folded when they exceed this, and twice what the last fold left."""
 
 _SAMPLES_MAX = 30_000_000
-"""Distinct states, or samples where all are needed, that a range may have: the
-largest of them take 1.4 GB."""
+"""The limit on a range's distinct states, or samples if all are kept: up to 1.4 GB."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Summary(Protocol):
 
     Attributes:
         ranks: whether samples of equal time must come with ranks.
-        counts: whether how many samples there are is all that matters; a block
+        counts: whether only the number of samples matters; a block
             may then hold counts by bucket as its one field.
         held: how many samples or states are kept.
     """
@@ -70,7 +70,7 @@ class Summary(Protocol):
         ...
 
     def finish(self, place: Ints) -> SeriesValues:
-        """Return what gives the values of series; nothing is added later.
+        """Return the function that computes series; call after the last `add`.
 
         Args:
             place: int64, by series, its place in the order in which they are asked for.
@@ -85,7 +85,9 @@ def summary_of(aggregation: ast.RangeAggregation, windows: Windows) -> Summary:
             assert quantile is not None
             if windows.are_disjoint and 0 <= quantile <= 1:
                 return QuantileSummary(windows, quantile)
-            return SampleSummary(windows, quantiles_at(quantile))
+            return SampleSummary(
+                windows, lambda w: quantiles(quantile, w.values, w.lows, w.highs)
+            )
         case RangeFunction.RATE_COUNTER:
             return SampleSummary(windows, counter_rates)
         case RangeFunction.ABSENT_OVER_TIME:
@@ -158,10 +160,7 @@ class StateSummary:
         order = np.argsort(key, kind="stable")
         key, states = key[order], tuple(field[order] for field in self._states[0])
 
-        def valued(start: int, end: int) -> tuple[Floats, Mask]:
-            return self._windowed(key, states, start, end)
-
-        return valued
+        return partial(self._windowed, key, states)
 
     def _windowed(
         self, key: Ints, states: Fields, start: int, end: int
@@ -263,7 +262,7 @@ class SampleSummary(_Samples):
 
 
 class QuantileSummary(_Samples):
-    """All samples by series and window, where no sample is in two windows."""
+    """All samples by series and window, if no sample is in two windows."""
 
     def __init__(self, windows: Windows, quantile: float) -> None:
         super().__init__(windows)

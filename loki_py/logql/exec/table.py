@@ -15,7 +15,7 @@ VALUES_MAX = 10_000_000
 """Values, of all series at all times, that one table may have: 90 MB."""
 
 SLICE_VALUES = 2_000_000
-"""Values of series that are looked at together, where there is a choice."""
+"""Values that are computed at a time, if the expression allows slices."""
 
 SeriesValues: TypeAlias = Callable[[int, int], tuple[Floats, Mask]]
 """Series [start, end) to their values and presence, [end - start, p]."""
@@ -57,7 +57,7 @@ class Table:
     def distinct(self) -> "Table":
         """Return the table with the series of equal labels as one.
 
-        Raises: QueryInvalid where two of them have a point at one time.
+        Raises: QueryInvalid if two of them have a point at one time.
         """
         ids: dict[Labels, int] = {}
         row = [ids.setdefault(one, len(ids)) for one in self.labels]
@@ -89,12 +89,12 @@ def label_order(labels: Sequence[Labels]) -> "np.typing.NDArray[np.int64]":
 
 @dataclass(frozen=True, slots=True)
 class SlicedTable:
-    """A table whose series are valued some at a time, because they may be many.
+    """A table that is computed in slices, because it may have many series.
 
     Attributes:
         labels: s distinct label sets, in order.
-        width: values that a series takes while it is valued, p or more.
-        valued: what gives their values.
+        width: values needed to compute one series, p or more.
+        valued: computes a slice.
     """
 
     labels: Sequence[Labels]
@@ -114,7 +114,7 @@ def stacked(tables: Iterable[Table], *, series_max: int = 0) -> Table:
     """Return the series of all tables, one or more, in order.
 
     Args:
-        series_max: so many there may be if there are several tables; 0 is no bound.
+        series_max: limit on series, checked if there are several tables; 0 for none.
 
     Raises: LimitExceeded for more, and for more than VALUES_MAX values.
     """
@@ -137,7 +137,7 @@ def stacked(tables: Iterable[Table], *, series_max: int = 0) -> Table:
 
 
 def check_size(series: int, points: int) -> None:
-    """Raise LimitExceeded where a table would have more than VALUES_MAX values."""
+    """Raise LimitExceeded if a table would have more than VALUES_MAX values."""
     if series * points > VALUES_MAX:
         raise LimitExceeded(
             f"the query has to hold {series} or more series of {points} points at "

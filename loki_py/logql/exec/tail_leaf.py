@@ -26,7 +26,7 @@ class TailEntries:
         labels_index: int64[n], row to position in those.
         timestamp_ns: int64[n].
         line: large_string[n].
-        categories: set where labels are told apart; `labels` are then those of
+        categories: set if labels are categorized; `labels` are then those of
             streams alone.
     """
 

@@ -3,29 +3,39 @@
 from collections.abc import Iterator, Mapping
 from typing import TypeAlias
 
+import re2
+
+from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
 from loki_py.logql.ast import VectorFunction
-from loki_py.logql.exec.aggregate import aggregated
+from loki_py.logql.exec.aggregate import SORTS, aggregated
 from loki_py.logql.exec.binary import binary
 from loki_py.logql.exec.grid import Grid
-from loki_py.logql.exec.label_replace import label_replaced
 from loki_py.logql.exec.table import (
     SlicedTable,
     Table,
     constant_table,
     stacked,
     too_many_series,
+    with_values,
 )
-from loki_py.model.results import Data, Matrix, Scalar, Vector
+from loki_py.logql.regexps import compile_regexp
+from loki_py.logql.template.texts import REFERENCE, group_of, with_groups
+from loki_py.model.results import Data, Labels, Matrix, Scalar, Vector
+
+GROWTH_BYTES_MAX = 64 * 1024
+"""How much longer label_replace may make a value; nested calls could double it
+without end."""
+
 
 Value: TypeAlias = Table | float
 Leaves: TypeAlias = Mapping[ast.RangeAggregation, SlicedTable]
 
 
 def evaluated(expr: ast.MetricExpr, leaves: Leaves, *, points: int) -> Value:
-    """Return the table of an expression, or the number where it is one.
+    """Return the table of an expression, or the number if it is one.
 
-    Raises: LimitExceeded where a table on the way would be too large.
+    Raises: LimitExceeded if a table on the way would be too large.
     """
     if _is_by_series(expr):
         return stacked(_slices(expr, leaves, points=points))
@@ -52,7 +62,7 @@ def _is_by_series(expr: ast.MetricExpr) -> bool:
         case ast.RangeAggregation():
             return True
         case ast.VectorAggregation(function, operand, _, grouping):
-            # Where the range was told to sum so, that is what it has done.
+            # If the grouping was pushed into the range, the sum is done already.
             return (
                 function is VectorFunction.SUM
                 and isinstance(operand, ast.RangeAggregation)
@@ -74,13 +84,12 @@ def _slices(expr: ast.MetricExpr, leaves: Leaves, *, points: int) -> Iterator[Ta
             yield from leaves[expr].slices()
         case ast.VectorAggregation() if _is_by_series(expr):
             yield from _slices(expr.operand, leaves, points=points)
-        case ast.BinaryOperation(_, left, right) if _is_by_series(expr):
-            if isinstance(left, ast.Literal):
-                for table in _slices(right, leaves, points=points):
-                    yield binary(expr, left.value, table)
-            elif isinstance(right, ast.Literal):
-                for table in _slices(left, leaves, points=points):
-                    yield binary(expr, table, right.value)
+        case ast.BinaryOperation(_, ast.Literal(value), right) if _is_by_series(expr):
+            for table in _slices(right, leaves, points=points):
+                yield binary(expr, value, table)
+        case ast.BinaryOperation(_, left, ast.Literal(value)) if _is_by_series(expr):
+            for table in _slices(left, leaves, points=points):
+                yield binary(expr, table, value)
         case _:
             yield _table(expr, leaves, points=points)
 
@@ -100,8 +109,8 @@ def data_of(
 ) -> Data:
     """Return the result of a metric query.
 
-    Raises: LimitExceeded where the result has more than `series_max` series,
-        QueryInvalid where two of a range have the same labels and times.
+    Raises: LimitExceeded if the result has more than `series_max` series,
+        QueryInvalid if two of a range have the same labels and times.
     """
     value: Value
     if _is_by_series(expr):
@@ -127,11 +136,50 @@ def data_of(
 def _sorts(expr: ast.MetricExpr) -> bool:
     match expr:
         case ast.VectorAggregation(function, operand):
-            by_value = {VectorFunction.SORT, VectorFunction.SORT_DESC}
-            return function in by_value or _sorts(operand)
+            return function in SORTS or _sorts(operand)
         case ast.LabelReplace():
             return _sorts(expr.operand)
         case ast.BinaryOperation(_, left, right):
             return _sorts(left) or _sorts(right)
         case _:
             return False
+
+
+def label_replaced(node: ast.LabelReplace, table: Table) -> Table:
+    """Return the table with the target label rewritten if the source matches.
+
+    Series may come to have the same labels.
+
+    Raises: LimitExceeded if a value would be too long.
+    """
+    pattern = compile_regexp(f"^(?:{node.pattern})$")
+    labels = [_replaced(node, pattern, one) for one in table.labels]
+    return Table(labels, table.values, table.present)
+
+
+def _replaced(node: ast.LabelReplace, pattern: "re2._Regexp", labels: Labels) -> Labels:
+    pairs = dict(with_values(labels))
+    source = pairs.get(node.source, "")
+    match = pattern.match(source)
+    if match is None:
+        return labels
+    most = len(source) + GROWTH_BYTES_MAX
+    if len(source) * node.replacement.count("$") + len(node.replacement) > most:
+        _check_size(node, match, most)
+    value = with_groups(node.replacement, match)
+    pairs.pop(node.target, None)
+    if value:
+        pairs[node.target] = value
+    return tuple(sorted(pairs.items()))
+
+
+def _check_size(node: ast.LabelReplace, match: "re2._Match", most: int) -> None:
+    size = 0
+    for reference in REFERENCE.finditer(node.replacement):
+        size += len(group_of(match, reference))
+        if size > most:
+            raise LimitExceeded(
+                f"label_replace makes a value of {size} or more bytes for label "
+                f"'{node.target}', which is more than {most}",
+                status=400,
+            )

@@ -17,7 +17,7 @@ _EXPANDED_MAX = 4_000_000
 """Samples, counted once per window they are in, that are sorted at a time."""
 
 _OVERLAP_MAX = 16
-"""Windows that a sample is in, on average, up to which each is sorted alone."""
+"""Each window is sorted on its own if the average sample is in at most this many."""
 
 _EXTRAPOLATION = 1.1
 """A gap to the window's edge below this many mean gaps is thought to be filled."""
@@ -42,11 +42,6 @@ class WindowRuns:
 
 Valued: TypeAlias = Callable[[WindowRuns], Floats]
 """The value of each window."""
-
-
-def quantiles_at(quantile: float) -> Valued:
-    """Return the function to the quantile of each window, interpolated linearly."""
-    return lambda runs: quantiles(quantile, runs.values, runs.lows, runs.highs)
 
 
 def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floats:
@@ -75,7 +70,7 @@ def _quantiles_by_rank(
     """Return the quantile of each window; fast also if windows overlap a lot."""
     counts = highs - lows
     lower, upper, weight = _places(quantile, counts)
-    # Not a number comes first, as the least of all.
+    # NaN sorts first.
     order = np.roll(np.argsort(values, kind="stable"), np.isnan(values).sum())
     rank = np.empty(len(values), np.int64)
     rank[order] = np.arange(len(values))
@@ -86,11 +81,10 @@ def _quantiles_by_rank(
 
 
 def _chosen(rank: Ints, lows: Ints, highs: Ints, places: Ints) -> Ints:
-    """Return which rank is at a place of those of each run, in ascending order.
+    """Return the k-th smallest rank of each run, where `places` has each run's k.
 
-    The ranks' bits decide, the highest first: those without it come before those
-    with it, in every run at once, and so the place is narrowed down. The cost
-    grows with samples + runs and the logarithm of the samples.
+    This is a wavelet matrix: ranks are partitioned by one bit at a time, highest
+    first, for all runs at once. It takes O((samples + runs) log samples).
     """
     chosen = np.zeros(len(places), np.int64)
     for bit in range(max(len(rank) - 1, 1).bit_length() - 1, -1, -1):
@@ -130,7 +124,7 @@ def _quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floa
 def group_quantiles(quantile: float, group: Ints, values: Floats, count: int) -> Floats:
     """Return the quantile of each group's values; every group has some.
 
-    Of them, not a number is the least.
+    NaN counts as the smallest value.
     """
     counts = np.bincount(group, minlength=count)
     lower, upper, weight = _places(quantile, counts)
@@ -180,7 +174,7 @@ def counter_rates(runs: WindowRuns) -> Floats:
 def _run_sums(values: Floats, lows: Ints, highs: Ints) -> Floats:
     """Return the sum of each run [lows, highs), of its own values alone.
 
-    Infinity, and what is too large to add to others, does not reach other runs.
+    Unlike with prefix sums, an infinite or huge value does not spoil other runs.
     Both bounds ascend.
     """
     length = highs - lows

@@ -10,10 +10,7 @@ from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows, constant, with_nulls
 from loki_py.logql.patterns import Capture, PatternPart, parse_pattern
 from loki_py.logql.regexps import compile_regexp
-from loki_py.logql.stages.extraction import (
-    finish,
-    is_wanted_stem,
-)
+from loki_py.logql.stages.extraction import finish, is_wanted_stem
 from loki_py.logql.stages.line_bytes import LineBytes, find
 from loki_py.logql.stages.regex import Regex
 from loki_py.logql.stages.stage import Apply, Wants
@@ -26,10 +23,11 @@ def regexp(stage: ast.RegexpParser, wants: Wants) -> Apply:
     names: dict[str, int] = compiled.groupindex
 
     def apply(frame: Frame) -> None:
-        rows = np.flatnonzero(search.found_in(frame.lines))
+        matched = search.found_in(frame.lines)
         wanted = {name: i for name, i in names.items() if is_wanted_stem(name, wants)}
         columns = search.groups_of(frame.lines, wanted)
         if columns is None:
+            rows = np.flatnonzero(matched)
             lines = frame.lines.gather(pl.Series(rows)).to_list()
             matches = list(map(compiled.search, lines))
             groups = {name: [match.group(name) for match in matches] for name in wanted}
@@ -37,8 +35,6 @@ def regexp(stage: ast.RegexpParser, wants: Wants) -> Apply:
                 name: placed(pl.Series(values, dtype=pl.String), rows, len(frame))
                 for name, values in groups.items()
             }
-        matched = np.zeros(len(frame), np.bool_)
-        matched[rows] = True
         found = {
             name: with_nulls(values.fill_null(""), ~matched)
             for name, values in columns.items()
@@ -52,25 +48,18 @@ def pattern(stage: ast.PatternParser, wants: Wants) -> Apply:
     """Set a label for each named capture."""
     parts = parse_pattern(stage.pattern)
 
-    def apply(frame: Frame) -> None:
-        names = {
-            part.name
-            for part in parts
-            if isinstance(part, Capture) and part.name
-            if is_wanted_stem(part.name, wants)
-        }
-        finish(frame, captured(parts, frame.lines, names), wants)
-
-    return apply
+    named = [part.name for part in parts if isinstance(part, Capture) and part.name]
+    names = {name for name in named if is_wanted_stem(name, wants)}
+    return lambda frame: finish(frame, captured(parts, frame.lines, names), wants)
 
 
 def captured(
     parts: Sequence[PatternPart], lines: pl.Series, names: AbstractSet[str]
 ) -> dict[str, pl.Series]:
-    """Return the captures of those names, null where a line has none.
+    """Return the captures of those names, null if a line has none.
 
     The first literal must begin the line. A capture reaches to the literal
-    after it; where that is missing, to the end, and nothing more is captured.
+    after it; if that is missing, to the end, and nothing more is captured.
     """
     spans = LineBytes.of(lines)
     rows = np.flatnonzero(spans.end > spans.start)
@@ -128,11 +117,8 @@ def covered(parts: Sequence[PatternPart], lines: pl.Series) -> Mask:
         place = _find(spans, part, rows, at)
         goes_on = place == at if index == 0 else place > at
         rows, at = rows[goes_on], place[goes_on] + len(part.encode())
-    fits = (
-        at < spans.end[rows]
-        if isinstance(parts[-1], Capture)
-        else at == spans.end[rows]
-    )
+    end = spans.end[rows]
+    fits = at < end if isinstance(parts[-1], Capture) else at == end
     result = np.zeros(len(lines), np.bool_)
     result[rows[fits]] = True
     return result

@@ -1,5 +1,7 @@
 """`| drop`, `| keep` and `| decolorize`."""
 
+from collections.abc import Callable
+
 import numpy as np
 
 from loki_py.logql import ast
@@ -16,7 +18,7 @@ _ESCAPES = f"{_CONTROL_SEQUENCE}|{_SYSTEM_COMMAND}|{_CONTROL_STRING}|{_PLAIN_ESC
 
 
 def drop(stage: ast.Drop, wants: Wants) -> Apply:  # noqa: ARG001
-    """Remove labels, by name, or by name where the value matches."""
+    """Remove labels, by name, or by name if the value matches."""
     targets = [(target.name, _matching(target)) for target in stage.targets]
 
     def apply(frame: Frame) -> None:
@@ -41,7 +43,7 @@ def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
     return apply
 
 
-def _matching(target: ast.LabelTarget):  # type: ignore[no-untyped-def] # noqa: ANN202
+def _matching(target: ast.LabelTarget) -> Callable[[Frame], Mask]:
     """Return a function that tells in which rows of a frame the target matches."""
     if target.matcher is None:
         return lambda frame: np.ones(len(frame), dtype=np.bool_)

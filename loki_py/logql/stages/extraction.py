@@ -105,7 +105,7 @@ def finish(
     error further on in the line.
 
     Args:
-        columns: raw label name to values; null where the row has none.
+        columns: raw label name to values; null if the row has none.
         failed: row to details of its error.
         error: the kind of error of those rows.
     """
@@ -133,7 +133,7 @@ def series_of(cells: Cells) -> dict[str, pl.Series]:
 def _by_final_name(
     frame: Frame, name: str, values: pl.Series
 ) -> Iterator[tuple[str, pl.Series]]:
-    """Yield the values by final name: `<name>_extracted` where the row has `<name>`."""
+    """Yield the values by final name: `<name>_extracted` if the row has `<name>`."""
     taken = taken_mask(frame, name)
     if taken is None:
         yield name, values
@@ -164,7 +164,7 @@ _SPELLED_OTHERWISE = '[^a-zA-Z0-9="]+'
 def may_meet(frame: Frame, exposed: Collection[str]) -> bool:
     """Return whether two raw names may become one label in a row.
 
-    A field that is called `<name>_extracted` meets `<name>` where that is taken.
+    A field that is called `<name>_extracted` meets `<name>` if that is taken.
     Which of them is first in the line then has to be known.
     """
     return any(
@@ -208,9 +208,9 @@ def without_taken(
     values: pl.Series,
     has_value: Callable[[pl.Series], Mask],
 ) -> pl.Series:
-    """Return what an expression found, null where that sets no label.
+    """Return what an expression found, null if that sets no label.
 
-    An expression that finds nothing sets "", but not where the name is taken.
+    An expression that finds nothing sets "", but not if the name is taken.
 
     Args:
         has_value: of lines whose value is "", which have one that is empty.

@@ -1,7 +1,7 @@
 """`| line_format` and `| label_format`: templates on columns.
 
-A template is cut into parts that know nothing of each other, and each part is filled in
-once for each distinct input.
+A template is cut into independent parts, and each part is evaluated once for each
+distinct input.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -36,7 +36,7 @@ _FILLINGS_MAX = 100
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """Nodes of a template that know nothing of those beside them.
+    """Nodes of a template that do not depend on the nodes around them.
 
     Attributes:
         names: the labels that they read; None for any.
@@ -75,7 +75,7 @@ class Part:
 
     @property
     def is_apart(self) -> bool:
-        """Whether nodes before and behind it may be filled in without it."""
+        """Whether the nodes around it can be evaluated without it."""
         return self.names is not None and not any(
             isinstance(node, nodes.Action) and node.pipe.variables for node in self.body
         )
@@ -100,8 +100,8 @@ class Filled:
     """What a template makes of rows.
 
     Attributes:
-        texts: null where the template failed.
-        details: why it failed; null where it did not.
+        texts: null if the template failed.
+        details: why it failed; null if it did not.
         size: the bytes of all texts.
     """
 
@@ -114,7 +114,7 @@ class Filling:
     """A template for frames.
 
     Attributes:
-        reads: the labels that it looks at; None where that is not known.
+        reads: the labels that it looks at; None if that is not known.
     """
 
     def __init__(self, source: str, *, name: str) -> None:
@@ -167,7 +167,7 @@ class Filling:
     ) -> tuple[pl.Series, pl.Series | None]:
         """Return what a part makes of each row, and why it fails there.
 
-        Raises: UnicodeEncodeError where it cuts a character in two.
+        Raises: UnicodeEncodeError if it cuts a character in two.
         """
         columns = _columns_read(part, frame)
         if part.field is not None:

@@ -30,11 +30,7 @@ from loki_py.logql.stages.extraction import (
 )
 from loki_py.logql.stages.json_paths import NestedFields, Path, PathReader
 from loki_py.logql.stages.json_plain import is_plain_name, plain_fields, plain_rows
-from loki_py.logql.stages.json_scan import (
-    JsonInvalid,
-    flatten,
-    value_of,
-)
+from loki_py.logql.stages.json_scan import JsonInvalid, flatten, value_of
 from loki_py.logql.stages.stage import Apply, Wants
 
 JSON_ERROR = "JSONParserErr"
@@ -43,7 +39,7 @@ _COLUMN_NAMES_MAX = 4
 """More fields than this are cheaper decoded together than found one by one."""
 
 _JSON_STARTS = ("{", "[", '"')
-"""Lines that begin otherwise are no JSON to an expression."""
+"""`| json a="b"` reports an error for lines that start with anything else."""
 
 
 def json(stage: ast.JsonParser, wants: Wants) -> Apply:
@@ -77,8 +73,7 @@ def _read_nested(
     frame: Frame, names: Sequence[str], columns: dict[str, pl.Series], unread: Mask
 ) -> None:
     """Read nested fields of unread lines; lines that are not sure remain unread."""
-    reader = NestedFields(names)
-    if not unread.any() or not reader.is_usable:
+    if not unread.any() or not (reader := NestedFields(names)).is_usable:
         return
     rows = pl.Series(np.flatnonzero(unread))
     found, sure = reader.fields(frame.lines.gather(rows))
@@ -102,7 +97,7 @@ def _set_fields(
 
 
 def exposed_by_json(wants: Wants) -> frozenset[str] | None:
-    """Return the labels to read; None where all are."""
+    """Return the labels to read; None if all are."""
     if wants.labels is None:
         return None
     names = wants.labels if wants.hints.required is None else wants.hints.required
@@ -112,8 +107,8 @@ def exposed_by_json(wants: Wants) -> frozenset[str] | None:
 def _may_stop_early(frame: Frame, names: Sequence[str], wants: Wants) -> bool:
     """Return whether what follows the last wanted field of a line is irrelevant.
 
-    It is where Loki reads no further, having all that the query requires, or
-    where nobody asks whether the line is sound.
+    That is so if Loki stops reading once it has all labels that the query requires,
+    or if the query never looks at parser errors.
     """
     if not names or len(names) > _COLUMN_NAMES_MAX:
         return False
@@ -141,7 +136,7 @@ def _scanned(frame: Frame, rows: Mask, wants: Wants) -> tuple[Cells, dict[int, s
 
 
 def _expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
-    """Set one label for each expression, "" where the line has no such value."""
+    """Set one label for each expression, "" if the line has no such value."""
     names = [one.name for one in stage.extractions]
     paths = [one.path for one in stage.extractions]
     reader = PathReader(paths)

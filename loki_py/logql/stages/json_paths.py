@@ -1,4 +1,4 @@
-"""Values at paths of JSON lines, as columns, where that is sure to be right.
+"""Read values at paths of JSON lines as columns, and report doubtful lines.
 
 One level of the documents after the other: the wanted members of all objects are
 cut out in C, those that are objects or arrays themselves are the next level.
@@ -37,7 +37,7 @@ _PIECES_MAX = 3
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9]*(?:_[a-zA-Z0-9]+)*")
 _SPACE = r"(?:\s|\\[bfnrtu])"
 _OTHER = r"(?:\\u[0-9a-fA-F]{4}|\\.|[^a-zA-Z0-9_\\\"])"
-"""What becomes `_` in a name and is none."""
+"""A character of a key, other than `_`, that becomes `_` in a label name."""
 
 
 @dataclass(slots=True)
@@ -54,8 +54,8 @@ class _Found:
 
     Attributes:
         sure: bool[n], lines that are sure to be read right.
-        values: per path, None where no line has it.
-        scalars: whether other values are none.
+        values: per path, None if no line has it.
+        scalars: see `PathReader`.
     """
 
     sure: Mask
@@ -66,22 +66,15 @@ class _Found:
         """Return the values of a path that no line has."""
         return constant(None if self.scalars else "", len(self.sure))
 
-    def set(self, number: int, rows: Rows, values: pl.Series) -> None:
-        if len(rows) == len(self.sure):
-            self.values[number] = values
-            return
-        self.values[number] = self.missing().scatter(pl.Series(rows), values)
-
 
 class PathReader:
     """Read the same paths of many documents.
 
     Args:
-        scalars: whether arrays, objects and null are as if they were missing, and
-            missing is null.
+        scalars: treat arrays, objects and null as missing; return null for missing.
 
     Attributes:
-        is_usable: false where some key is spelled in JSON otherwise than here.
+        is_usable: false if JSON may write one of the keys with escapes.
     """
 
     def __init__(self, paths: Sequence[Path], *, scalars: bool = False) -> None:
@@ -99,7 +92,7 @@ class PathReader:
     def values(self, lines: pl.Series) -> tuple[list[pl.Series], Mask]:
         """Return the values at each path, and the rows where they are sure.
 
-        A value is the text of a string, or the JSON of anything else; "" where
+        A value is the text of a string, or the JSON of anything else; "" if
         there is none, and for null. A sure row is a sound JSON object.
         """
         sure = lines.str.starts_with("{").to_numpy()
@@ -122,7 +115,7 @@ def _read_members(
     level: _Level,
     found: _Found,
 ) -> None:
-    """Read the wanted members of objects; `rows` tells whose they are."""
+    """Read the wanted members of objects; `rows` has the line of each."""
     keys = [step for step in level.members if isinstance(step, str)]
     if not sources:
         return
@@ -137,13 +130,13 @@ def _read_members(
         repeated = texts.str.count_matches(f'"{key}"', literal=True) > 1
         found.sure[rows[repeated.to_numpy()]] = False
         raw = list(map(attrgetter(f"f{i}"), objects))
-        _take(_Pieces.of(raw), rows, level.members[key], found)
+        _take(raw, rows, level.members[key], found)
 
 
 def _read_elements(
     sources: Sequence[Source], rows: Rows, level: _Level, found: _Found
 ) -> None:
-    """Read the wanted elements of arrays; `rows` tells whose they are."""
+    """Read the wanted elements of arrays; `rows` has the line of each."""
     places = [step for step in level.members if isinstance(step, int)]
     if not places or not sources:
         return
@@ -151,13 +144,13 @@ def _read_elements(
     found.sure[rows[bad]] = False
     for place in places:
         raw = [array[place] if len(array) > place else _ABSENT for array in arrays]
-        _take(_Pieces.of(raw), rows, level.members[place], found)
+        _take(raw, rows, level.members[place], found)
 
 
 def may_be_spelled_otherwise(lines: pl.Series) -> Mask:
     """Return the lines where a key may be spelled with escapes.
 
-    It may then stand there twice.
+    Counting the plain spelling would then miss a repeated key.
     """
     found = lines.str.contains("\\u", literal=True)
     if not found.any():
@@ -185,91 +178,69 @@ def decoded(
     return decoded, bad
 
 
-def _take(pieces: "_Pieces", rows: Rows, level: _Level, found: _Found) -> None:
-    """Store the values of paths that end here, and follow the others."""
+def _take(raw: Sequence[msgspec.Raw], rows: Rows, level: _Level, found: _Found) -> None:
+    """Store the values of paths that end here, and follow the others.
+
+    Args:
+        raw: the JSON of each row at this level; empty if the row has none.
+    """
+    length = np.fromiter(map(len, raw), np.int64, len(raw))
+    end = np.cumsum(length)
+    data = np.frombuffer(b"".join([*raw, bytes(2 * WORD_BYTES)]), np.uint8)
+    pieces = LineBytes(data, end - length, end)
+    first = np.where(length > 0, data[pieces.start], 0)
     for number in level.paths:
-        found.set(number, rows, pieces.values(scalars=found.scalars))
+        values = _values_of(pieces, first)
+        if found.scalars:
+            values = with_nulls(values, np.isin(first, _NO_SCALARS))
+        if len(rows) < len(found.sure):
+            values = found.missing().scatter(pl.Series(rows), values)
+        found.values[number] = values
     if not level.members:
         return
-    at, sources = pieces.beginning(_OBJECT)
-    texts = pieces.texts(pieces.start[at], pieces.end[at])
-    _read_members(texts, sources, rows[at], level, found)
-    at, sources = pieces.beginning(_ARRAY)
-    _read_elements(sources, rows[at], level, found)
+    at = np.flatnonzero(first == _OBJECT)
+    texts = pieces.texts(pieces.start[at], end[at])
+    _read_members(texts, [raw[i] for i in at.tolist()], rows[at], level, found)
+    at = np.flatnonzero(first == _ARRAY)
+    _read_elements([raw[i] for i in at.tolist()], rows[at], level, found)
 
 
-@dataclass(frozen=True, slots=True)
-class _Pieces:
-    """Pieces of JSON, one after the other.
-
-    Attributes:
-        raw: each piece; empty where there is none.
-        data: all bytes, and some more.
-        start, end: where each piece lies.
-        first: its first byte; 0 where there is none.
-    """
-
-    raw: Sequence[msgspec.Raw]
-    data: Bytes
-    start: Rows
-    end: Rows
-    first: Bytes
-
-    @classmethod
-    def of(cls, raw: Sequence[msgspec.Raw]) -> "_Pieces":
-        length = np.fromiter(map(len, raw), np.int64, len(raw))
-        end = np.cumsum(length)
-        data = np.frombuffer(b"".join([*raw, bytes(2 * WORD_BYTES)]), np.uint8)
-        start = end - length
-        return cls(raw, data, start, end, np.where(length > 0, data[start], 0))
-
-    def beginning(self, opening: int) -> tuple[Rows, list[msgspec.Raw]]:
-        """Return the positions of pieces that begin with this byte, and the pieces."""
-        at = np.flatnonzero(self.first == opening)
-        return at, [self.raw[i] for i in at.tolist()]
-
-    def texts(self, start: Rows, end: Rows) -> pl.Series:
-        return LineBytes(self.data, start, end).texts(start, end)
-
-    def values(self, *, scalars: bool) -> pl.Series:
-        values = self._values()
-        if not scalars:
-            return values
-        return with_nulls(values, np.isin(self.first, _NO_SCALARS))
-
-    def _values(self) -> pl.Series:
-        quoted = self.first == _QUOTE
-        end = np.where(self.first == _NULL, self.start, self.end)
-        values = self.texts(self.start + quoted, end - quoted)
-        if not (self.data == _BACKSLASH).any():
-            return values
-        escaped = values.str.contains("\\", literal=True).to_numpy() & quoted
-        if not escaped.any():
-            return values
-        rows = pl.Series(np.flatnonzero(escaped))
-        meant = [unescape(text) or "" for text in values.gather(rows).to_list()]
-        return values.scatter(rows, pl.Series(meant, dtype=pl.String))
+def _values_of(pieces: LineBytes, first: Bytes) -> pl.Series:
+    """Return pieces of JSON as label values, given the first byte of each."""
+    quoted = first == _QUOTE
+    end = np.where(first == _NULL, pieces.start, pieces.end)
+    values = pieces.texts(pieces.start + quoted, end - quoted)
+    if not (pieces.raw == _BACKSLASH).any():
+        return values
+    escaped = values.str.contains("\\", literal=True).to_numpy() & quoted
+    if not escaped.any():
+        return values
+    rows = pl.Series(np.flatnonzero(escaped))
+    meant = [unescape(text) or "" for text in values.gather(rows).to_list()]
+    return values.scatter(rows, pl.Series(meant, dtype=pl.String))
 
 
 class NestedFields:
     """Read the same fields of many lines.
 
     Attributes:
-        is_usable: false for names that too many keys may become.
+        is_usable: false if too many different keys are flattened to one of the names.
     """
 
     def __init__(self, names: Sequence[str]) -> None:
-        self._paths = {name: list(_paths_of(name)) for name in names}
         self.is_usable = all(
             _NAME.fullmatch(name) and name.count("_") < _PIECES_MAX for name in names
         )
+        # The number of paths doubles with each `_`.
+        self._paths = {name: list(_paths_of(name)) for name in names if self.is_usable}
         every = [path for paths in self._paths.values() for path in paths]
         self._reader = PathReader(every, scalars=True)
         pieces = sorted({piece for name in names for piece in name.split("_")})
         edge = "|".join(pieces)
         odd = [rf'"\s*"\s*:|"{_SPACE}+(?:{edge})|(?:{edge}){_SPACE}+"']
         for name in names:
-            odd += _odd_keys(name)
+            # Keys that have another character in place of a `_` of the name.
+            odd += map(_OTHER.join, pairwise(name.split("_")))
         self._odd = "|".join(dict.fromkeys(odd))
 
     def fields(self, lines: pl.Series) -> tuple[dict[str, pl.Series], Mask]:
@@ -304,9 +275,3 @@ def _paths_of(name: str) -> Iterator[Path]:
             else:
                 keys[-1] += f"_{piece}"
         yield tuple(keys)
-
-
-def _odd_keys(name: str) -> Iterator[str]:
-    """Yield patterns of keys with other characters for some `_` of the name."""
-    for left, right in pairwise(name.split("_")):
-        yield f"{left}{_OTHER}{right}"

@@ -1,6 +1,6 @@
 """Read the members of a JSON object as leniently as Loki does, one line at a time.
 
-Used where columns do not do: for all labels of a line, and for lines that the
+Used if columns are not enough: for all labels of a line, and for lines that the
 column-wise readers do not vouch for. Strictness would differ from Loki: bytes
 after the closing brace are ignored, numbers are taken as they stand, and what
 precedes an error is kept.
@@ -28,16 +28,7 @@ _STRING_REST = re.compile(r'[^"\\]*(?:\\.[^"\\]*)*"', re.DOTALL)
 _SCALAR = re.compile(r"[^ \t\r\n,}\]]*")
 _BRACKET = re.compile(r'["{}\[\]]')
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.|$)", re.DOTALL)
-_SHORT = {
-    '"': '"',
-    "\\": "\\",
-    "/": "/",
-    "b": "\b",
-    "f": "\f",
-    "n": "\n",
-    "r": "\r",
-    "t": "\t",
-}
+_SHORT = dict(zip('"\\/bfnrt', '"\\/\b\f\n\r\t', strict=True))
 _MEMBER = re.compile(
     r'"([^"\\]*)"[ \t\r\n]*:[ \t\r\n]*'
     r'(?:"([^"\\]*)"|(-?[0-9][^ \t\r\n,}\]]*|true|false|null))'
@@ -152,7 +143,7 @@ def _string_end(text: str, at: int) -> int:
 
 
 def _block_end(text: str, at: int) -> int:
-    """Return the end of the bracketed block, -1 where it does not end.
+    """Return the end of the bracketed block, -1 if it does not end.
 
     Only brackets of the block's own kind count, as in Loki.
     """
@@ -178,7 +169,7 @@ def _block_end(text: str, at: int) -> int:
 
 
 def unescape(text: str) -> str | None:
-    """Return a JSON string's meaning, None where an escape is invalid."""
+    """Return a JSON string's meaning, None if an escape is invalid."""
     if "\\" not in text:
         return text
     try:
@@ -205,7 +196,7 @@ def flatten(text: str, put: Callable[[str, str], bool]) -> None:
     """Put each scalar of a line's object, nested keys joined with `_`.
 
     Args:
-        put: takes (raw key, value); true where nothing more is needed.
+        put: takes (raw key, value); true if nothing more is needed.
 
     Raises: JsonInvalid.
     """
@@ -275,7 +266,7 @@ _NOT_NAME = re.compile(r"[^a-zA-Z0-9_]")
 
 
 def sanitized(key: str, *, first: bool = True) -> str:
-    """Return the label name that a key becomes, "" where it becomes none.
+    """Return the label name that a key becomes, "" if it becomes none.
 
     Args:
         first: whether the key begins the name, where a digit may not.
@@ -293,12 +284,12 @@ def sanitized(key: str, *, first: bool = True) -> str:
 
 
 def value_of(text: str, path: Sequence[str | int]) -> str | None:
-    """Return the value at a path, None where there is none; that of null is "".
+    """Return the value at a path, None if there is none; that of null is "".
 
-    What is broken beside the path does not matter, nor what is broken on it
-    before its end: then there is no value.
+    Errors outside the path are ignored. An error on the way to the value means that
+    there is no value.
 
-    Raises: JsonInvalid where the value itself is broken.
+    Raises: JsonInvalid if the value itself is broken.
     """
     at = 0
     try:

@@ -30,30 +30,26 @@ def label_filter(stage: ast.LabelFilterStage, wants: Wants) -> Apply:  # noqa: A
     return apply
 
 
-def names_of(node: ast.LabelFilter) -> frozenset[str]:
-    """Return the label names that a filter reads, as written."""
+def names_of(node: ast.LabelFilter, *, with_error: bool = False) -> frozenset[str]:
+    """Return the label names that a filter reads, as written.
+
+    Args:
+        with_error: add the error label if rows with an error pass untested.
+    """
     match node:
         case ast.AndFilter(left, right) | ast.OrFilter(left, right):
-            return names_of(left) | names_of(right)
+            names = names_of(left, with_error=with_error)
+            return names | names_of(right, with_error=with_error)
         case ast.StringFilter(matcher):
             return frozenset({matcher.name})
+        case ast.IpFilter() if with_error:
+            return frozenset({node.name, "__error__"})
         case _:
             return frozenset({node.name})
 
 
-def sees_errors(node: ast.LabelFilter) -> bool:
-    """Return whether the filter lets rows with an error pass untested."""
-    match node:
-        case ast.AndFilter(left, right) | ast.OrFilter(left, right):
-            return sees_errors(left) or sees_errors(right)
-        case _:
-            return isinstance(node, ast.IpFilter)
-
-
 def reads(stage: ast.LabelFilterStage) -> Names:
-    """Return the labels that the stage reads, and the error if that matters."""
-    errors = {"__error__"} if sees_errors(stage.filter) else set()
-    return names_of(stage.filter) | errors
+    return names_of(stage.filter, with_error=True)
 
 
 def test_of(node: ast.LabelFilter) -> Test:
@@ -80,7 +76,7 @@ def test_of(node: ast.LabelFilter) -> Test:
 def early_test_of(node: ast.LabelFilter) -> Test | None:
     """Return a test that drops no row that the filter keeps, and sets no errors.
 
-    None where there is none: rows that are in error later may pass.
+    None if there is no such test, because rows that get an error later may pass.
     """
     match node:
         case ast.AndFilter() | ast.OrFilter() | ast.IpFilter():
@@ -166,9 +162,7 @@ def _ip_test(name: str, pattern: str, *, is_negative: bool) -> Test:
         values = frame.value(name)
         if values is None:
             return rows & failed
-        passed = found_in(values)
-        if is_negative:
-            passed = ~passed
+        passed: Mask = found_in(values) != is_negative
         present = values.is_not_null().to_numpy()
         return rows & (failed | (present & passed))
 

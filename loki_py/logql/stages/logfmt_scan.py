@@ -24,7 +24,7 @@ def pairs(text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
 
     Malformed pairs are skipped, unless `strict`.
 
-    Raises: LogfmtInvalid at the first malformed pair, where `strict`.
+    Raises: LogfmtInvalid at the first malformed pair, if `strict`.
     """
     at = 0
     while True:
@@ -37,10 +37,7 @@ def pairs(text: str, *, strict: bool) -> Iterator[tuple[str, str]]:
         at = _end(_GAP, text, at)
         if at >= len(text):
             return
-        key_end = at
-        found = _KEY.match(text, at)
-        if found is not None:
-            key_end = found.end()
+        key_end = _end(_KEY, text, at)
         key = text[at:key_end]
         stop = text[key_end : key_end + 1]
         if not key or stop == '"':

@@ -89,8 +89,8 @@ class _Reader:
     def read(self, lines: pl.Series) -> tuple[pl.Series, dict[str, pl.Series], Mask]:
         """Return entries and labels, and which lines must be read one by one.
 
-        Those are damaged, or hold a name twice, or with a value that is no text, or
-        a key that is no name.
+        Those lines are invalid JSON, repeat a name, give it a value that is not a
+        string, or have a key that is not a label name.
         """
         unread = ~lines.str.starts_with("{").to_numpy()
         unread |= may_be_spelled_otherwise(lines)
@@ -102,7 +102,7 @@ class _Reader:
             for i in range(len(self._names) + 1)
         )
         for name in (*self._names, ENTRY):
-            # Null would be no text, and so would be left out.
+            # If a repeated key ends with null, the decoder loses the earlier string.
             once = f'"{name}"'
             unread |= (lines.str.count_matches(once, literal=True) > 1).to_numpy()
         is_packed = entries.is_not_null()
@@ -132,7 +132,9 @@ def _read_each(lines: list[str]) -> tuple[list[str], Cells, dict[int, str]]:
         if ENTRY in packed:
             entries[row] = packed.pop(ENTRY)
             for name, value in packed.items():
-                cells.setdefault(name, [None] * len(lines))[row] = value
+                if name not in cells:
+                    cells[name] = [None] * len(lines)
+                cells[name][row] = value
     return entries, cells, failed
 
 
