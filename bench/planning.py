@@ -21,6 +21,7 @@ from generate import labels_of
 from month import DAY_NS, DAYS, LINES, STREAMS, TENANT, questions_of
 from server import Server, memory_of, settled_cpu_s_of
 
+from loki_py.app.memory import keep_freed_memory
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
@@ -131,5 +132,6 @@ async def many_streams(folder: Path) -> None:
 
 
 if __name__ == "__main__":
+    keep_freed_memory()  # as a server does
     with tempfile.TemporaryDirectory() as temporary:
         asyncio.run(main(Path(temporary)))

@@ -11,12 +11,13 @@ from loki_py.model.values import dataclass
 JOINED_ROWS_MAX = 50_000
 """Small units are joined up to this many rows, and half a unit more."""
 
+SEARCHED_ROWS_MAX = 200_000
+"""The same if lines are searched, since few of them mostly become rows."""
+
 
 @dataclass(frozen=True, slots=True)
 class JoinedUnits(UnitGroup[ScanUnit]):
-    """Small units as one."""
-
-    can_cut = True
+    """Small units as one, which is not cut again unless a part is damaged."""
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows of all units."""
@@ -29,12 +30,6 @@ class JoinedUnits(UnitGroup[ScanUnit]):
     def pieces(self) -> Sequence[ScanUnit]:
         """Return the units one by one."""
         return self.units
-
-    def narrowed(self, *, start_ns: int, end_ns: int) -> ScanUnit:
-        """Return the units in a time, as far as they can be cut."""
-        return JoinedUnits(
-            [unit.narrowed(start_ns=start_ns, end_ns=end_ns) for unit in self.units]
-        )
 
 
 def small_joined(
@@ -52,7 +47,8 @@ def small_joined(
     if not columns.line:
         return list(units)
     rows = sum(unit.rows_max for unit in units)
-    most = min(JOINED_ROWS_MAX, -(-rows // groups_min))
+    rows_max = SEARCHED_ROWS_MAX if columns.search else JOINED_ROWS_MAX
+    most = min(rows_max, -(-rows // groups_min))
     found: list[ScanUnit] = []
     group: list[ScanUnit] = []
     held = 0

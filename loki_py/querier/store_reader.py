@@ -17,6 +17,8 @@ from dataclasses import field
 from functools import partial
 from typing import TypeVar
 
+import pyarrow as pa
+
 from loki_py.chunks.content_filters import Sought
 from loki_py.chunks.pack_reader import Pack
 from loki_py.errors import (
@@ -157,6 +159,9 @@ class _TenantIndex:
             decoded = file if isinstance(file, IndexFile) else decode_index_file(file)
             self.table.add(key, decoded)
             self._count()
+            if len(decoded.chunks) > CHUNKS_AT_ONCE_MAX:
+                del decoded  # else each fetching thread keeps what decoding took
+                pa.default_memory_pool().release_unused()
 
     def remove(self, key: str) -> None:
         with self.writing:

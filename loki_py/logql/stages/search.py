@@ -18,7 +18,7 @@ from loki_py.model.words import Bytes
 SOUGHT_BYTES_MAX = 64
 """Of a longer text only the end is sought, which bounds the cost of a false hit."""
 
-PIECE_BYTES = 2 << 20
+PIECE_BYTES = 4 << 20
 """About so much is searched per call, so that its copy stays in the CPU's cache."""
 
 COMMON_RATIO = 0.5
