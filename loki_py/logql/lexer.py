@@ -17,10 +17,10 @@ from loki_py.logql.literals import (
     DURATION_TEXT_MAX,
     QUOTED_PREFIX,
     TextInvalid,
-    parse_bytes,
     parse_duration,
     parse_go_duration,
     parse_prometheus_duration,
+    parse_size_literal,
     unquote,
 )
 from loki_py.model.values import dataclass
@@ -80,7 +80,7 @@ _DURATION_TAIL = re.compile(rf"[0-9.nuµμmshdwy]{{1,{DURATION_TEXT_MAX}}}")
 _BYTES_TAIL = re.compile(rf"[0-9.BikKMGTP]{{1,{DURATION_TEXT_MAX}}}")
 _WITH_UNITS = (
     (_DURATION_TAIL, parse_duration, DURATION),
-    (_BYTES_TAIL, parse_bytes, BYTES),
+    (_BYTES_TAIL, parse_size_literal, BYTES),
 )
 _FLAG = re.compile(r"--[a-z-]+")
 # Blanks and comments, then one group with a token. What stays open at the end of the

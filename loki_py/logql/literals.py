@@ -149,8 +149,8 @@ def parse_duration(text: str) -> int:
         return parse_go_duration(text)
 
 
-def parse_bytes(text: str) -> int:
-    """Return the bytes of a size literal such as `5KB`, `1.5MiB`."""
+def parse_size_literal(text: str) -> int:
+    """Return the bytes of `5KB` or `1.5MiB`; in LogQL, a `KB` is 1,000 bytes."""
     if not _BYTES.fullmatch(text) or len(text) > DURATION_TEXT_MAX:
         raise TextInvalid(f"strconv.ParseFloat: parsing {quote(text)}")
     return int(parse_size(text))

@@ -6,12 +6,12 @@ from hypothesis import strategies as st
 
 from loki_py.logql.literals import (
     TextInvalid,
-    parse_bytes,
     parse_duration,
     parse_float,
     parse_go_duration,
     parse_prometheus_duration,
     parse_size,
+    parse_size_literal,
     print_bytes,
     print_float,
     print_go_duration,
@@ -124,12 +124,12 @@ def test_weeks_and_years_are_printed_only_where_whole():
     ],
 )
 def test_size_literal_is_read(text, size):
-    assert parse_bytes(text) == size
+    assert parse_size_literal(text) == size
 
 
 @pytest.mark.parametrize("text", ["5kib", "5 KB", "5K", "KB", "5EB", "99999999999PB"])
 def test_text_that_is_no_size_literal_is_refused(text):
-    fails(TextInvalid, parse_bytes, text)
+    fails(TextInvalid, parse_size_literal, text)
 
 
 def test_size_is_printed_with_one_decimal():
