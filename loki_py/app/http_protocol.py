@@ -143,6 +143,13 @@ class HttpProtocol(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         """Take a part of the body."""
         self._around_bytes -= 2 * len(body) + CHUNK_BYTES_FREE
+        # uvicorn appends to a bytearray and copies that; a part alone needs neither.
+        waiting: Any = self.cycle.body
+        if not waiting:
+            waiting = b""
+        elif isinstance(waiting, bytes):
+            waiting = bytearray(waiting)
+        self.cycle.body = waiting
         super().on_body(body)
 
     def on_message_complete(self) -> None:

@@ -1,6 +1,7 @@
 """Take the rows of a part out of the sections of its blocks."""
 
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -9,13 +10,13 @@ import pyarrow as pa
 from loki_py.chunks import blocks
 from loki_py.chunks.block_parts import BlockPart
 from loki_py.chunks.block_sections import Lines, Sections
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, joined_arrays
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_search import SEARCHED_ROWS_MIN, SoughtText
+from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits
 from loki_py.model.runs import TimeRuns
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import no_rows
-from loki_py.model.views import ROOT_BYTES_MAX, viewed_in
+from loki_py.model.views import ROOT_BYTES_MAX, viewed, viewed_in
 
 SPAN_ROWS_MIN = 12
 """Spans of adjoining rows that are shorter on average are taken row by row, and are not
@@ -66,31 +67,39 @@ class BlockRows:
     def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows in file order; lines that were searched count as read."""
         stats.block_rows += self._count
-        pieces, stream, lines, found = self._pieces(), None, {}, ""
+        pieces, lines, hits = self._pieces(), {}, None
         names, has_rest = self._metadata_wanted(columns)
         if columns.line:
             read = self._sections.lines
             lines = {b: read(b, self._part, self._state) for b in self._part.blocks}
             stats.block_bytes += self._line_bytes(lines)
         if lines and columns.search and self._count >= SEARCHED_ROWS_MIN:
-            sought = columns.search.sought_in(
-                self._streams, None if has_rest else names
-            )
+            known = None if has_rest else names
+            sought = columns.search.sought_in(self._streams, known)
             if sought is not None and isinstance(pieces[0][1], slice):
-                pieces, stream = self._searched(sought, lines, pieces, stats)
-                found = "" if stream is None else sought.found
+                spans = [
+                    (lines[b].start, lines[b].offsets[rows.start : rows.stop + 1])
+                    for b, rows in pieces
+                ]
+                hits = sought.hits_in(self._sections.buffer, spans)
+        if hits is None:
+            stream = self._stream.repeat(self._last - self._first)
+        else:
+            pieces, stream = self._pieces_of(hits.rows)
+            stats.blocks_searched += len(lines)
+            stats.blocks_without += len(lines) - len(pieces)
         if not pieces:
             return no_rows(self._streams, columns)
-        if stream is None:
-            stream = self._stream.repeat(self._last - self._first)
         times = {b: self._sections.times(b, self._state) for b in dict(pieces)}
         batch = EntryBatch(
             self._streams,
             stream,
-            _joined([times[block][rows] for block, rows in pieces]),
-            self._lines(lines, pieces, in_place=columns.in_place) if lines else None,
+            joined_arrays([times[block][rows] for block, rows in pieces]),
+            self._lines(lines, pieces, hits, in_place=columns.in_place)
+            if lines
+            else None,
             *self._metadata(pieces, names, has_rest=has_rest),
-            found=found,
+            found=hits.found if hits else "",
         )
         stats.metadata_bytes += batch.total_metadata_bytes()
         return batch
@@ -103,7 +112,7 @@ class BlockRows:
             times.append(self._sections.times(block, self._state)[first:last])
             moved[own] = end - first
             end += last - first
-        return _joined(times), moved
+        return joined_arrays(times), moved
 
     def _cut_to_time(self) -> None:
         """Narrow each run to the part's times; some may become empty."""
@@ -144,44 +153,31 @@ class BlockRows:
             for b, own in self._part.blocks.items()
         )
 
-    def _searched(
-        self,
-        sought: SoughtText,
-        lines: dict[int, Lines],
-        pieces: _Pieces,
-        stats: ReadStats,
-    ) -> tuple[_Pieces, StreamIndex | None]:
-        """Return the rows with a hit and their streams; all rows if they are many."""
-        spans = []
-        for block, rows in pieces:
-            _, offsets, start = lines[block]
-            first, last = offsets.item(rows.start), offsets.item(rows.stop)
-            spans.append(slice(start + first, start + last))
-        data = np.frombuffer(self._sections.buffer, np.uint8)
-        places = sought.places_in(data, spans, self._count)
-        if places is None:
-            return pieces, None
-        edges = places.searchsorted([each.start for each in lines.values()]).tolist()
-        found, stream = [], [self._stream[:0]]
-        for block, a, b in zip(lines, edges, [*edges[1:], len(places)], strict=True):
-            if a < b:
-                own = self._part.blocks[block]
-                rows = sought.rows_at(
-                    lines[block].offsets, places[a:b] - lines[block].start
-                )
-                found.append((block, rows))
-                run = self._last[own].searchsorted(rows, "right")
-                stream.append(self._stream[own][run])
-        stats.blocks_searched += len(lines)
-        stats.blocks_without += len(lines) - len(found)
-        return found, np.concatenate(stream)
+    def _pieces_of(self, rows: Rows) -> tuple[_Pieces, StreamIndex]:
+        """Return some of the rows, counted through all runs, and their streams."""
+        ends = (self._last - self._first).cumsum()
+        run = ends.searchsorted(rows, "right")
+        rows = rows + (self._last - ends)[run]
+        by_block = self._part.blocks
+        edges = [0, *run.searchsorted([own.stop for own in by_block.values()]).tolist()]
+        spans = zip(by_block, pairwise(edges), strict=True)
+        return [(block, rows[a:b]) for block, (a, b) in spans if a < b], self._stream[
+            run
+        ]
 
     def _lines(
-        self, lines: dict[int, Lines], pieces: _Pieces, *, in_place: bool
+        self,
+        lines: dict[int, Lines],
+        pieces: _Pieces,
+        hits: Hits | None,
+        *,
+        in_place: bool,
     ) -> "pa.Array":
         buffer = self._sections.buffer
         if not in_place or len(buffer) > ROOT_BYTES_MAX:
             return _taken(pieces, lambda block: lines[block].column)
+        if hits is not None:
+            return viewed(hits.views, buffer)
         starts = [lines[block].offsets[rows] for block, rows in pieces]
         start = np.concatenate(starts)
         end = np.concatenate([lines[block].offsets[1:][rows] for block, rows in pieces])
@@ -222,10 +218,6 @@ class BlockRows:
             {name: column(blocks.METADATA_PREFIX + name, text) for name in names},
             column(rest.name, rest.type) if has_rest else None,
         )
-
-
-def _joined(parts: Sequence[Timestamps]) -> Timestamps:
-    return parts[0] if len(parts) == 1 else np.concatenate(parts)
 
 
 def _taken(pieces: _Pieces, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":

@@ -21,11 +21,14 @@ from loki_py.model.values import dataclass, replace
 
 T = TypeVar("T")
 
-UNIT_LINE_BYTES = 16 << 20
-"""The most lines in one unit, unless a single block has more."""
+UNIT_OF_LINES = PartSize("line_bytes", 16 << 20)
+"""The size of a unit, unless a single block is larger."""
 
-UNIT_ROWS_MAX = 90_000
-"""The most rows in one unit if lines are not read, since bytes say little then."""
+UNIT_OF_SEARCH = PartSize("line_bytes", 40 << 20)
+"""The same if lines are searched, so that few become rows: a file of the usual size."""
+
+UNIT_OF_TIMES = PartSize("rows", 200_000)
+"""The same if lines are not read, since their bytes say little then."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +152,7 @@ def units_of_files(
     files: Iterable[tuple[LocalFile, TenantPart]],
     tenant: str,
     wanted: Wanted,
-    *,
-    with_lines: bool,
+    columns: Columns,
 ) -> tuple[list[ScanUnit], int, Skipped]:
     """Return the units for a scan, how many chunks they have, and the other chunks.
 
@@ -158,9 +160,9 @@ def units_of_files(
 
     Raises: DataUnreadable if a file was cut, or cannot be read.
     """
-    size = PartSize("rows", UNIT_ROWS_MAX)
-    if with_lines:
-        size = PartSize("line_bytes", UNIT_LINE_BYTES)
+    size = UNIT_OF_TIMES
+    if columns.line:
+        size = UNIT_OF_SEARCH if columns.search else UNIT_OF_LINES
     start_ns, end_ns = wanted.start_ns, wanted.end_ns
     units: list[ScanUnit] = []
     chunks = in_time = matched = 0

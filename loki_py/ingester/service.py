@@ -437,9 +437,7 @@ def select(
         return Selection([], missing=blocks.missing)
     wanted = wanted_of(table, scan)
     files = list(blocks.parts_of(tenant))
-    units, chunks, others = units_of_files(
-        blocks, files, tenant, wanted, with_lines=scan.columns.line
-    )
+    units, chunks, others = units_of_files(blocks, files, tenant, wanted, scan.columns)
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:

@@ -22,6 +22,16 @@ typedef uint32_t u32;
 typedef uint64_t u64;
 typedef int64_t i64;
 
+/* A text as Arrow's string_view has it (model/views.py). */
+enum { INLINE_BYTES = 12 };
+struct view {
+    u32 size;
+    union {
+        u8 text[INLINE_BYTES];
+        struct { u32 prefix, buffer, start; };
+    };
+};
+
 struct span { const u8 *at, *end; };
 
 extern u32 arguments[];

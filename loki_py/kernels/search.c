@@ -1,15 +1,17 @@
-/* Find where a text occurs in many lines, searched as one (logql/stages/search.py). */
+/* Find the lines that contain a text (logql/stages/search.py). Adjoining lines are
+ * searched as one text, and only a hit is looked up in their offsets. */
 #include "bytes.h"
 
 struct search {
-    const u8 *text;
-    u32 text_bytes;
-    const struct { i64 start, end; } *span; /* where the parts of the text come from */
+    const u8 *text;    /* the lines of all spans */
+    const i64 *offset; /* for each span, one more than it has lines */
+    const struct { i64 rows, start; } *span; /* `start` is where its offset 0 lies */
+    u32 spans, first_row;
     const u8 *sought;
-    u32 sought_bytes; /* 1 to 64 */
-    u32 with_escapes; /* also find each backslash and U+FFFD */
-    u32 places_max;   /* the search ends when it has found this many */
-    i64 *place;       /* counted as the spans are */
+    u32 sought_bytes;
+    u32 with_escapes; /* also find lines with a backslash or U+FFFD */
+    i64 *row;         /* counted through all spans, from `first_row` on */
+    struct view *view;
     u32 *count;
 };
 
@@ -24,17 +26,19 @@ static inline bool begins_with(const u8 *at, const u8 *sought, u32 size) {
     return true;
 }
 
-/* Only places where the first, the middle and the last byte are right are compared. */
-__attribute__((always_inline)) static inline u32 scan(struct search search, bool with_escapes) {
-    u32 count = 0, middle = search.sought_bytes / 2, last = search.sought_bytes - 1;
-    v128_t a = all(search.sought[0]), b = all(search.sought[middle]), c = all(search.sought[last]);
-    for (u32 start = 0; start < search.text_bytes; start += 4 * STEP) {
+/* The first hit from `at` on, or a place at or behind `end`. Only places where the
+ * first, the middle and the last byte are right are compared. */
+__attribute__((always_inline)) static inline const u8 *
+next_hit(const u8 *at, const u8 *end, const u8 *sought, u32 size, bool with_escapes) {
+    v128_t a = all(sought[0]), b = all(sought[size / 2]), c = all(sought[size - 1]);
+    for (; at < end; at += 4 * STEP) {
+        const u8 *middle = at + size / 2, *last = at + size - 1;
         v128_t hits[4];
         for (u32 i = 0; i < 4; i++) {
-            const u8 *at = search.text + start + i * STEP;
-            hits[i] = equal(at, a) & equal(at + middle, b) & equal(at + last, c);
+            u32 on = i * STEP;
+            hits[i] = equal(at + on, a) & equal(middle + on, b) & equal(last + on, c);
             if (with_escapes)
-                hits[i] |= equal(at, all('\\')) | equal(at, all(0xEF));
+                hits[i] |= equal(at + on, all('\\')) | equal(at + on, all(0xEF));
         }
         if (!wasm_v128_any_true(hits[0] | hits[1] | hits[2] | hits[3]))
             continue;
@@ -42,21 +46,44 @@ __attribute__((always_inline)) static inline u32 scan(struct search search, bool
         for (u32 i = 0; i < 4; i++)
             left |= (u64)wasm_i8x16_bitmask(hits[i]) << i * STEP;
         for (; left; left &= left - 1) {
-            u32 place = start + __builtin_ctzll(left);
-            const u8 *at = search.text + place;
-            if (place >= search.text_bytes || count == search.places_max)
-                return count;
-            if (begins_with(at, search.sought, last + 1) || (with_escapes && is_escape(at)))
-                search.place[count++] = place;
+            const u8 *hit = at + __builtin_ctzll(left);
+            if (begins_with(hit, sought, size) || (with_escapes && is_escape(hit)))
+                return hit;
         }
     }
-    return count;
+    return at;
 }
 
-KERNEL(find_text, struct search)(struct search *search) {
-    *search->count = search->with_escapes ? scan(*search, true) : scan(*search, false);
-    i64 moved = search->span->start;
-    for (i64 *place = search->place; place < search->place + *search->count; *place++ += moved)
-        for (; *place + moved >= search->span->end; search->span++)
-            moved += search->span[1].start - search->span->end;
+static struct view view_of(const u8 *line, u32 size, u32 start) {
+    struct view view = {.size = size};
+    for (u32 i = 0; i < (size > INLINE_BYTES ? sizeof view.prefix : size); i++)
+        view.text[i] = line[i];
+    if (size > INLINE_BYTES)
+        view.start = start;
+    return view;
+}
+
+KERNEL(find_lines, struct search)(struct search *given) {
+    struct search s = *given;
+    u32 count = 0, hit_bytes = s.with_escapes ? 1 : s.sought_bytes;
+    for (; s.spans--; s.span++) {
+        u32 rows = s.span->rows, row = 0;
+        const u8 *at = s.text, *end = at + (s.offset[rows] - s.offset[0]);
+        for (;;) {
+            const u8 *hit = s.with_escapes ? next_hit(at, end, s.sought, s.sought_bytes, true)
+                                           : next_hit(at, end, s.sought, s.sought_bytes, false);
+            if (hit >= end)
+                break;
+            while (s.offset[row + 1] <= s.offset[0] + (hit - s.text))
+                row++;
+            u32 size = s.offset[row + 1] - s.offset[row];
+            at = s.text + (s.offset[row + 1] - s.offset[0]);
+            if (hit + hit_bytes > at)
+                continue; /* it ends in the next line, as later hits of this line would */
+            s.row[count] = s.first_row + row;
+            s.view[count++] = view_of(at - size, size, s.span->start + s.offset[row]);
+        }
+        s.text = end, s.offset += rows + 1, s.first_row += rows;
+    }
+    *s.count = count;
 }

@@ -1,11 +1,11 @@
 /* Read texts such as `12.5ms` as a number times its unit (logql/stages/conversions.py). */
 #include "bytes.h"
 
-enum { INLINE_BYTES = 12, WHOLE_DIGITS_MAX = 7 };
+enum { WHOLE_DIGITS_MAX = 7 };
 
 struct scaled {
     u32 count;
-    const struct view { u32 size; u8 text[INLINE_BYTES]; } *view;
+    const struct view *view;
     u32 units;
     const u64 *unit; /* its bytes, followed by zeros */
     const double *scale;

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -190,6 +190,11 @@ def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
     """Return all values of a text array as one text, without copying."""
     offsets = offsets_of(values)
     return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
+
+
+def joined_arrays(parts: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:
+    """Return the arrays as one; a single one is not copied."""
+    return parts[0] if len(parts) == 1 else np.concatenate(parts)
 
 
 def has_empty(values: "pa.LargeStringArray") -> bool:

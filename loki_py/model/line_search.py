@@ -5,35 +5,39 @@ only lines with a hit become rows. `logql/stages/search.py` implements both prot
 """
 
 from collections.abc import Collection, Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol, TypeAlias
+
+import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet
-from loki_py.model.words import Bytes
+from loki_py.model.views import Views
 
 SEARCHED_ROWS_MIN = 2_048
 """Fewer lines are not searched: to filter them one by one is as fast."""
 
 
+Span: TypeAlias = tuple[int, Rows]
+"""Adjoining lines in a buffer: where offset 0 lies, and their offsets with the end."""
+
+
+class Hits(NamedTuple):
+    """The lines that may pass.
+
+    Attributes:
+        rows: ascending, counted through all spans.
+        views: where they lie in the buffer.
+        found: what each of them is sure to contain, or "".
+    """
+
+    rows: Rows
+    views: Views
+    found: str
+
+
 class SoughtText(Protocol):
-    @property
-    def found(self) -> str:
-        """What each line of `rows_at` is sure to contain, or ""."""
-        ...
-
-    def rows_at(self, offsets: Rows, places: Rows) -> Rows:
-        """Return the lines with hits at these positions, each once."""
-        ...
-
-    def places_in(self, data: Bytes, spans: Sequence[slice], rows: int) -> Rows | None:
-        """Return ascending positions in `data`; None if most lines would have one.
-
-        Each line that may pass has one of them or more.
-
-        Args:
-            spans: where the lines lie, ascending.
-            rows: how many lines that is.
-        """
+    def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
+        """Return the lines that may pass; None if most do."""
         ...
 
 

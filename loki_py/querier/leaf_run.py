@@ -52,6 +52,9 @@ more than there are threads."""
 PIECE_ROWS_MAX = 100_000
 """A large unit of more rows is cut before it is read, whatever the query."""
 
+LOCAL_ROWS_MAX = 200_000
+"""The same for local units, whose lines are not copied."""
+
 UNCUT_ROWS_MAX = 8_192
 """To read so many local rows costs less than to cut them."""
 
@@ -250,8 +253,10 @@ class LeafRun:
     def _must_cut(self, unit: ScanUnit) -> bool:
         # A query that needs more pieces than this will need many more.
         small = self.policy.cut_small and self._begun < SMALL_PIECES_MAX
-        small &= not unit.is_local or unit.rows_max > UNCUT_ROWS_MAX
-        return unit.can_cut and (small or unit.rows_max > PIECE_ROWS_MAX)
+        rows_max = 0 if small else PIECE_ROWS_MAX
+        if unit.is_local:
+            rows_max = UNCUT_ROWS_MAX if small else LOCAL_ROWS_MAX
+        return unit.can_cut and unit.rows_max > rows_max
 
     def _do(self, task: _Task) -> None:
         if task.index is None:
@@ -358,7 +363,7 @@ class LeafRun:
         """
         low_ns, end_ns = unit.min_ns, unit.max_ns + 1
         middle_ns = (low_ns + end_ns + 1) // 2
-        if unit.rows_max > PIECE_ROWS_MAX or not low_ns < middle_ns < end_ns:
+        if unit.rows_max > LOCAL_ROWS_MAX or not low_ns < middle_ns < end_ns:
             return ()
         if not unit.is_local:
             return ()

@@ -76,7 +76,7 @@ def units(
     )
     part = TenantPart(refs, line_bytes=0, min_ns=0, max_ns=ROWS - 1, chunks=0)
     files = [(local, part)]
-    return units_of_files(BlockStore(tmp_path), files, "t", wanted, with_lines=True)[0]
+    return units_of_files(BlockStore(tmp_path), files, "t", wanted, Columns())[0]
 
 
 def holding(batches, text):

@@ -3,17 +3,17 @@
 from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
+import pyarrow as pa
 
 from loki_py.kernels.sandbox import Output, run
 from loki_py.logql.exec.frame import metadata_sources
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.model.batch import EntryBatch, Rows, offsets_of
+from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_search import SEARCHED_ROWS_MIN
+from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits, Span
 from loki_py.model.scan import LabelNeedles
 from loki_py.model.values import dataclass, replace
 from loki_py.model.views import is_viewed
-from loki_py.model.words import Bytes
 
 SOUGHT_BYTES_MAX = 64
 """Of a longer text only the end is sought, which bounds the cost of a false hit."""
@@ -22,10 +22,7 @@ PIECE_BYTES = 4 << 20
 """About so much is searched per call, so that its copy stays in the CPU's cache."""
 
 COMMON_RATIO = 0.5
-"""A text with so many hits per line is not sought any more."""
-
-ESCAPES_PER_LINE_MAX = 4
-"""The same for backslashes; one line with a stack trace has hundreds."""
+"""A text that this share of some lines has is not sought any more."""
 
 
 @dataclass(slots=True)
@@ -47,57 +44,43 @@ class _Text:
         is_exact = not label and len(text.encode()) <= SOUGHT_BYTES_MAX
         return cls(text.encode()[-SOUGHT_BYTES_MAX:], label, text if is_exact else "")
 
-    def rows_at(self, offsets: Rows, places: Rows) -> Rows:
-        ends = offsets[1:]
-        rows = ends.searchsorted(places, "right")
-        # A hit may end in the next line; then so do all later hits of its line.
-        counts = ends[rows] - places >= (len(self.text) if self.found else 0)
-        counts[1:] &= rows[1:] != rows[:-1]
-        return rows[counts]
-
-    def places_in(self, data: Bytes, spans: Sequence[slice], rows: int) -> Rows | None:
-        room = int(rows * (ESCAPES_PER_LINE_MAX if self.label else COMMON_RATIO))
-        found = [np.zeros(0, np.int64)]
-        for piece, is_cut in _pieces(spans):
-            found.append(self._places(data, piece, room, is_cut=is_cut))
-            room -= len(found[-1])
-            if not room:
-                self.is_common = True
-                return None
-        places = np.concatenate(found)
-        if len(places) >= (common := rows * COMMON_RATIO):
-            self.is_common = bool((data[places] == self.text[0]).sum() >= common)
-        return places
-
-    def _places(
-        self, data: Bytes, spans: Sequence[slice], room: int, *, is_cut: bool
-    ) -> Rows:
-        """Return the hits that begin in the spans; if `is_cut`, the last goes on."""
-        texts = [data[span] for span in spans]
-        end = spans[-1].stop
-        place, count = run(
-            "find_text",
-            [*texts, data[end : end + SOUGHT_BYTES_MAX] if is_cut else b""],
-            sum(map(len, texts)),
-            np.array([(span.start, span.stop) for span in spans], np.int64),
-            *(self.text, len(self.text), bool(self.label), room),
-            *(Output(np.int64, room), Output(np.uint32, 1)),
-        )
-        return place[: count[0]].copy()
+    def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
+        data = memoryview(buffer)
+        rows, views, searched = [], [], 0
+        for piece in _pieces(spans):
+            sizes = [(len(offsets) - 1, start) for start, offsets in piece]
+            count = sum(size for size, _ in sizes)
+            row, view, (found,) = run(
+                "find_lines",
+                [data[start + at.item(0) : start + at.item(-1)] for start, at in piece],
+                [offsets for _, offsets in piece],
+                *(np.array(sizes, np.int64), len(piece), searched),
+                *(self.text, len(self.text), bool(self.label)),
+                *(Output(np.int64, count), Output(np.uint32, 4 * count)),
+                Output(np.uint32, 1),
+            )
+            rows.append(row[:found].copy())
+            views.append(view.reshape(-1, 4)[:found].copy())
+            searched += count
+        if sum(map(len, rows)) >= COMMON_RATIO * searched:
+            self.is_common = True
+            return None
+        return Hits(joined_arrays(rows), joined_arrays(views), self.found)
 
 
-def _pieces(spans: Sequence[slice]) -> Iterator[tuple[list[slice], bool]]:
-    """Yield spans in groups of about PIECE_BYTES, and whether the last one is cut."""
-    piece, size_bytes = [], 0
-    for span in spans:
-        for start in range(span.start, span.stop, PIECE_BYTES):
-            piece.append(slice(start, end := min(start + PIECE_BYTES, span.stop)))
-            size_bytes += end - start
-            if size_bytes >= PIECE_BYTES:
-                yield piece, end < span.stop
-                piece, size_bytes = [], 0
-    if piece:
-        yield piece, False
+def _pieces(spans: Sequence[Span]) -> Iterator[list[Span]]:
+    """Yield the spans in groups that end with the line that exceeds PIECE_BYTES."""
+    piece: list[Span] = []
+    room = PIECE_BYTES
+    for start, offsets in spans:
+        left = offsets
+        while left.item(-1) - left.item(0) >= room:
+            rows = left.searchsorted(left.item(0) + room)
+            yield [*piece, (start, left[: rows + 1])]
+            piece, room, left = [], PIECE_BYTES, left[rows:]
+        piece.append((start, left))
+        room -= left.item(-1) - left.item(0)
+    yield piece
 
 
 class LiteralSearch:
@@ -133,11 +116,5 @@ class LiteralSearch:
             return batch
         names = batch.metadata if batch.metadata_rest is None else None
         sought = self.sought_in(batch.streams, names)
-        if sought is None:
-            return batch
-        offsets, data = offsets_of(lines), np.frombuffer(lines.buffers()[2], np.uint8)
-        span = slice(int(offsets[0]), int(offsets[-1]))
-        places = sought.places_in(data, [span], len(lines))
-        if places is None:
-            return batch
-        return replace(batch.take(sought.rows_at(offsets, places)), found=sought.found)
+        hits = sought and sought.hits_in(lines.buffers()[2], [(0, offsets_of(lines))])
+        return replace(batch.take(hits.rows), found=hits.found) if hits else batch
