@@ -66,7 +66,6 @@ ALLOWED_IMPORTS = {
     ("kernels.sandbox", "threading"),  # each thread has a memory for them
     ("model.json_types", "threading"),  # only its lock
     ("model.stream_numbers", "threading"),  # the same
-    ("querier.kept_objects", "threading"),  # the same
     ("logql.template.template", "time"),  # a template may ask for the time: `now`
     ("wire.label_cache", "time"),  # what is not used for minutes is forgotten
     ("distributor.streams", "time"),  # the same

@@ -47,6 +47,16 @@ def keep_freed_memory() -> None:
         mallopt(_MALLOPT_ARENA_MAX, 1)
 
 
+def give_back_free_memory() -> None:
+    """Return the free pages inside the heap to the system; blocks for milliseconds.
+
+    The C library itself returns only those at the heap's end.
+    """
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if trim is not None:
+        trim(0)
+
+
 _UNUSED = {
     # Imported by the first `pyarrow.array`, which checks whether it got a series. That
     # takes 0.3 s and 47 MB.

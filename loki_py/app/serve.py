@@ -19,6 +19,7 @@ import uvicorn
 
 from loki_py.app.http_protocol import HttpProtocol, Patience
 from loki_py.app.machine import keep_private, raise_files_max
+from loki_py.app.memory import give_back_free_memory
 from loki_py.app.websockets import (
     MESSAGE_BYTES_MAX,
     PING_S,
@@ -38,6 +39,9 @@ from loki_py.runtime.tasks import end_task
 BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)
 """Garbage collection is rare, because requests leave few objects and no cycles."""
+
+TRIM_PERIOD_S = 45
+"""How often free memory is given back; else it stays as large as it ever was."""
 
 _AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared
 
@@ -152,7 +156,9 @@ async def _run(
         return 1
     _log.info("ready", **page)
     making = asyncio.create_task(_make_routes(wired))
+    trimming = asyncio.create_task(_trim_forever())
     await http
+    await end_task(trimming)
     await end_task(making)
     return 0
 
@@ -163,6 +169,12 @@ async def _make_routes(wired: Wired) -> None:
     for listener in filter(None, (wired.app, wired.admin_app)):
         await listener.routes()
     await kernels
+
+
+async def _trim_forever() -> None:
+    while True:
+        await asyncio.sleep(TRIM_PERIOD_S)
+        await asyncio.to_thread(give_back_free_memory)
 
 
 class _QuietServer(uvicorn.Server):

@@ -73,7 +73,7 @@ class KeptRows(Protocol):
         """Return the rows, None if they are not kept."""
         ...
 
-    def put(self, key: Hashable, batch: EntryBatch, size_bytes: int) -> None:
+    def put(self, key: Hashable, batch: EntryBatch, size_bytes: int, /) -> None:
         """Keep the rows, which take so much memory."""
         ...
 

@@ -31,9 +31,9 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, UnitGroup, WrappedUnit
 from loki_py.model.values import dataclass
-from loki_py.querier.kept_objects import KeptObjects
 from loki_py.replicas.partials import decode_partials, encode_partial
 from loki_py.runtime.clock import Clock, SystemClock
+from loki_py.runtime.lru import Lru
 from loki_py.storage.cache import (
     Cache,
     EmbeddedCache,
@@ -93,7 +93,7 @@ class ResultCache:
     ) -> None:
         self._clock = clock or SystemClock()
         self._near = EmbeddedCache(bytes_max)
-        self._ready = KeptObjects[_Ready](min(bytes_max, PARTIALS_BYTES_MAX))
+        self._ready = Lru[_Ready](min(bytes_max, PARTIALS_BYTES_MAX))
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     def of_leaf(
@@ -165,7 +165,7 @@ class LeafResults:
         kept_from_ns: entries before it are expired, even in the middle of a unit.
     """
 
-    ready: KeptObjects[_Ready]
+    ready: Lru[_Ready]
     near: Cache
     all: Cache
     plan: str

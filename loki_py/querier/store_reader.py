@@ -42,7 +42,6 @@ from loki_py.model.scan import (
 from loki_py.model.values import dataclass
 from loki_py.querier.filter_search import FilterSearch
 from loki_py.querier.index_repair import rebuild_index
-from loki_py.querier.kept_objects import KeptObjects
 from loki_py.querier.pack_units import (
     UNIT_LINE_BYTES,
     PackScan,
@@ -52,6 +51,7 @@ from loki_py.querier.pack_units import (
 )
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
@@ -209,7 +209,7 @@ class StoreReader:
         self._pool = ThreadPoolExecutor(FETCH_THREADS, thread_name_prefix="store")
         self._tenants: OrderedDict[str, _TenantIndex] = OrderedDict()
         self._packs = _OpenPacks(store)
-        self._rows = KeptObjects[EntryBatch](ROWS_BYTES_MAX)
+        self._rows = Lru[EntryBatch](ROWS_BYTES_MAX)
 
     async def select(
         self,
