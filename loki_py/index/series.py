@@ -25,6 +25,9 @@ from loki_py.model.values import dataclass
 LABELS_KEPT_MAX = 20_000
 """Label sets that stay objects; they keep what was found out about them."""
 
+LABELS_INHERITED_MAX = 2_000
+"""More are made again once there are new series, since old streams may have ended."""
+
 SeriesMask: TypeAlias = npt.NDArray[np.bool_]
 _Codes = npt.NDArray[np.uint32]
 _NO_TEXTS = pa.array([], pa.large_string())
@@ -107,7 +110,8 @@ class SeriesTable:
         for name, series, values in pairs_by_name(everything[known:]):
             column = columns.get(name, _NO_COLUMN)
             columns[name] = column.with_pairs(series + np.uint32(known), values)
-        return SeriesTable(everything, columns, self._labels), numbers
+        labels = self._labels if len(self._labels) <= LABELS_INHERITED_MAX else None
+        return SeriesTable(everything, columns, labels), numbers
 
     def only(self, wanted: SeriesMask) -> "SeriesTable":
         """Return a table of some of the series, in their order but with new numbers."""

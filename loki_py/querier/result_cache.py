@@ -33,7 +33,7 @@ from loki_py.model.units import ScanUnit, UnitGroup, WrappedUnit
 from loki_py.model.values import dataclass
 from loki_py.replicas.partials import decode_partials, encode_partial
 from loki_py.runtime.clock import Clock, SystemClock
-from loki_py.runtime.lru import Lru
+from loki_py.runtime.lru import IDLE_S_MAX, Lru
 from loki_py.storage.cache import (
     Cache,
     EmbeddedCache,
@@ -93,7 +93,9 @@ class ResultCache:
     ) -> None:
         self._clock = clock or SystemClock()
         self._near = EmbeddedCache(bytes_max)
-        self._ready = Lru[_Ready](min(bytes_max, PARTIALS_BYTES_MAX))
+        self._ready = Lru[_Ready](
+            min(bytes_max, PARTIALS_BYTES_MAX), idle_s_max=IDLE_S_MAX
+        )
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     def of_leaf(

@@ -51,7 +51,7 @@ from loki_py.querier.pack_units import (
 )
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.lru import Lru
+from loki_py.runtime.lru import IDLE_S_MAX, Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
@@ -208,8 +208,8 @@ class StoreReader:
         self._ahead_ns = ahead_ns
         self._pool = ThreadPoolExecutor(FETCH_THREADS, thread_name_prefix="store")
         self._tenants: OrderedDict[str, _TenantIndex] = OrderedDict()
-        self._packs = _OpenPacks(store)
-        self._rows = Lru[EntryBatch](ROWS_BYTES_MAX)
+        self._packs = _OpenPacks(store, clock)
+        self._rows = Lru[EntryBatch](ROWS_BYTES_MAX, idle_s_max=IDLE_S_MAX)
 
     async def select(
         self,
@@ -487,20 +487,26 @@ def _not_of(streams: Sequence[LabelSet], needles: LabelNeedles) -> LabelNeedles:
 
 
 class _OpenPacks:
-    """Packs with their footers, those used last kept; for any thread."""
+    """Packs with their footers, those used last kept; for any thread.
 
-    def __init__(self, store: ObjectStore) -> None:
-        self._store = store
+    Packs of flushes come every few minutes and are soon merged. So they are also closed
+    if they were idle for IDLE_S_MAX when another pack is opened.
+    """
+
+    def __init__(self, store: ObjectStore, clock: Clock) -> None:
+        self._store, self._clock = store, clock
         self._lock = threading.Lock()
-        self._kept: OrderedDict[str, tuple[Pack, int]] = OrderedDict()
+        self._kept: OrderedDict[str, tuple[Pack, int, int]] = OrderedDict()
         self._bytes = 0
         self._tallies_bytes = 0
 
     def open(self, ref: PackRef, stats: ReadStats) -> Pack:
         """Return the open pack, see `pack_units.OpenPack`."""
+        now_ns = self._clock.monotonic_ns()
         with self._lock:
             kept = self._kept.get(ref.key)
             if kept is not None:
+                self._kept[ref.key] = kept[0], kept[1], now_ns
                 self._kept.move_to_end(ref.key)
                 return kept[0]
         with naming(ref):
@@ -508,16 +514,24 @@ class _OpenPacks:
         stats.packs_fetched += 1
         stats.compressed_bytes += ref.footer_bytes
         with self._lock:
+            for key, (old, _, used_ns) in list(self._kept.items()):
+                if now_ns - used_ns < IDLE_S_MAX * 1e9:
+                    break
+                if old.footer.filters_in_grid:
+                    self._close(key)
             if ref.key not in self._kept:
-                self._kept[ref.key] = (pack, ref.footer_bytes)
+                self._kept[ref.key] = pack, ref.footer_bytes, now_ns
                 self._bytes += ref.footer_bytes
                 tallies_bytes = self._tallies_bytes + pack.footer.tallies_bytes
                 if tallies_bytes <= TALLIES_BYTES_MAX:
                     self._tallies_bytes = tallies_bytes
                     pack.keeps_tallies = True
             while len(self._kept) > PACKS_OPEN_MAX or self._bytes > FOOTER_BYTES_MAX:
-                _, (old, footer_bytes) = self._kept.popitem(last=False)
-                self._bytes -= footer_bytes
-                if old.keeps_tallies:
-                    self._tallies_bytes -= old.footer.tallies_bytes
+                self._close(next(iter(self._kept)))
         return pack
+
+    def _close(self, key: str) -> None:
+        pack, footer_bytes, _ = self._kept.pop(key)
+        self._bytes -= footer_bytes
+        if pack.keeps_tallies:
+            self._tallies_bytes -= pack.footer.tallies_bytes

@@ -120,7 +120,8 @@ class SegmentFile:
         end = self._written - self._written % CACHED_BYTES_MAX
         if end > self._uncached:
             self._uncached = end
-            os.posix_fadvise(self._descriptor, 0, end, os.POSIX_FADV_DONTNEED)
+            with contextlib.suppress(OSError):  # only advice
+                os.posix_fadvise(self._descriptor, 0, end, os.POSIX_FADV_DONTNEED)
 
     def keep(self) -> None:
         """Take everything written so far as acknowledged."""

@@ -243,7 +243,7 @@ async def test_a_damaged_pack_is_named_and_the_rest_is_served(bucket, reader):
     footer = Pack.open(pa.py_buffer(bucket.store.get(first))).footer
     ranges = footer.byte_ranges(damaged.pieces()[0].parts, Columns())
     bucket.damage(first, ranges[-1][0] + 40)
-    reader._packs = reader_module._OpenPacks(bucket.store)
+    reader._packs = reader_module._OpenPacks(bucket.store, ManualClock(NOW))
     found = await reader.select("t", scan())
 
     with pytest.raises(DataUnreadable, match=f"pack {first} is damaged"):
@@ -530,3 +530,21 @@ async def test_log_queries_keep_what_they_read_last(bucket, reader):
     assert fetched_bytes == stats.compressed_bytes > 0
     assert first == again
     assert len(lines_of(other.units)) == 10
+
+
+@pytest.mark.parametrize(("is_merged", "fetched"), [(False, 1), (True, 0)])
+async def test_idle_pack_of_a_flush_is_closed_when_another_is_opened(
+    bucket, reader, clock, is_merged, fetched
+):
+    bucket.flush(entries(2), is_merged=is_merged)
+    bucket.flush(entries(2, start=5))
+    early, late = [
+        (await reader.select("t", scan(start=s, end=s + 2))).units for s in (0, 5)
+    ]
+    lines_of(early)
+    clock.advance(reader_module.IDLE_S_MAX * S)
+    lines_of(late)
+    stats = ReadStats()
+
+    assert len(lines_of(early, stats=stats)) == 8
+    assert stats.packs_fetched == fetched

@@ -21,7 +21,6 @@ from loki_py.model.shares import ALWAYS, Share
 from loki_py.model.units import BatchUnit, WrappedUnit
 from loki_py.querier.executor import AHEAD_PER_WORKER_EARLY
 from loki_py.querier.served_leaves import ServedLeaves
-from loki_py.querier.small_units import JoinedUnits
 from loki_py.replicas.outbox import Outbox
 from loki_py.replicas.partials import (
     decode_partials,
@@ -138,9 +137,7 @@ async def test_units_behind_the_limit_are_left_unread():
     older = [BatchUnit(batch_of([({"app": "a"}, n, "old")])) for n in range(ahead + 2)]
     taken = []
 
-    stats = await ServedLeaves().run(
-        [JoinedUnits(pieces), *older], question, taken.append
-    )
+    stats = await ServedLeaves().run([*pieces, *older], question, taken.append)
 
     assert stats.units_unneeded >= 2
     assert outcome_of(question, taken).data.timestamp_ns.tolist()[0] == 50 * S

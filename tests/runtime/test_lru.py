@@ -1,5 +1,7 @@
 """The cache stays within its size and drops the least recently used first."""
 
+from types import SimpleNamespace
+
 from loki_py.runtime.lru import Lru
 
 
@@ -20,3 +22,17 @@ def test_value_that_is_too_large_drops_only_the_one_it_replaces():
     cache.put("b", 3, 11)
 
     assert (cache.get("a"), cache.get("b"), cache.size) == (1, None, 4)
+
+
+def test_idle_value_goes_when_another_comes(monkeypatch):
+    now = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr("loki_py.runtime.lru.time", now)
+    cache = Lru(9, idle_s_max=10)
+    cache.put("idle", 1)
+    cache.put("used", 2)
+    now.monotonic = lambda: 11
+    cache.get("used")
+
+    cache.put("new", 3)
+
+    assert [cache.get(key) for key in ("idle", "used", "new")] == [None, 2, 3]
