@@ -1,23 +1,27 @@
 """Sample values and times as the text that Loki's answers have."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 from decimal import Decimal
+from itertools import pairwise
 
 import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.model.batch import offsets_of
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import bytes_of, offsets_of, value_bytes_of
 from loki_py.model.results import Floats, Indices, Matrix
 
 _NAMED = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
 _EXACT_MAX = 2.0**53
 _SAMPLE_VALUES = 512
-_TEXT = pa.large_string()
 
-FEW_POINTS = 500
-"""Up to this many points are encoded one by one, which is faster than calling Arrow."""
+POINTS_AT_ONCE = 1 << 16
+"""Points that the kernel `answer_json.c` prints per call, in whole series."""
+
+_POINT_BYTES_MAX = len(f',[-9223372036.854,"{2**53}"]')
+_NO_TEXTS = pa.array([], pa.large_string())
 
 
 def texts_of(values: Floats) -> list[str]:
@@ -79,51 +83,33 @@ def seconds_of(timestamp_ns: Indices) -> list[int | float]:
     return [m // 1_000 if m % 1_000 == 0 else m / 1_000 for m in ms.tolist()]
 
 
-def points_of(matrix: Matrix) -> Sequence[bytes | memoryview]:
-    """Return the points of each series as JSON: `[time,"value"],[time,"value"]`."""
-    if matrix.values.size <= FEW_POINTS:
-        return _few_points_of(matrix)
-    return _many_points_of(matrix)
+def points_of(matrix: Matrix) -> Iterator[memoryview]:
+    """Yield the points of each series as JSON: `[time,"value"],[time,"value"]`."""
+    times = msgspec.json.encode(seconds_of(matrix.timestamp_ns))[1:-1] + b","
+    count = max(POINTS_AT_ONCE // max(len(matrix.timestamp_ns), 1), 1)
+    for first in range(0, len(matrix.labels), count):
+        present = matrix.present[first : first + count]
+        code, texts = _coded(matrix.values[first : first + count][present])
+        longest = int(value_bytes_of(texts).max(initial=0))
+        printed, end = run(
+            "print_points",
+            *(*present.shape, times, present.ravel()),
+            *(code, bytes_of(texts), offsets_of(texts)),
+            Output(np.uint8, len(code) * (_POINT_BYTES_MAX + longest)),
+            Output(np.uint32, len(present)),
+        )
+        points = memoryview(printed[: end[-1]].tobytes())
+        yield from (points[a + 1 : b] for a, b in pairwise([0, *end.tolist()]))
 
 
-def _few_points_of(matrix: Matrix) -> list[bytes]:
-    times = np.array(seconds_of(matrix.timestamp_ns), object)
-    texts = iter(texts_of(matrix.values[matrix.present]))
-    return [
-        msgspec.json.encode(list(zip(times[row].tolist(), texts, strict=False)))[1:-1]
-        for row in matrix.present
-    ]
-
-
-def _many_points_of(matrix: Matrix) -> Sequence[memoryview]:
-    """Return the same; each distinct time and value is printed once."""
-    present = matrix.present
-    is_whole = bool(present.all())
-    values = matrix.values.ravel() if is_whole else matrix.values[present]
-    if not len(values):
-        return [memoryview(b"")] * len(matrix.labels)
-    times = msgspec.json.encode(seconds_of(matrix.timestamp_ns))[1:-1].split(b",")
-    before = _joined("[", pa.array(times, _TEXT), ',"')
+def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":
+    """Return counts as they are; else texts, and from -1 down which each value has."""
+    with np.errstate(invalid="ignore"):
+        is_count = (
+            (np.rint(values) == values) & (values < _EXACT_MAX) & ~np.signbit(values)
+        )
+    if is_count.all():
+        return values.astype(np.int64), _NO_TEXTS
     texts, at = distinct_texts_of(values)
-    after = _joined("", texts.cast(_TEXT), '"],')
-    order = np.empty((len(values), 2), np.int64)
-    order[:, 0] = (
-        np.tile(np.arange(len(times)), len(present))
-        if is_whole
-        else np.nonzero(present)[1]
-    )
-    order[:, 1] = len(times) + (np.arange(len(values)) if at is None else at)
-    chain = pa.concat_arrays([before, after]).take(pa.array(order.ravel()))
-    ends = offsets_of(chain)[2 * np.cumsum(present.sum(axis=1))].tolist()
-    points = memoryview(chain.buffers()[2])
-    # Without the comma after the last point.
-    return [
-        points[start : max(end - 1, start)]
-        for start, end in zip([0, *ends], ends, strict=False)
-    ]
-
-
-def _joined(left: str, texts: "pa.LargeStringArray", right: str) -> "pa.Array":
-    scalars = (pa.scalar(text, _TEXT) for text in (left, right, ""))
-    before, after, between = scalars
-    return pc.binary_join_element_wise(before, texts, after, between)
+    number = np.arange(len(values)) if at is None else at.astype(np.int64)
+    return ~number, texts.cast(pa.large_string())

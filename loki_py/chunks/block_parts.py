@@ -4,6 +4,7 @@ A run is the rows of one stream in one block; they are sorted by time.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
 from itertools import pairwise
 from typing import Any, Literal, NamedTuple, TypeAlias
 
@@ -11,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import Rows
+from loki_py.model.units import lasting_name_of, named_by
 from loki_py.model.values import dataclass
 
 Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
@@ -27,7 +29,7 @@ class PartSize(NamedTuple):
 BY_BLOCK = PartSize("rows", 0)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class BlockPart:
     """The rows of some neighbouring blocks that belong to wanted streams and times.
 
@@ -48,6 +50,11 @@ class BlockPart:
     rows_max: int
     line_bytes: int
     is_cut: bool
+
+    @cached_property
+    def name(self) -> str:
+        """Names the runs among all of their file; begins with the tenant."""
+        return lasting_name_of(self.tenant, named_by(self.runs["run"]))
 
     def by_block(self) -> "Sequence[BlockPart]":
         return self._selected(None, BY_BLOCK)

@@ -74,6 +74,10 @@ class _Piece:
         self.refs = [ref for ref, _, _ in packs]
         self.starts = np.cumsum([0, *(count for _, _, count in packs)])
         self.all_series = np.bincount(series).nonzero()[0].astype(np.uint32)
+        self.min_ns, self.max_ns = (
+            int(numbers[_FROM].min()),
+            int(numbers[_THROUGH].max()),
+        )
         self.nbytes = series.nbytes + numbers.nbytes + self.all_series.nbytes
         self._totals: dict[tuple[Matcher, ...], _Rows] = {}
 
@@ -202,6 +206,10 @@ class ChunkSelection:
         """Take the packs of a piece; return their totals, if there are any."""
         matched = int(totals[_CHUNKS].sum())
         self.other_streams += len(piece) - matched
+        is_in_time = self._start_ns <= piece.min_ns and piece.max_ns < self._end_ns
+        if not matched or (is_in_time and all(ref.key in skip for ref in piece.refs)):
+            self.held += matched
+            return []
         is_held = np.zeros(len(piece.refs), np.bool_)
         if skip:
             is_held[:] = [ref.key in skip for ref in piece.refs]

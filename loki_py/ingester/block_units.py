@@ -16,7 +16,7 @@ from loki_py.model.line_facts import LineFacts, RunsOfLines
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Skipped
 from loki_py.model.shares import Share
-from loki_py.model.units import ScanUnit, UnitShare, lasting_name_of, named_by
+from loki_py.model.units import ScanUnit, UnitShare
 from loki_py.model.values import dataclass, replace
 
 T = TypeVar("T")
@@ -92,9 +92,7 @@ class BlockUnit(ScanUnit):
 
     @property
     def lasting_name(self) -> str:
-        part = self.part
-        where = f"{self.scan.local.generation} {list(part.blocks)}"
-        return lasting_name_of(part.tenant, where, named_by(part.runs["run"]))
+        return f"{self.part.name} {self.scan.local.generation}"
 
     def pieces(self) -> "Sequence[BlockUnit]":
         """Return the blocks one by one."""

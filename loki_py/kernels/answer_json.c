@@ -1,8 +1,9 @@
-/* Print entries as the JSON of a query's answer (api/encode.py):
+/* Print entries (api/encode.py) and points (api/numbers.py) as the JSON of an answer:
  *
  *     ,["<nanoseconds>","<line>"<extra>]
+ *     ,[<seconds>,"<value>"]
  *
- * Strings are escaped as by `encode_json` there, which includes < > & U+2028 and U+2029. */
+ * Strings are escaped as by `encode_json`, which includes < > & U+2028 and U+2029. */
 #include "bytes.h"
 
 struct entries {
@@ -16,13 +17,13 @@ struct entries {
     u32 *out_start; /* count + 1 offsets */
 };
 
-static u8 *write_time(u8 *to, i64 time) {
+static u8 *write_number(u8 *to, i64 number) {
     u8 digits[4 * STEP], *end = digits + 2 * STEP, *first = end;
-    u64 left = time < 0 ? -(u64)time : (u64)time;
+    u64 left = number < 0 ? -(u64)number : (u64)number;
     do
         *--first = '0' + left % 10;
     while (left /= 10);
-    if (time < 0)
+    if (number < 0)
         *--first = '-';
     return copy(to, first, end - first);
 }
@@ -73,12 +74,48 @@ KERNEL(print_entries, struct entries)(struct entries *given) {
     for (u32 row = 0; row < entries.count; row++) {
         const u8 *first = entries.line + (line[row] - line[0]);
         *to++ = ',', *to++ = '[', *to++ = '"';
-        to = write_time(to, entries.time[row]);
+        to = write_number(to, entries.time[row]);
         *to++ = '"', *to++ = ',', *to++ = '"';
         to = write_text(to, first, first + (line[row + 1] - line[row]));
         *to++ = '"';
         to = copy(to, entries.extra + (extra[row] - extra[0]), extra[row + 1] - extra[row]);
         *to++ = ']';
         entries.out_start[row + 1] = to - entries.out;
+    }
+}
+
+struct points {
+    u32 series, times;
+    const u8 *time;    /* the JSON of each time, with a comma within STEP bytes */
+    const u8 *present; /* by series and time */
+    const i64 *value;  /* of each point: itself, or from -1 down the number of its text */
+    const u8 *text;
+    const i64 *text_start;
+    u8 *out;
+    u32 *out_end; /* of each series */
+};
+
+KERNEL(print_points, struct points)(struct points *given) {
+    struct points points = *given;
+    u8 *to = points.out;
+    for (u32 series = 0; series < points.series; series++) {
+        const u8 *time = points.time;
+        for (u32 step = 0, size; step < points.times; step++, time += size) {
+            size = __builtin_ctz(wasm_i8x16_bitmask(equal(time, all(',')))) + 1;
+            if (!*points.present++)
+                continue;
+            i64 value = *points.value++;
+            *to++ = ',', *to++ = '[';
+            to = copy(to, time, size);
+            *to++ = '"';
+            if (value >= 0) {
+                to = write_number(to, value);
+            } else {
+                const i64 *start = points.text_start + ~value;
+                to = copy(to, points.text + start[0], start[1] - start[0]);
+            }
+            *to++ = '"', *to++ = ']';
+        }
+        points.out_end[series] = to - points.out;
     }
 }

@@ -12,7 +12,7 @@ hide for ever that a unit was damaged later.
 import struct
 from collections.abc import Sequence
 from dataclasses import field, replace
-from itertools import groupby
+from itertools import compress, groupby
 from typing import Any
 from zlib import crc32
 
@@ -290,8 +290,11 @@ class LeafResults:
         inside = (when >= first) & (when < end)
         if inside.all():
             return replace(partial, block=replace(block, when=when))
-        used, series = np.unique(block.series[inside], return_inverse=True)
-        labels = [partial.labels[place] for place in used.tolist()]
+        series, labels = block.series[inside], partial.labels
+        is_used = np.bincount(series, minlength=len(labels)) > 0
+        if not is_used.all():
+            series = (is_used.cumsum() - 1)[series]
+            labels = list(compress(labels, is_used))
         fields = tuple(field[inside] for field in block.fields)
         return replace(
             partial, labels=labels, block=Block(series, when[inside], fields)

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.api.encode import encode_result
-from loki_py.api.numbers import _many_points_of, points_of, seconds_of, text_of
+from loki_py.api.numbers import points_of, seconds_of, text_of
 from loki_py.model.results import Matrix
 
 S = 1_000_000_000
@@ -38,10 +38,9 @@ NUMBERS = st.one_of(
 )
 
 
-@pytest.mark.parametrize("encoded", [points_of, _many_points_of])
 @settings(max_examples=100, deadline=None)
 @given(data=st.data())
-def test_points_are_as_by_the_book(encoded, data):
+def test_points_are_as_by_the_book(data):
     """Any numbers, points that are absent, whole seconds and milliseconds."""
     series, points = data.draw(st.integers(0, 4)), data.draw(st.integers(1, 5))
     cells = st.lists(NUMBERS, min_size=series * points, max_size=series * points)
@@ -54,7 +53,7 @@ def test_points_are_as_by_the_book(encoded, data):
         step_ns,
     )
 
-    assert [bytes(each).decode() for each in encoded(matrix)] == by_the_book(matrix)
+    assert [bytes(each).decode() for each in points_of(matrix)] == by_the_book(matrix)
 
 
 @pytest.mark.parametrize("distinct", [3, 100_000])
@@ -86,3 +85,11 @@ def test_labels_of_a_matrix_are_escaped_and_points_are_not_looked_at():
         b'{"metric":{},"values":[[1,"0.25"]]}'
         b'],"stats":{"summary":{}}},"warnings":["careful"]}'
     )
+
+
+def test_series_beyond_one_call_of_the_kernel_follow_in_order(monkeypatch):
+    monkeypatch.setattr("loki_py.api.numbers.POINTS_AT_ONCE", 7)
+    values = np.arange(15.0).reshape(5, 3) - 2
+    matrix = matrix_of(values, values != 7, 1_767_225_600 * S, S)
+
+    assert [bytes(each).decode() for each in points_of(matrix)] == by_the_book(matrix)

@@ -121,6 +121,9 @@ def _quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floa
     return group_quantiles(quantile, window, values[at], len(lows))
 
 
+_CELLS_PER_SAMPLE_MAX = 2
+
+
 def group_quantiles(quantile: float, group: Ints, values: Floats, count: int) -> Floats:
     """Return the quantile of each group's values; every group has some.
 
@@ -132,6 +135,14 @@ def group_quantiles(quantile: float, group: Ints, values: Floats, count: int) ->
         ordered = values[np.lexsort((values, ~np.isnan(values), group))]
         starts = np.cumsum(counts) - counts
         return _between(ordered[starts + lower], ordered[starts + upper], weight)
+    width = int(counts.max(initial=0))
+    if count * width <= _CELLS_PER_SAMPLE_MAX * len(values):
+        # Groups of similar size are sorted as the rows of one table.
+        order = group.astype(np.min_scalar_type(count)).argsort(kind="stable")
+        table, rows = np.full((count, width), np.inf), np.arange(count)
+        table[np.arange(width) < counts[:, None]] = values.take(order)
+        table.sort()
+        return _between(table[rows, lower], table[rows, upper], weight)
     value = pl.col("value")
     frame = pl.DataFrame({"group": group, "value": values})
     found = (
