@@ -39,7 +39,7 @@ class BlockPart:
         blocks: by position of a block in the file, which of `runs` it has.
         min_ns, max_ns: the wanted times, as far as the runs reach; both included.
         rows_max, line_bytes: the size of the whole runs.
-        is_cut: whether some rows of the runs are outside the wanted times.
+        is_cut: whether some rows of the runs may be outside the wanted times.
     """
 
     tenant: str
@@ -57,16 +57,27 @@ class BlockPart:
         return lasting_name_of(self.tenant, named_by(self.runs["run"]))
 
     def by_block(self) -> "Sequence[BlockPart]":
-        return self._selected(None, BY_BLOCK)
+        times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}
+        return parts_of(self.tenant, self.runs, None, BY_BLOCK, **times)
 
     def of_streams(self, wanted: npt.NDArray[np.bool_]) -> "BlockPart | None":
-        return next(iter(self._selected(wanted, PartSize("rows", self.rows_max))), None)
-
-    def _selected(
-        self, wanted: npt.NDArray[np.bool_] | None, size: PartSize
-    ) -> "Sequence[BlockPart]":
-        times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}
-        return parts_of(self.tenant, self.runs, wanted, size, **times)
+        """Return the runs of some streams, with the same bounds; None for no run."""
+        rows = wanted.take(self.runs["stream"]).nonzero()[0]
+        if len(rows) in {0, len(self.runs["stream"])}:
+            return self if len(rows) else None
+        runs = some_of(self.runs, rows)
+        ends = rows.searchsorted([own.stop for own in self.blocks.values()]).tolist()
+        spans = zip(self.blocks, pairwise([0, *ends]), strict=True)
+        return BlockPart(
+            self.tenant,
+            runs,
+            {block: slice(a, b) for block, (a, b) in spans if a < b},
+            self.min_ns,
+            self.max_ns,
+            int(runs["rows"].sum()),
+            int(runs["line_bytes"].sum()),
+            self.is_cut,
+        )
 
 
 @dataclass(frozen=True, slots=True)

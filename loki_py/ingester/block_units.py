@@ -15,7 +15,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.line_facts import LineFacts, RunsOfLines
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Skipped
-from loki_py.model.shares import Share
+from loki_py.model.shares import ALWAYS, Share
 from loki_py.model.units import ScanUnit, UnitShare
 from loki_py.model.values import dataclass, replace
 
@@ -102,9 +102,10 @@ class BlockUnit(ScanUnit):
         """Return the runs with rows in the share; see `ScanUnit.shared`."""
         wanted = share.streams.take(self.scan.numbers, mode="clip")
         found = self.part.of_streams(wanted)
-        return (
-            None if found is None else UnitShare.of(BlockUnit(self.scan, found), share)
-        )
+        if found is None:
+            return None
+        unit = BlockUnit(self.scan, found)
+        return unit if share.spans == ALWAYS else UnitShare.of(unit, share)
 
     def narrowed(self, *, start_ns: int, end_ns: int) -> ScanUnit:
         min_ns, max_ns = max(self.min_ns, start_ns), min(self.max_ns, end_ns - 1)

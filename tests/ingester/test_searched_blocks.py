@@ -18,6 +18,7 @@ from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns, ReadStats
+from loki_py.model.shares import ALWAYS, Share
 
 STREAMS = tuple(
     sorted(
@@ -204,3 +205,15 @@ def test_damage_is_noticed_where_lines_are_only_searched(tmp_path):
 
     with pytest.raises(DataUnreadable, match=r"block \d+ of 1\.blocks is damaged"):
         unit.read(Columns(search=LiteralSearch(["needle"])), ReadStats())
+
+
+@pytest.mark.parametrize("spans", [ALWAYS, ((10, 20), (4_000, 4_500))])
+@pytest.mark.parametrize("mine", [(1, 0, 1), (0, 1, 0), (1, 1, 1), (0, 0, 0)])
+def test_share_of_a_unit_has_the_rows_of_the_share(tmp_path, mine, spans):
+    (unit,) = units(tmp_path, streams=(0, 2, 3), start_ns=15)
+    share = Share(np.array(mine, np.bool_), spans)
+
+    shared = unit.shared(share)
+
+    found = rows_of(shared.read(Columns(), ReadStats())) if shared else []
+    assert found == rows_of(share.rows_of(unit.read(Columns(), ReadStats())))
