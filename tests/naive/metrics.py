@@ -65,6 +65,8 @@ class Evaluation:
 
     def range(self, node, when, *, keeps_errors=False):
         """Return the value of each series whose window holds a sample."""
+        if node.function is ast.RangeFunction.ABSENT_OVER_TIME:
+            node = without_idle_parsers(node)
         low, high = window(node.range, when)
         series = {}
         for time, labels, value, row in self.sampled(node):
@@ -131,15 +133,18 @@ def by_label(node, operand):
 
 
 def unparsed(node, operand):
-    """Return the operand as a sum of everything has it.
-
-    Parsers that nobody asks for labels do nothing, and so they do not fail.
-    """
-    stages, log_range = operand.range.query.stages, operand.range
+    """Return the operand as a sum of everything has it."""
     asks = node.grouping is not None and node.grouping.without
-    asks |= log_range.unwrap is not None or operand.function not in COUNTING
-    asks |= any(map(asks_for_labels, stages))
+    asks |= operand.function not in COUNTING
     if asks or node.function is not ast.VectorFunction.SUM:
+        return operand
+    return without_idle_parsers(operand)
+
+
+def without_idle_parsers(operand):
+    """Parsers that nobody asks for labels do nothing, and so they do not fail."""
+    stages, log_range = operand.range.query.stages, operand.range
+    if log_range.unwrap is not None or any(map(asks_for_labels, stages)):
         return operand
     rest = tuple(stage for stage in stages if not isinstance(stage, FAILING))
     query = replace(log_range.query, stages=rest)
