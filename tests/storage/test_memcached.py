@@ -249,7 +249,7 @@ def test_megabytes_may_take_longer_than_an_answer(server, proxy):
     values = {key: bytes(900_000) for key in KEYS[:8]}
     with cache_at(proxy.port, timeout="50ms") as cache:
         cache.put_many(values)
-        client = Client(("127.0.0.1", server.port))
+        client = Client(("127.0.0.1", server.port), default_noreply=False)
         names = [key.hex() for key in values]
         eventually(lambda: len(client.get_many(names)) == len(values))
         client.close()
@@ -293,7 +293,7 @@ def test_value_of_another_tenant_is_refused(server):
     store = MemoryStore()
     store.put("a/packs/1", DATA)
     store.put("b/packs/1", DATA[::-1])
-    client = Client(("127.0.0.1", server.port))
+    client = Client(("127.0.0.1", server.port), default_noreply=False)
     with cache_at(server.port, timeout="2s") as cache:
         cached = CachingStore(store, cache, cache.test_metrics)
 
