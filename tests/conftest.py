@@ -5,8 +5,10 @@ import gc
 import hypothesis
 import pytest
 
-hypothesis.settings.register_profile("default", deadline=None)
-hypothesis.settings.register_profile("nightly", deadline=None, max_examples=10_000)
+hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
+hypothesis.settings.register_profile(
+    "nightly", deadline=None, max_examples=10_000, derandomize=False
+)
 
 
 def pytest_addoption(parser):

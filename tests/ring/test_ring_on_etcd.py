@@ -107,11 +107,21 @@ def names_in(watcher):
     return [i.instance_id for i in watcher.writable()]
 
 
+async def joined(watcher, *instances):
+    """Wait for both sides: a watcher may see a write before its writer is answered."""
+    await until(
+        lambda: (
+            not any(each.reason_not_ready() for each in instances)
+            and names_in(watcher) == sorted(i.desc.instance_id for i in instances)
+        )
+    )
+
+
 async def test_instances_see_each_other_come_and_go(cluster):
     watcher = await cluster.watcher()
-    a, _ = await cluster.instance("a"), await cluster.instance("b")
+    a, b = await cluster.instance("a"), await cluster.instance("b")
 
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await joined(watcher, a, b)
     a.leave()
     await until(lambda: names_in(watcher) == ["b"])
     assert watcher.ring.instances["a"].state is InstanceState.LEAVING
@@ -119,8 +129,8 @@ async def test_instances_see_each_other_come_and_go(cluster):
 
 async def test_crashed_instance_becomes_unhealthy_and_is_forgotten(cluster):
     watcher = await cluster.watcher()
-    a, _ = await cluster.instance("a"), await cluster.instance("b")
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    a, b = await cluster.instance("a"), await cluster.instance("b")
+    await joined(watcher, a, b)
 
     await cluster.crash(a)
 
@@ -130,7 +140,7 @@ async def test_crashed_instance_becomes_unhealthy_and_is_forgotten(cluster):
 
 async def test_entry_of_a_crashed_instance_goes_with_its_lease(cluster):
     watcher, a = await cluster.watcher(), await cluster.instance("a")
-    await until(lambda: names_in(watcher) == ["a"])
+    await joined(watcher, a)
     kv = cluster.store()
     listing = await kv.read(RING.instances_prefix)
     await cluster.crash(a)
@@ -151,10 +161,10 @@ async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, e
     """Others forget it meanwhile; its place is its own again afterwards."""
     wire = Forwarder(etcd.port)
     await wire.open()
-    watcher, _ = await cluster.watcher(), await cluster.instance("b")
+    watcher, b = await cluster.watcher(), await cluster.instance("b")
     cluster.endpoint = wire.endpoint
     a = await cluster.instance("a")
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await joined(watcher, a, b)
     tokens = a.desc.tokens
 
     await wire.cut()
@@ -162,7 +172,7 @@ async def test_instance_cut_off_from_etcd_alone_serves_and_comes_back(cluster, e
     assert a.reason_not_ready() is None
     await wire.open()
 
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await joined(watcher, a, b)
     assert watcher.ring.instances["a"].tokens == tokens
     await cluster.stop()
     await wire.cut()
@@ -174,7 +184,7 @@ async def test_five_that_join_at_once_share_evenly(cluster):
 
     five = await asyncio.gather(*(cluster.instance(f"i{n}") for n in range(5)))
 
-    await until(lambda: len(watcher.writable()) == 5)
+    await joined(watcher, *five)
     tokens = {i.desc.instance_id: i.desc.tokens for i in five}
     assert len({t for own in tokens.values() for t in own}) == 5 * 16
     assert max(shares_of(tokens).values()) < 0.25
@@ -183,7 +193,7 @@ async def test_five_that_join_at_once_share_evenly(cluster):
 async def test_killed_etcd_stops_nothing(cluster, etcd):
     watcher = await cluster.watcher()
     a, b = await cluster.instance("a"), await cluster.instance("b")
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await joined(watcher, a, b)
     tokens = a.desc.tokens
 
     etcd.kill()
@@ -206,7 +216,7 @@ async def test_etcd_that_lost_its_data_gets_the_ring_back(cluster, etcd):
     """Nobody ever sees a ring from which all vanished."""
     watcher = await cluster.watcher()
     instances = [await cluster.instance(name) for name in "abc"]
-    await until(lambda: names_in(watcher) == ["a", "b", "c"])
+    await joined(watcher, *instances)
     tokens = {i.desc.instance_id: i.desc.tokens for i in instances}
 
     etcd.kill()
@@ -240,7 +250,7 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
 async def test_frozen_etcd_stops_nothing(cluster, etcd):
     watcher = await cluster.watcher()
     a = await cluster.instance("a")
-    await until(lambda: names_in(watcher) == ["a"])
+    await joined(watcher, a)
 
     etcd.pause()
     await until(lambda: watcher.is_away)
@@ -261,23 +271,22 @@ async def test_process_started_without_etcd_says_so_until_it_is_there(cluster, e
     assert "PENDING: etcd at" in a.reason_not_ready()
     etcd.start()
 
-    await until(lambda: names_in(watcher) == ["a"])
+    await joined(watcher, a)
     assert watcher.reason_not_ready() is None
-    assert a.reason_not_ready() is None
 
 
 async def test_restarted_instance_takes_its_place_back(cluster, tmp_path):
     path = tmp_path / "tokens.json"
     watcher = await cluster.watcher()
     a = await cluster.instance("a", path)
-    await until(lambda: names_in(watcher) == ["a"])
+    await joined(watcher, a)
     await cluster.crash(a)
     await until(lambda: not watcher.ring.instances)
-    await cluster.instance("b")
+    b = await cluster.instance("b")
 
     again = await cluster.instance("a", path)
 
-    await until(lambda: names_in(watcher) == ["a", "b"])
+    await joined(watcher, again, b)
     assert again.desc.tokens == a.desc.tokens
 
 
