@@ -27,6 +27,7 @@ from loki_py.model.batch import (
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.pieces import next_piece
 from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, lasting_name_of, no_rows
@@ -37,6 +38,10 @@ UNIT_LINE_BYTES = 4 * 1024 * 1024
 
 ROW_BYTES_MIN = 64
 """Whether a unit is cut is decided by its rows; longer lines count as several."""
+
+PARTS_AT_ONCE_MAX = 8
+"""Row groups whose lines are unpacked together. A unit of few rows may still have some
+in each row group of its pack."""
 
 PARTS_KEPT_MAX = 8
 """Row groups of a unit that are kept; a unit with more is part of a long search."""
@@ -434,10 +439,16 @@ def _rows_read(
     columns: Columns,
     stats: ReadStats,
 ) -> EntryBatch:
-    with naming(scan.ref):
-        ranges = pack.footer.byte_ranges(parts, columns)
-        stats.compressed_bytes += sum(length for _, length in ranges)
-        return pack.read(parts, columns, scan.streams)
+    step = PARTS_AT_ONCE_MAX if columns.line else len(parts)
+    batches = []
+    for at in range(0, len(parts), step):
+        next_piece()
+        some = parts[at : at + step]
+        with naming(scan.ref):
+            ranges = pack.footer.byte_ranges(some, columns)
+            stats.compressed_bytes += sum(length for _, length in ranges)
+            batches.append(pack.read(some, columns, scan.streams))
+    return concat(batches)
 
 
 def _kept_rows(

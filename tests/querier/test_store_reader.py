@@ -548,3 +548,22 @@ async def test_idle_pack_of_a_flush_is_closed_when_another_is_opened(
 
     assert len(lines_of(early, stats=stats)) == 8
     assert stats.packs_fetched == fetched
+
+
+async def test_rows_in_many_row_groups_are_unpacked_a_few_groups_at_a_time(
+    bucket, reader, monkeypatch
+):
+    monkeypatch.setattr(pack_writer, "ROW_GROUP_ROWS_MAX", 2)
+    bucket.flush(batch := entries(10))
+    read, counts = Pack.read, []
+
+    def counted(pack, parts, *others):
+        counts.append(len(parts))
+        return read(pack, parts, *others)
+
+    monkeypatch.setattr(Pack, "read", counted)
+
+    found = await reader.select("t", scan())
+
+    assert lines_of(found.units) == sorted(batch.line.to_pylist())
+    assert counts == [8, 8, 4]
