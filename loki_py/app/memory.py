@@ -20,6 +20,8 @@ _HEAP_ALLOCATION_BYTES_MAX = 32 << 20
 _TRIM_BYTES = 64 << 20
 
 _ENVIRONMENT = {
+    # Arrow's own allocator keeps free memory for each thread, where trimming misses it.
+    "ARROW_DEFAULT_MEMORY_POOL": "system",
     # A huge page is cleared as a whole: 2 MiB for a buffer of 1 MiB.
     "MIMALLOC_ALLOW_THP": "0",
     # Pages that are given back at once are cleared at once again.

@@ -25,6 +25,7 @@ ENVIRONMENT = {
     "POLARS_MAX_THREADS": "1",
     "OMP_NUM_THREADS": "1",
     # What a row group took, the next one takes: Arrow returns none of it meanwhile.
+    "ARROW_DEFAULT_MEMORY_POOL": "mimalloc",
     "MIMALLOC_PURGE_DELAY": "-1",
 }
 

@@ -12,6 +12,7 @@ import functools
 import gc
 import signal
 import socket
+import time
 from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
@@ -30,7 +31,7 @@ from loki_py.app.wiring import Wired, wire
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
-from loki_py.kernels.sandbox import compiled
+from loki_py.kernels.sandbox import compiled, release_memories
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.lifecycle import Lifecycle
 from loki_py.runtime.logs import LogLevel, logger_of
@@ -40,8 +41,13 @@ BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)
 """Garbage collection is rare, because requests leave few objects and no cycles."""
 
-TRIM_PERIOD_S = 45
+TRIM_PERIOD_S = 5
 """How often free memory is given back; else it stays as large as it ever was."""
+
+TRIM_PERIODS_MAX = 12
+BUSY_CORES = 0.25
+"""A process that uses more CPU would take the memory again at once, so it waits for up
+to TRIM_PERIODS_MAX periods."""
 
 _AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared
 
@@ -173,7 +179,12 @@ async def _make_routes(wired: Wired) -> None:
 
 async def _trim_forever() -> None:
     while True:
-        await asyncio.sleep(TRIM_PERIOD_S)
+        for _ in range(TRIM_PERIODS_MAX):
+            began_s = time.process_time()
+            await asyncio.sleep(TRIM_PERIOD_S)
+            if time.process_time() - began_s < BUSY_CORES * TRIM_PERIOD_S:
+                break
+        await asyncio.to_thread(release_memories)
         await asyncio.to_thread(give_back_free_memory)
 
 

@@ -107,7 +107,7 @@ class Sandbox:
         self._bytes = memoryview(mapped).cast("B")[: pages * _PAGE_BYTES]
 
 
-_of_thread = threading.local()
+_of_thread: dict[int, Sandbox] = {}
 
 
 def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
@@ -120,12 +120,21 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
       a copy is passed;
     - an `Output`, whose address is passed.
     """
-    sandbox: Sandbox = vars(_of_thread).pop("sandbox", None) or Sandbox()
+    thread = threading.get_ident()
+    sandbox = _of_thread.pop(thread, None) or Sandbox()
     outputs = sandbox.run(kernel, *arguments)
     # After an exception it is dropped too, as the kernel's stack is not unwound.
     if sandbox.size_bytes <= KEPT_BYTES_MAX:
-        _of_thread.sandbox = sandbox
+        _of_thread[thread] = sandbox
     return outputs
+
+
+def release_memories() -> None:
+    """Give back the memories of all threads; a new one takes 0.2 ms.
+
+    Outputs that are in use stay valid.
+    """
+    _of_thread.clear()
 
 
 @cache

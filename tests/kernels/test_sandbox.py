@@ -2,6 +2,7 @@
 
 import gc
 import subprocess
+import threading
 from pathlib import Path
 
 import numpy as np
@@ -40,4 +41,14 @@ def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
     gc.collect()
 
     assert count[0] == 2
-    assert module._of_thread.sandbox.size_bytes < 4 << 20
+    assert module._of_thread[threading.get_ident()].size_bytes < 4 << 20
+
+
+def test_outputs_outlive_the_release_of_all_memories():
+    _, count = keys_of(b"two pieces of it")
+
+    module.release_memories()
+    keys_of(b"")
+    gc.collect()
+
+    assert count[0] == 2
