@@ -32,7 +32,7 @@ RANK = {name: rank for rank, names in enumerate(LAYERS) for name in names}
 MAY_DO_IO = {
     "__main__", "app", "api", "cli", "client", "runtime", "storage", "kv", "transport",
     "ring.holders", "ring.lifecycler", "ring.watcher",
-    "wal.log", "wal.mapped_file", "wal.replay", "wal.segment_file",
+    "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
     "deletion.due", "deletion.in_force",
     "deletion.service", "deletion.store",
     "distributor.groups", "distributor.replicated",

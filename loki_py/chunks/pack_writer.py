@@ -40,6 +40,7 @@ from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER
 from loki_py.model.batch import EntryBatch, bytes_of, with_names_in_rest
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
+from loki_py.model.pieces import next_piece
 from loki_py.model.values import dataclass
 
 
@@ -221,6 +222,7 @@ class PackWriter:
         assert self._has_rest or batch.metadata_rest is None
         if not self._rows and batch.fields is not None:
             self._fields = field_columns(batch.fields, self._columns.values())
+        next_piece()
         self._chunks.append(batch)
         self._tallies.append(tallies_of(batch, self._rows, text_field=self._text_field))
         self._rows += len(batch)
@@ -315,6 +317,7 @@ class PackWriter:
         return min(end, start + ROW_GROUP_ROWS_MAX - sum(map(len, self._open)))
 
     def _write_row_group(self) -> None:
+        next_piece()
         pieces, self._open, self._open_bytes = self._open, [], 0
         table = _table_of(pieces, self._columns, self._fields, self._schema())
         if self._fields:
@@ -324,6 +327,7 @@ class PackWriter:
             self._parquet = self._new_parquet_writer(table)
         with self._sink:
             self._parquet.write_table(table, row_group_size=len(table))
+        next_piece()
         texts = (bytes_of(piece.line) for piece in pieces)
         self._filters.append(GroupFilter.of(keys_of(texts, in_grid=self._in_grid)))
         self._row_groups.append(

@@ -32,6 +32,7 @@ from loki_py.model.json_types import decoder_of
 from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 from loki_py.wal.mapped_file import MappedFile
+from loki_py.wal.paced_writes import write_paced
 from loki_py.wal.segment_file import sync_folder
 
 VERSION = 1
@@ -90,10 +91,6 @@ TEMPORARY_SUFFIX = ".tmp"
 
 MAPPED_BYTES_KEPT = 192 << 20
 """After this many bytes were read through memory maps, their pages are released."""
-
-UNSYNCED_BYTES_MAX = 2 << 20
-"""A file being written is synced after this many bytes, because pushes wait for the
-WAL's next sync, and that waits for unsynced data of other files."""
 
 log = logger_of("ingester")
 
@@ -381,16 +378,7 @@ def write_durably(
     written = temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
     try:
         with temporary.open("wb") as opened:
-            unsynced_bytes = 0
-            for buffer in buffers:
-                opened.write(buffer)
-                unsynced_bytes += len(buffer)
-                if unsynced_bytes >= UNSYNCED_BYTES_MAX:
-                    opened.flush()
-                    sync(opened.fileno())
-                    unsynced_bytes = 0
-            opened.flush()
-            os.fsync(opened.fileno())
+            write_paced(opened, buffers, sync=sync)
         written = temporary.rename(path)
         sync_names(path.parent)
     except BaseException:

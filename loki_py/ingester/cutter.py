@@ -27,6 +27,7 @@ from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.values import dataclass
 from loki_py.model.views import as_views
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.turns import Background
 from loki_py.wal.log import Log
 
 
@@ -215,7 +216,10 @@ class Cutter:
         assert generation.segment_last is not None
         snapshots = snapshots_of(generation, self._state.tables)
         result = CutResult()
-        local = await asyncio.to_thread(self._write, generation, snapshots, result)
+        background = Background(is_urgent=lambda: len(self._state.sealed) > 1)
+        local = await asyncio.to_thread(
+            background.run, self._write, generation, snapshots, result
+        )
         self._settle(generation, local, result)
         self._freed.set()
         self._freed = asyncio.Event()

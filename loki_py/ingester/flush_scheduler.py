@@ -26,6 +26,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import end_task
+from loki_py.runtime.turns import Background
 
 
 class FlushReason(Enum):
@@ -46,6 +47,9 @@ HOT_FILE_BYTES = 16 << 20
 HOT_FILES_MIN = 128
 """This many hot files are allowed however small the hot tier is: a quiet store cuts a
 file every five minutes. Each costs every query some microseconds, and a start 1 ms."""
+
+BEHIND_PACKS = 3
+"""A flush of more than this many times `pack_target_size` does not rest for queries."""
 
 REPLACED_LOOK_NS = 600_000_000_000
 """How often to check which flushes of earlier days a compactor has merged."""
@@ -181,7 +185,7 @@ class FlushScheduler:
                     await self._note(record_of(tenant, files, self._clock.now_ns()))
                     self._metrics.chunks_sent.inc(len(elsewhere))
                     return
-            outcome = await self._try_flush(tenant, files, elsewhere)
+            outcome = await self._try_flush(tenant, files, elsewhere, reason)
             self._on_flushed(tenant, outcome.index_key, outcome.index)
             if outcome.damage:
                 await asyncio.to_thread(self._blocks.keep_damaged, outcome.damage)
@@ -213,10 +217,18 @@ class FlushScheduler:
         self._blocks.add_record(record)
 
     async def _try_flush(
-        self, tenant: str, files: Sequence[LocalFile], elsewhere: frozenset[LabelSet]
+        self,
+        tenant: str,
+        files: Sequence[LocalFile],
+        elsewhere: frozenset[LabelSet],
+        reason: FlushReason,
     ) -> FlushOutcome:
+        waiting_bytes = sum(local.parts[tenant].line_bytes for local in files)
+        is_behind = waiting_bytes > BEHIND_PACKS * self._config.pack_bytes_target
+        is_urgent = is_behind or reason is FlushReason.FORCED
         try:
             return await asyncio.to_thread(
+                Background(is_urgent=lambda: is_urgent).run,
                 self._flusher.flush,
                 tenant,
                 files,

@@ -37,6 +37,7 @@ from loki_py.model.object_keys import (
     made_ns_of,
     pack_key,
 )
+from loki_py.model.pieces import next_piece
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock, new_ulid
@@ -195,6 +196,7 @@ class _Merge:
             for local in self._files:
                 local.release_pages()
             self.seek(self.position + 1)
+            next_piece()
             batch = self._finder.added_to(batch)
             written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
             writer.append(batch)
@@ -222,6 +224,7 @@ class _Merge:
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
         for local, numbers in zip(self._files, self._numbers, strict=True):
+            next_piece()
             wanted = is_in_slice.take(numbers)
             if not wanted.any():
                 continue

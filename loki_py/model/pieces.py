@@ -1,7 +1,7 @@
 """Long work is done in pieces; between two of them it may be made to wait, or end.
 
 This keeps one tenant from holding up another, and stops work for a client that has
-left. Background work, which has no request, is never interrupted. Pure.
+left. Cuts and flushes wait in the same way, but are never ended. Pure.
 """
 
 from contextvars import ContextVar

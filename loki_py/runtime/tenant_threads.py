@@ -4,9 +4,11 @@ The system divides the cores among threads at work, and work that is done in pie
 rests for others (`runtime/turns.py`).
 """
 
+import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, ParamSpec, TypeVar
 
@@ -21,6 +23,16 @@ T = TypeVar("T")
 TENANTS_AT_ONCE = 8
 """Tenants that have all that each may have at once; more share what is left."""
 
+WORKER_NICENESS = 5
+"""If all cores are busy, the event loop and the WAL come before queries and flushes."""
+
+
+def _lower_priority(niceness: int) -> None:
+    """Make this thread nicer than the process; Linux has a value for each thread."""
+    with suppress(OSError):  # it was started by a thread that is nicer still
+        own = os.getpriority(os.PRIO_PROCESS, os.getpid()) + niceness
+        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
+
 
 class TenantThreads:
     """A pool of which each tenant uses a part; work of one tenant is done in order.
@@ -30,8 +42,10 @@ class TenantThreads:
         each_max: what one tenant uses of them at most.
     """
 
-    def __init__(self, count: int, *, each_max: int, name: str) -> None:
-        self._pool = ThreadPoolExecutor(count, thread_name_prefix=name)
+    def __init__(
+        self, count: int, *, each_max: int, name: str, niceness: int = 0
+    ) -> None:
+        self._pool = ThreadPoolExecutor(count, name, _lower_priority, (niceness,))
         self._lock = threading.Lock()
         shares = Shares(count, each_max=each_max)
         self._queue: FairQueue[Callable[[], None]] = FairQueue(shares)
@@ -93,7 +107,7 @@ class AskersThreads(ThreadPoolExecutor):
     """The event loop's own threads; what is for a request runs on its tenant's."""
 
     def __init__(self, threads: TenantThreads) -> None:
-        super().__init__(thread_name_prefix="loop")
+        super().__init__(None, "loop", _lower_priority, (WORKER_NICENESS,))
         self._tenants = threads
 
     def submit(

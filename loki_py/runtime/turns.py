@@ -3,18 +3,22 @@
 Threads that run Python share one lock. A request asks for it dozens of times, and each
 time waits for every thread that wants it too: beside two busy threads it takes ten
 times as long as alone. So work that is done in pieces stops between two of them while a
-tenant that has used less has a new request.
+tenant that has used less has a new request. Cuts and flushes stop for any tenant.
 """
 
 import threading
 import time
-from contextvars import Token
+from collections.abc import Callable
+from contextvars import Token, copy_context
 from dataclasses import field
-from typing import Self
+from typing import ParamSpec, Self, TypeVar
 
 from loki_py.errors import ClientGone
 from loki_py.model.pieces import Asks, asks
 from loki_py.model.values import dataclass
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 NEW_S = 0.25
 """How long a request is new. Nobody rests for one that takes longer, because it reads
@@ -31,6 +35,9 @@ FADE_S = 1.0
 
 USED_S_MIN = 0.001
 """What is less than this is forgotten whole, and with it the tenant."""
+
+BACKGROUND_REST = 1.0
+"""Background work rests at most this many times as long as it works."""
 
 
 class Turns:
@@ -64,6 +71,15 @@ class Turns:
             now_s = time.monotonic()
             until_s = now_s + REST_S_MAX
             while (new_s := self._new_until(tenant)) > now_s < until_s:
+                self._changed.wait(min(until_s, new_s) - now_s)
+                now_s = time.monotonic()
+
+    def rest_for_all(self, seconds_max: float) -> None:
+        """Return when no request is new, or after so long."""
+        with self._lock:
+            now_s = time.monotonic()
+            until_s = now_s + seconds_max
+            while (new_s := max(self._new.values(), default=0)) > now_s < until_s:
                 self._changed.wait(min(until_s, new_s) - now_s)
                 now_s = time.monotonic()
 
@@ -141,3 +157,34 @@ class Asker:
         if self.is_over:
             raise ClientGone("nobody waits for the answer any more")
         self.turns.rest(self.tenant)
+
+
+class Background:
+    """Work that no client waits for; it rests while any tenant has a new request.
+
+    Args:
+        is_urgent: tells whether the work must not rest any more; for any thread.
+    """
+
+    tenant = ""
+
+    def __init__(self, is_urgent: Callable[[], bool], turns: Turns = TURNS) -> None:
+        self._is_urgent, self._turns = is_urgent, turns
+        self._earned_s = NEW_S
+        self._since_s = time.monotonic()
+
+    def run(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Do the work on this thread."""
+        context = copy_context()
+        context.run(asks.set, self)
+        return context.run(work, *args, **kwargs)
+
+    def next_piece(self) -> None:
+        """See `model.pieces.Asks`."""
+        now_s = time.monotonic()
+        earned_s = self._earned_s + BACKGROUND_REST * (now_s - self._since_s)
+        earned_s = min(earned_s, NEW_S)
+        if not self._is_urgent():
+            self._turns.rest_for_all(earned_s)
+        self._since_s = time.monotonic()
+        self._earned_s = earned_s - (self._since_s - now_s)

@@ -9,7 +9,6 @@ import contextlib
 import fcntl
 import os
 import secrets
-import shutil
 import stat
 from collections.abc import Iterator
 from functools import partial
@@ -18,6 +17,7 @@ from pathlib import Path
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import check_key, check_prefix
 from loki_py.storage.ranges import RangeInput
+from loki_py.wal.paced_writes import write_paced
 
 UNFINISHED_FOLDER = ".unfinished"
 """Objects are written here before they are renamed; no key starts with a dot."""
@@ -54,11 +54,9 @@ class FilesystemStore:
                     fcntl.flock(file, fcntl.LOCK_EX)
                     if isinstance(source, Path):
                         with source.open("rb") as data:
-                            shutil.copyfileobj(data, file, length=1 << 20)
+                            write_paced(file, iter(partial(data.read, 1 << 20), b""))
                     else:
-                        file.write(source)
-                    file.flush()
-                    os.fsync(file.fileno())
+                        write_paced(file, [source])
                     target.parent.mkdir(parents=True, exist_ok=True)
                     unfinished.rename(target)
             except BaseException:

@@ -5,7 +5,8 @@ import os
 
 import pytest
 
-from loki_py.ingester.blockstore import UNSYNCED_BYTES_MAX, write_durably
+from loki_py.ingester.blockstore import write_durably
+from loki_py.wal.paced_writes import UNSYNCED_BYTES_MAX
 
 BUFFER = bytes(UNSYNCED_BYTES_MAX // 4 + 1)
 

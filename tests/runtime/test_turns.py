@@ -3,12 +3,14 @@
 import threading
 import time
 from contextvars import copy_context
+from types import SimpleNamespace
 
 import pytest
 
 from loki_py.errors import ClientGone
 from loki_py.model.pieces import next_piece
-from loki_py.runtime.turns import REST_S_MAX, Asker, Turns
+from loki_py.runtime import turns as module
+from loki_py.runtime.turns import NEW_S, REST_S_MAX, Asker, Background, Turns
 
 
 def work(cpu_s):
@@ -70,3 +72,32 @@ def test_work_ends_when_nobody_waits_any_more(turns):
     with pytest.raises(ClientGone):
         of_a_thread.run(next_piece)
     next_piece()  # Nobody asked for what comes later.
+
+
+def test_background_work_rests_until_a_request_has_ended(turns):
+    began_s = time.monotonic()
+    with Asker("busy", turns) as asker:
+        threading.Timer(NEW_S / 5, turns.end, (asker,)).start()
+
+        Background(lambda: False, turns).run(next_piece)
+
+        assert time.monotonic() - began_s >= NEW_S / 5
+
+
+@pytest.mark.parametrize(("is_urgent", "rested_s"), [(False, 10 + NEW_S), (True, 0)])
+def test_background_work_rests_no_longer_than_it_works(
+    is_urgent, rested_s, monkeypatch
+):
+    """With requests that never cease, and 10 s of work."""
+    passed = []
+    monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: sum(passed)))
+    background = Background(
+        lambda: is_urgent, SimpleNamespace(rest_for_all=passed.append)
+    )
+
+    background.next_piece()
+    for _ in range(1000):
+        passed.append(0.01)
+        background.next_piece()
+
+    assert sum(passed) == pytest.approx(10 + rested_s)

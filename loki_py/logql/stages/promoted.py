@@ -32,6 +32,7 @@ from loki_py.logql.stages.logfmt_scan import pairs
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
+from loki_py.model.pieces import next_piece
 from loki_py.model.values import dataclass
 
 JSON, LOGFMT = "json", "logfmt"
@@ -106,6 +107,7 @@ def _logfmt(
     sure = np.ones(len(lines), np.bool_)
     columns = {}
     for name in names:
+        next_piece()
         columns[name], is_sure = read.values(name)
         sure &= is_sure
     return columns, sure
