@@ -51,7 +51,7 @@ def encode_json(value: Any) -> bytes:
     encoded = _encoder.encode(value)
     for plain, escaped in _ESCAPES:
         # Most answers contain none, and searching for a byte is fast.
-        if plain[:1] in encoded:
+        if plain[0] in encoded:
             encoded = encoded.replace(plain, escaped)
     return encoded
 

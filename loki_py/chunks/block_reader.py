@@ -251,8 +251,8 @@ class BlockFile:
         Raises:
             BadChecksum: the bytes of one of its blocks changed; others still read.
         """
-        streams, stream = self.streams(part.tenant), part.runs["stream"]
-        rows = BlockRows(self._sections, part, streams, stream)
+        streams = self.streams(part.tenant)
+        rows = self.rows(part, streams, np.arange(len(streams), dtype=np.uint32))
         return rows.batch(columns, ReadStats())
 
     def rows(
@@ -265,9 +265,7 @@ class BlockFile:
 
         Raises: CorruptData.
         """
-        return BlockRows(
-            self._sections, part, streams, numbers.take(part.runs["stream"])
-        )
+        return BlockRows(self._sections, part, streams, numbers)
 
     def _blocks_of(self, tenant: str) -> Sequence[BlockEntry]:
         number = self._numbers[tenant]

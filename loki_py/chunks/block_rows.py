@@ -34,7 +34,7 @@ class BlockRows:
 
     Args:
         streams: the label sets that results refer to.
-        stream: of each of the part's runs, its position in `streams`.
+        numbers: by a stream's position in the file, its position in `streams`.
     """
 
     def __init__(
@@ -42,13 +42,14 @@ class BlockRows:
         sections: Sections,
         part: BlockPart,
         streams: Sequence[LabelSet],
-        stream: StreamIndex,
+        numbers: StreamIndex,
     ) -> None:
         self._sections, self._part = sections, part
-        self._streams, self._stream = streams, stream
-        self._state = sections.medium.state()
+        self._streams, self._numbers = streams, numbers
+        self._state = state = sections.medium.state()
+        self._times = {block: sections.times(block, state) for block in part.blocks}
         self._first: Rows = part.runs["row_first"]
-        self._last: Rows = self._first + part.runs["rows"]
+        self._rows: Rows = part.runs["rows"]
         self._count = part.rows_max
         if part.is_cut:
             self._cut_to_time()
@@ -57,12 +58,23 @@ class BlockRows:
         """Return the times by run; None if the blocks have metadata that is wanted."""
         if any(self._metadata_wanted(columns)):
             return None
-        times, moved = self._joined_times()
-        runs: Any = self._stream, self._first + moved, self._last + moved
-        if self._part.is_cut:
-            runs = [each[self._first < self._last] for each in runs]
         stats.block_rows += self._count
-        return TimeRuns(self._streams, runs[0], runs[1], runs[2], times)
+        stream, times = self._part.runs["stream"], self._times_of(self._pieces())
+        return TimeRuns(self._streams, self._numbers, stream, self._rows, times)
+
+    def keep_first(self, count: int, *, newest_first: bool) -> None:
+        """Leave out each row that at least `count` others are newer (older) than."""
+        if not 0 < count < self._count:
+            return
+        times = joined_arrays(self._times_of(self._pieces()))
+        at = -count if newest_first else count - 1
+        edge_ns = np.partition(times, at)[at]
+        kept = (times >= edge_ns if newest_first else times <= edge_ns).nonzero()[0]
+        run = self._rows.cumsum().searchsorted(kept, "right")
+        rows = np.bincount(run, minlength=len(self._rows))
+        if newest_first:
+            self._first = self._first + self._rows - rows
+        self._rows, self._count = rows, len(kept)
 
     def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows in file order; lines that were searched count as read."""
@@ -72,7 +84,7 @@ class BlockRows:
         if columns.line:
             read = self._sections.lines
             lines = {b: read(b, self._part, self._state) for b in self._part.blocks}
-            stats.block_bytes += self._line_bytes(lines)
+            stats.block_bytes += self._line_bytes(lines, pieces)
         if lines and columns.search and self._count >= SEARCHED_ROWS_MIN:
             known = None if has_rest else names
             sought = columns.search.sought_in(self._streams, known)
@@ -82,19 +94,20 @@ class BlockRows:
                     for b, rows in pieces
                 ]
                 hits = sought.hits_in(self._sections.buffer, spans)
+        stream = self._numbers.take(self._part.runs["stream"])
         if hits is None:
-            stream = self._stream.repeat(self._last - self._first)
+            stream = stream.repeat(self._rows)
         else:
-            pieces, stream = self._pieces_of(hits.rows)
+            pieces, run = self._pieces_of(hits.rows)
+            stream = stream[run]
             stats.blocks_searched += len(lines)
             stats.blocks_without += len(lines) - len(pieces)
         if not pieces:
             return no_rows(self._streams, columns)
-        times = {b: self._sections.times(b, self._state) for b in dict(pieces)}
         batch = EntryBatch(
             self._streams,
             stream,
-            joined_arrays([times[block][rows] for block, rows in pieces]),
+            joined_arrays(self._times_of(pieces)),
             self._lines(lines, pieces, hits, in_place=columns.in_place)
             if lines
             else None,
@@ -104,30 +117,27 @@ class BlockRows:
         stats.metadata_bytes += batch.total_metadata_bytes()
         return batch
 
-    def _joined_times(self) -> tuple[Timestamps, Rows]:
-        """Return the times of all blocks, and by run what to add to its rows there."""
-        times, moved, end = [], np.empty(len(self._first), np.int64), 0
-        for block, own in self._part.blocks.items():
-            first, last = self._first[own.start], self._last[own.stop - 1]
-            times.append(self._sections.times(block, self._state)[first:last])
-            moved[own] = end - first
-            end += last - first
-        return joined_arrays(times), moved
+    def _times_of(self, pieces: _Pieces) -> list[Timestamps]:
+        return [self._times[block][rows] for block, rows in pieces]
 
     def _cut_to_time(self) -> None:
         """Narrow each run to the part's times; some may become empty."""
         part = self._part
-        times, moved = self._joined_times()
-        first, last = self._first + moved, self._last + moved
+        times, last = joined_arrays(self._times_of(self._pieces())), self._rows.cumsum()
+        first = last - self._rows
+        moved = first - self._first
         if len(some := (part.runs["min_ns"] < part.min_ns).nonzero()[0]):
             first[some] = _rows_after(times, first[some], last[some], part.min_ns - 1)
         if len(some := (part.runs["max_ns"] > part.max_ns).nonzero()[0]):
             last[some] = _rows_after(times, first[some], last[some], part.max_ns)
-        self._first, self._last = first - moved, last - moved
-        self._count = int((last - first).sum())
+        self._first, self._rows = first - moved, last - first
+        self._count = int(self._rows.sum())
 
     def _pieces(self) -> _Pieces:
-        first, last, block = self._first, self._last, self._part.runs["block"]
+        if self._count == sum(map(len, self._times.values())):
+            return [(b, slice(0, len(times))) for b, times in self._times.items()]
+        first, block = self._first, self._part.runs["block"]
+        last = first + self._rows
         is_edge = np.ones(len(first) + 1, np.bool_)
         is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
         edges = is_edge.nonzero()[0]
@@ -135,35 +145,32 @@ class BlockRows:
             columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
             spans = zip(*(column.tolist() for column in columns), strict=True)
             return [(number, slice(a, b)) for number, a, b in spans if a < b]
-        ends = np.append(0, (last - first).cumsum())
-        rows = np.arange(self._count) + (first - ends[:-1]).repeat(last - first)
+        ends = np.append(0, self._rows.cumsum())
+        rows = np.arange(self._count) + (first - ends[:-1]).repeat(self._rows)
         by_block = self._part.blocks.items()
         return [(b, rows[ends[own.start] : ends[own.stop]]) for b, own in by_block]
 
-    def _line_bytes(self, lines: dict[int, Lines]) -> int:
-        if not self._part.is_cut:
+    def _line_bytes(self, lines: dict[int, Lines], pieces: _Pieces) -> int:
+        if self._count == self._part.rows_max:
             return self._part.line_bytes
-        return sum(
-            int(
-                (
-                    lines[b].offsets[self._last[own]]
-                    - lines[b].offsets[self._first[own]]
-                ).sum()
-            )
-            for b, own in self._part.blocks.items()
-        )
+        total = 0
+        for block, rows in pieces:
+            offsets = lines[block].offsets
+            if isinstance(rows, slice):
+                total += int(offsets[rows.stop] - offsets[rows.start])
+            else:
+                total += int((offsets[1:][rows] - offsets[rows]).sum())
+        return total
 
-    def _pieces_of(self, rows: Rows) -> tuple[_Pieces, StreamIndex]:
-        """Return some of the rows, counted through all runs, and their streams."""
-        ends = (self._last - self._first).cumsum()
+    def _pieces_of(self, rows: Rows) -> tuple[_Pieces, Rows]:
+        """Return some of the rows, counted through all runs, and the run of each."""
+        ends = self._rows.cumsum()
         run = ends.searchsorted(rows, "right")
-        rows = rows + (self._last - ends)[run]
+        rows = rows + (self._first + self._rows - ends)[run]
         by_block = self._part.blocks
         edges = [0, *run.searchsorted([own.stop for own in by_block.values()]).tolist()]
         spans = zip(by_block, pairwise(edges), strict=True)
-        return [(block, rows[a:b]) for block, (a, b) in spans if a < b], self._stream[
-            run
-        ]
+        return [(block, rows[a:b]) for block, (a, b) in spans if a < b], run
 
     def _lines(
         self,

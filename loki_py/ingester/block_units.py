@@ -14,7 +14,7 @@ from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_facts import LineFacts, RunsOfLines
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import Columns, ReadStats, Skipped
+from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.shares import ALWAYS, Share
 from loki_py.model.units import ScanUnit, UnitShare
 from loki_py.model.values import dataclass, replace
@@ -120,6 +120,13 @@ class BlockUnit(ScanUnit):
         # A part that is cut, or that was searched, may not give all of its rows.
         rows = runs["rows"] if len(batch) == self.rows_max else None
         return replace(batch, facts=LineFacts([RunsOfLines(known, runs["run"], rows)]))
+
+    def read_first(self, scan: Scan, stats: ReadStats) -> EntryBatch:
+        def read(rows: BlockRows) -> EntryBatch:
+            rows.keep_first(scan.rows_wanted, newest_first=scan.newest_first)
+            return rows.batch(Columns(metadata=scan.columns.metadata), stats)
+
+        return self._read(read, stats)
 
     def read_times(
         self, columns: Columns, stats: ReadStats

@@ -126,12 +126,12 @@ class Head:
 
     def bounds(self, refs: Refs) -> tuple[Timestamps, Timestamps]:
         """Return (oldest_ns, newest_ns) by given ref; newest is NEVER_NS if none."""
-        known = refs < len(self._newest_ns)
-        index = np.where(known, refs, 0)
         if not len(self._newest_ns):
             return np.zeros(len(refs), np.int64), np.full(len(refs), NEVER_NS)
-        newest_ns = np.where(known, self._newest_ns[index], NEVER_NS)
-        return self._oldest_ns[index], newest_ns
+        rows = refs.astype(np.intp)
+        newest_ns = self._newest_ns.take(rows, mode="clip")
+        newest_ns[refs >= len(self._newest_ns)] = NEVER_NS
+        return self._oldest_ns.take(rows, mode="clip"), newest_ns
 
     def streams_counts(self, *, start_ns: int, end_ns: int) -> tuple[int, int]:
         """Return how many streams overlap [start, end), and how many do not."""
@@ -145,7 +145,8 @@ class Head:
 
         If not, each stream's rows are in order of time as they are.
         """
-        return bool(self._may_repeat[refs[refs < len(self._may_repeat)]].any())
+        repeats = self._may_repeat
+        return bool(repeats.any() and repeats.take(refs[refs < len(repeats)]).any())
 
     def held(self) -> HeadRows:
         """Return a snapshot of the rows."""
@@ -155,7 +156,7 @@ class Head:
     def rows_max(self, refs: Refs) -> int:
         """Return how many rows these streams have here at most."""
         known = refs[refs < len(self._ordered_counts)]
-        ordered = int(self._ordered_counts[known].sum())
+        ordered = int(self._ordered_counts.take(known).sum())
         return ordered + self.rows - self._ordered_rows
 
     def put_in_order(self) -> None:

@@ -5,12 +5,13 @@ ones are scanned by each query. Pure.
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.ingester.stream_table import Refs
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat, joined_arrays
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
 from loki_py.model.units import projected
@@ -165,23 +166,17 @@ def _sought(
     if not pieces:
         return []
     # Pieces may be many and short: they are looked through together.
-    rows = np.flatnonzero(
-        local_of_ref[np.concatenate([piece.stream for piece in pieces])] >= 0
-    )
-    ends = np.cumsum([len(piece) for piece in pieces])
-    cuts = np.searchsorted(rows, ends).tolist()
-    found = []
-    begin = first = 0
-    for piece, cut, end in zip(pieces, cuts, ends.tolist(), strict=True):
-        if cut > begin:
-            own = rows[begin:cut] - first
-            # Usually few rows are left, so only their times are compared.
-            times = piece.timestamp_ns[own]
-            own = own[(times >= start_ns) & (times < end_ns)]
-            if len(own):
-                found.append(_rows_of(projected(piece, columns), own))
-        begin, first = cut, end
-    return found
+    refs = joined_arrays([piece.stream for piece in pieces])
+    rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
+    times = joined_arrays([piece.timestamp_ns for piece in pieces]).take(rows)
+    rows = rows[(times >= start_ns) & (times < end_ns)]
+    starts = np.cumsum([0, *map(len, pieces)])
+    spans = pairwise(rows.searchsorted(starts).tolist())
+    return [
+        _rows_of(projected(piece, columns), rows[a:b] - start)
+        for piece, start, (a, b) in zip(pieces, starts.tolist(), spans, strict=False)
+        if a < b
+    ]
 
 
 def _rows_of(piece: EntryBatch, rows: Rows) -> EntryBatch:

@@ -8,11 +8,11 @@ import numpy.typing as npt
 
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.ingester.head import Head
-from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows, order_of
+from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
-from loki_py.model.runs import StreamRuns, TimeRuns, run_starts
+from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import BatchUnit, ScanUnit, no_rows
 from loki_py.model.values import dataclass, replace
@@ -48,9 +48,7 @@ class Wanted:
 def wanted_of(table: StreamTable, scan: Scan) -> Wanted:
     """Return the streams of `table` that the scan selects."""
     refs = table.select(scan.matchers, start_ns=scan.start_ns, end_ns=scan.end_ns)
-    local_of_ref = np.full(table.capacity, -1, np.int32)
-    local_of_ref[refs] = np.arange(len(refs), dtype=np.int32)
-    return Wanted(table.labels_of(refs), refs, local_of_ref, scan.start_ns, scan.end_ns)
+    return replace(all_of(refs, table), start_ns=scan.start_ns, end_ns=scan.end_ns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,14 +84,22 @@ class HeadUnit(ScanUnit):
     def read_times(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
-        """Return the runs of the wanted rows."""
-        batch = selected_of(self.held, self.wanted, columns)
-        if batch is None:
-            return ()
-        if batch.metadata or batch.metadata_rest is not None:
+        """Return each wanted row as a run; to sort them would cost more."""
+        if not self.knows_times:
             return None
-        stats.head_rows += len(batch)
-        return [_time_runs_of(batch)]
+        found = _pieces_of(self.held, self.wanted, columns)
+        if not found:
+            return ()
+        if any(piece.metadata or piece.metadata_rest is not None for piece in found):
+            return None
+        refs = np.concatenate([piece.stream for piece in found])
+        stats.head_rows += len(refs)
+        numbers, rows = (
+            self.wanted.local_of_ref.view(np.uint32),
+            np.ones(len(refs), int),
+        )
+        times = [np.concatenate([piece.timestamp_ns for piece in found])]
+        return [TimeRuns(self.streams, numbers, refs, rows, times)]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the wanted rows, each once."""
@@ -142,7 +148,7 @@ def skipped_of_head(head: Head, wanted: Wanted, units: Sequence[ScanUnit]) -> Sk
 def all_of(refs: Refs, table: StreamTable) -> Wanted:
     """Return the given streams, wanted at any time."""
     local_of_ref = np.full(table.capacity, -1, np.int32)
-    local_of_ref[refs] = np.arange(len(refs), dtype=np.int32)
+    local_of_ref[refs.astype(np.intp)] = np.arange(len(refs), dtype=np.int32)
     return Wanted(table.labels_of(refs), refs, local_of_ref, FIRST_NS, LAST_NS)
 
 
@@ -150,25 +156,14 @@ def selected_of(
     held: HeadRows, wanted: Wanted, columns: Columns = EVERYTHING
 ) -> EntryBatch | None:
     """Return the wanted rows, those of a stream in order of arrival; None for none."""
-    found = held.selected(
-        wanted.refs,
-        wanted.local_of_ref,
-        columns,
-        start_ns=wanted.start_ns,
-        end_ns=wanted.end_ns,
-    )
+    found = _pieces_of(held, wanted, columns)
     if not found:
         return None
     batch = concat(found)
-    local = wanted.local_of_ref[batch.stream].astype(np.uint32)
+    local = wanted.local_of_ref.view(np.uint32).take(batch.stream)
     return replace(batch, streams=wanted.streams, stream=local)
 
 
-def _time_runs_of(batch: EntryBatch) -> TimeRuns:
-    """Return the runs of rows that are in order of time within each stream."""
-    stream, times = batch.stream, batch.timestamp_ns
-    order = order_of(stream)
-    stream = stream[order]
-    first = run_starts(stream)
-    last = np.append(first[1:], len(stream))
-    return TimeRuns(batch.streams, stream[first], first, last, times[order])
+def _pieces_of(held: HeadRows, wanted: Wanted, columns: Columns) -> list[EntryBatch]:
+    times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
+    return held.selected(wanted.refs, wanted.local_of_ref, columns, **times)

@@ -50,7 +50,6 @@ from loki_py.model.components import (
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
-from loki_py.model.units import chunks_of
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
@@ -444,7 +443,7 @@ def select(
         mine = units_of_head(head, wanted, f"head/{number}")
         skipped.append(skipped_of_head(head, wanted, mine))
         units += mine
-        chunks += sum(map(chunks_of, mine))
+        chunks += sum(len(unit.runs.stream) for unit in mine)
     held = Held(tenant, wanted, [(n, head.held()) for n, head in heads], files)
     if scan.newest_first:
         units.reverse()

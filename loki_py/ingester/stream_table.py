@@ -141,9 +141,9 @@ class StreamTable:
     ) -> Refs:
         """Return the refs of matching streams that touch [start_ns, end_ns)."""
         refs = self.index.select(matchers)
-        touching = (self.newest_ns[refs] >= start_ns) & (self.oldest_ns[refs] < end_ns)
-        selected: Refs = refs[touching]
-        return selected
+        rows = slice(len(refs)) if len(refs) == self.capacity else refs.astype(np.intp)
+        touching = (self.newest_ns[rows] >= start_ns) & (self.oldest_ns[rows] < end_ns)
+        return refs if touching.all() else refs[touching]
 
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
         """Return the label sets of held refs, in order.

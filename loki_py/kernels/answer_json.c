@@ -17,9 +17,22 @@ struct entries {
     u32 *out_start; /* count + 1 offsets */
 };
 
+/* Split a number below 10^8 in halves, three times, with all parts in one word. */
+static inline u64 eight_digits(u32 number) {
+    u64 parts = number / 10000 | (u64)(number % 10000) << 32;
+    u64 high = (parts * 5243 >> 19) & 0x0000007F0000007F;
+    parts = high | (parts - high * 100) << 16;
+    high = (parts * 103 >> 10) & 0x000F000F000F000F;
+    return high | (parts - high * 10) << 8 | 0x3030303030303030;
+}
+
 static u8 *write_number(u8 *to, i64 number) {
     u8 digits[4 * STEP], *end = digits + 2 * STEP, *first = end;
     u64 left = number < 0 ? -(u64)number : (u64)number;
+    for (; left >= 100000000; left /= 100000000) {
+        u64 eight = eight_digits(left % 100000000);
+        __builtin_memcpy(first -= sizeof eight, &eight, sizeof eight);
+    }
     do
         *--first = '0' + left % 10;
     while (left /= 10);

@@ -4,44 +4,84 @@
  * pair has used its slot in between; the caller adds those up. */
 #include "bytes.h"
 
-enum { SLOTS = 1 << 14, STRIDE = 8 };
+enum { SLOTS = 1 << 14, STRIDE = 8, GATHERED_MAX = 1024 };
 
 struct cell { u32 series, bucket, count; };
 
 struct counts {
     const i64 *time;
     u32 runs;
-    const i64 *first, *last, *series; /* of each run: its rows, ascending in time */
-    const struct { i64 start, step, buckets; } *grid;
+    const i64 *rows;             /* by run; its times ascend */
+    const u32 *stream;           /* by run */
+    const u32 *number, *series;  /* a run's series is series[number[stream]] */
+    const struct grid { u64 start, step, width; } *grid; /* width: odd, beyond all buckets */
     struct cell *cell;
     u32 *cells;
 };
 
-/* The cell that each slot was last used for. Stale values are harmless. */
-static u32 cell_of_slot[SLOTS];
+/* A pair of series and bucket that is being counted. All are 0 between calls. */
+static struct slot { u64 key; u32 count, cell; } slots[SLOTS];
+
+static inline u64 key_of(u64 series, u64 bucket, u64 width) { return series * width + bucket + 1; }
+
+static void close_slot(const struct counts *counts, struct slot *slot) {
+    if (slot->key)
+        counts->cell[slot->cell].count = slot->count;
+    slot->key = 0;
+}
+
+static inline void add(const struct counts *counts, u64 width, u32 series, u32 bucket, u32 count) {
+    u64 key = key_of(series, bucket, width);
+    struct slot *slot = &slots[key % SLOTS];
+    if (__builtin_expect(slot->key != key, false)) {
+        close_slot(counts, slot);
+        *slot = (struct slot){key, 0, (*counts->cells)++};
+        counts->cell[slot->cell] = (struct cell){series, bucket, 0};
+    }
+    slot->count += count;
+}
+
+static void add_long_run(const struct counts *counts, u32 series, const i64 *time, u32 rows) {
+    struct grid grid = *counts->grid;
+    for (u32 row = 0, end; row < rows; row = end) {
+        u32 bucket = (time[row] - grid.start) / grid.step;
+        u64 start = grid.start + bucket * grid.step;
+        end = row + 1;
+        while (end + STRIDE < rows && time[end + STRIDE] - start < grid.step)
+            end += STRIDE;
+        while (end < rows && time[end] - start < grid.step)
+            end++;
+        add(counts, grid.width, series, bucket, end - row);
+    }
+}
+
+/* Not inlined, so that its values stay in registers. */
+__attribute__((noinline))
+static void add_rows(const struct counts *counts, const u32 *series, const i64 *time, u32 rows) {
+    struct grid grid = *counts->grid;
+    for (u32 row = 0; row < rows; row++)
+        add(counts, grid.width, series[row], (time[row] - grid.start) / grid.step, 1);
+}
 
 KERNEL(count_times, struct counts)(struct counts *given) {
-    struct counts counts = *given;
-    u64 origin = counts.grid->start, step = counts.grid->step;
-    u32 cells = 0, width = counts.grid->buckets | 1;
-    for (u32 run = 0; run < counts.runs; run++) {
-        u32 series = counts.series[run], last = counts.last[run];
-        for (u32 row = counts.first[run], end; row < last; row = end) {
-            u32 bucket = (counts.time[row] - origin) / step;
-            u64 bucket_start = origin + bucket * step;
-            end = row + 1;
-            /* Short runs go row by row: their branches could not be predicted. */
-            if (last - row > STRIDE) {
-                while (end + STRIDE < last && counts.time[end + STRIDE] - bucket_start < step)
-                    end += STRIDE;
-                while (end < last && counts.time[end] - bucket_start < step)
-                    end++;
-            }
-            u32 *at = &cell_of_slot[(series * width + bucket) % SLOTS];
-            if (*at >= cells || counts.cell[*at].series != series || counts.cell[*at].bucket != bucket)
-                counts.cell[*at = cells++] = (struct cell){series, bucket, 0};
-            counts.cell[*at].count += end - row;
+    struct counts in = *given;
+    *in.cells = 0;
+    u32 series[GATHERED_MAX + STRIDE];
+    for (u32 run = 0, rows; run < in.runs; in.time += rows) {
+        if ((rows = in.rows[run]) > STRIDE) {
+            add_long_run(given, in.series[in.number[in.stream[run++]]], in.time, rows);
+            continue;
         }
+        /* Short runs become a series for each row: the end of a loop over the rows of
+         * each run could not be predicted. */
+        for (rows = 0; run < in.runs && in.rows[run] <= STRIDE && rows < GATHERED_MAX; run++) {
+            v128_t own = wasm_u32x4_splat(in.series[in.number[in.stream[run]]]);
+            wasm_v128_store(series + rows, own);
+            wasm_v128_store(series + rows + STRIDE / 2, own);
+            rows += in.rows[run];
+        }
+        add_rows(given, series, in.time, rows);
     }
-    *counts.cells = cells;
+    for (struct cell *cell = in.cell; cell < in.cell + *in.cells; cell++)
+        close_slot(given, &slots[key_of(cell->series, cell->bucket, in.grid->width) % SLOTS]);
 }

@@ -212,6 +212,7 @@ def _log_plan(
         literals=literals_of(query.stages),
         needles=needles_of(query.stages),
         label_needles=plain_label_needles(query.stages),
+        rows_wanted=limit if evaluator.keeps_all else 0,
     )
     return LogPlan(Leaf(scan, evaluator), evaluator)
 

@@ -71,10 +71,10 @@ class EntryBatch:
         if isinstance(line, pa.StringViewArray):
             size = VIEW_BYTES * len(line)
         else:
-            size = 0 if line is None else line.nbytes
+            size = 0 if line is None else _held_bytes_of(line)
         if self.metadata_rest is not None:
             size += self.metadata_rest.nbytes
-        size += sum(values.nbytes for values in self.metadata.values())
+        size += sum(map(_held_bytes_of, self.metadata.values()))
         return int(size + self.stream.nbytes + self.timestamp_ns.nbytes)
 
     def line_bytes(self) -> npt.NDArray[np.int64]:
@@ -157,6 +157,12 @@ class EntryBatch:
             fields=fields,
             found=self.found,
         )
+
+
+def _held_bytes_of(values: "pa.LargeStringArray") -> int:
+    """Return about `values.nbytes`, which takes several times as long."""
+    offsets = offsets_of(values)
+    return int(offsets[-1] - offsets[0]) + offsets.itemsize * len(values)
 
 
 def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:

@@ -52,17 +52,19 @@ def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:
 
 @dataclass(frozen=True, slots=True)
 class TimeRuns:
-    """Times of a piece of a source: some runs of rows, of one stream each.
+    """The times of some rows, in runs that each belong to one stream.
+
+    Columns are as their source has them: there may be as many runs as rows.
 
     Attributes:
-        streams: the label sets that `stream` indexes.
-        stream: uint32[k], the stream of each run.
-        first, last: int64[k], the run's rows [first, last); none is empty.
-        timestamp_ns: by row, ascending within a run; rows of no run are anything.
+        numbers: by the source's number of a stream, its position in `streams`.
+        stream: uint32[k], the source's number of each run's stream.
+        rows: int64[k], how many rows each run has, possibly none.
+        timestamp_ns: of one run after the other, in pieces; ascending within a run.
     """
 
     streams: Sequence[LabelSet]
+    numbers: StreamIndex
     stream: StreamIndex
-    first: Rows
-    last: Rows
-    timestamp_ns: Timestamps
+    rows: Rows
+    timestamp_ns: list[Timestamps]

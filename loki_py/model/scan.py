@@ -57,6 +57,7 @@ class Scan:
         fields: what readers that have it may return in place of lines.
         tallied: whether tallies may have all that is asked, so that mostly nothing is
             read and few units, however large, are best.
+        rows_wanted: the limit of a log query that every row passes; else 0.
     """
 
     matchers: tuple[Matcher, ...]
@@ -69,6 +70,7 @@ class Scan:
     label_needles: LabelNeedles = ()
     fields: FieldsAsked | None = None
     tallied: bool = False
+    rows_wanted: int = 0
 
 
 @dataclass(slots=True)

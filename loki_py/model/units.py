@@ -21,7 +21,7 @@ from loki_py.model.digests import Digests, digests_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import ALL_METADATA, Columns, ReadStats
+from loki_py.model.scan import ALL_METADATA, Columns, ReadStats, Scan
 from loki_py.model.shares import Share
 from loki_py.model.values import dataclass
 
@@ -42,7 +42,7 @@ class ScanUnit(ABC):
         is_local: whether its rows lie in memory or in a mapped file, so that
             reading waits for nobody.
         can_cut: whether `pieces` and `narrowed` give less than the unit.
-        knows_times: whether `read_times` may return runs.
+        knows_times: whether its rows lie in runs by stream and time, see `read_times`.
         maps: whether `mapped` can evaluate its rows where they lie.
         lasting_name: names the rows of a unit that will always have them, in the
             time that is asked for, and begins with its tenant; "" if they may change.
@@ -109,6 +109,13 @@ class ScanUnit(ABC):
     ) -> EntryBatch:
         """Return what `read` does, or the rows with these fields and without lines."""
         return self.read(columns, stats)
+
+    def read_first(self, scan: Scan, stats: ReadStats) -> EntryBatch:
+        """Return what `read` does, or only the `scan.rows_wanted` first rows of it.
+
+        Rows with the same time as the last of those are returned too.
+        """
+        return self.read(scan.columns, stats)
 
     def read_times(
         self,

@@ -101,6 +101,8 @@ def joined(columns: "Sequence[pa.Array]") -> "pa.Array":
 
     Columns that share one buffer are joined without naming it twice.
     """
+    if len(columns) == 1:
+        return columns[0]
     if not all(map(is_viewed, columns)):
         return pa.concat_arrays([column.cast(pa.large_string()) for column in columns])
     roots = [root_of(column) for column in columns]

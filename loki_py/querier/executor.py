@@ -17,6 +17,7 @@ from typing import TypeVar
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.pieces import asks
 from loki_py.model.scan import ReadStats, Scan
+from loki_py.model.stream_list import LISTED_MIN
 from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
@@ -33,7 +34,12 @@ from loki_py.querier.merge import MergedUnits
 from loki_py.querier.result_cache import UNITS_LOOKED_UP_MAX, LeafResults
 from loki_py.querier.small_units import small_joined
 from loki_py.replicas.remote_units import grouped
-from loki_py.runtime.tenant_threads import TENANTS_AT_ONCE, AskersThreads, TenantThreads
+from loki_py.runtime.tenant_threads import (
+    TENANTS_AT_ONCE,
+    WORKER_NICENESS,
+    AskersThreads,
+    TenantThreads,
+)
 from loki_py.runtime.tenant_turns import TenantTurns
 from loki_py.runtime.turns import Asker
 
@@ -90,7 +96,10 @@ class QueryExecutor:
     ) -> None:
         self._workers = threads_count or os.cpu_count() or 1
         self._threads = TenantThreads(
-            self._workers * TENANTS_AT_ONCE, each_max=self._workers, name="querier"
+            self._workers * TENANTS_AT_ONCE,
+            each_max=self._workers,
+            name="querier",
+            niceness=WORKER_NICENESS,
         )
         turns = Shares(concurrent_max * TENANTS_AT_ONCE, each_max=concurrent_max)
         self._turns = TenantTurns(turns, outstanding_max=outstanding_max)
@@ -199,8 +208,8 @@ def _alone_max(
 ) -> tuple[int, int]:
     """Return how many units one thread should read alone; see `RunPolicy`.
 
-    Counting timestamps is mostly Python between short calls, for which threads take
-    turns; and a little work is done before a second thread has started.
+    Counting the timestamps of few streams is mostly Python between short calls, for
+    which threads take turns; and a little work is done before a second thread starts.
     """
     every = len(units)
     if results is not None and every <= UNITS_LOOKED_UP_MAX:
@@ -208,6 +217,7 @@ def _alone_max(
     if not all(unit.is_local for unit in units):
         return (UNITS_ALONE_FAR, UNITS_ALONE_NEAR) if stops_early else (0, 0)
     rows = sum(unit.rows_max for unit in units)
-    if counts_times(evaluator) or rows <= ROWS_ALONE_MAX:
+    has_few_runs = all(len(unit.streams) < LISTED_MIN for unit in units)
+    if (counts_times(evaluator) and has_few_runs) or rows <= ROWS_ALONE_MAX:
         return every, every
     return (UNITS_ALONE, UNITS_ALONE) if stops_early else (0, 0)

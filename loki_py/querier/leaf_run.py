@@ -311,12 +311,14 @@ class LeafRun:
         """Return what the evaluator makes of a unit's rows, here or where they lie."""
         if self.question is not None and unit.maps:
             return unit.mapped(self.question, stats)
-        if unit.knows_times and self._timed is not None:
+        if self._timed is not None:
             runs = unit.read_times(self.scan.columns, stats)
             if runs is not None:
                 stats.units_timed += 1
                 return [self._timed.map_times(runs)]
-        if self.scan.fields is None:
+        if self.scan.rows_wanted:
+            batch = unit.read_first(self.scan, stats)
+        elif self.scan.fields is None:
             batch = unit.read(self.scan.columns, stats)
         else:
             batch = unit.read_parsed(self.scan.fields, self.scan.columns, stats)

@@ -22,6 +22,7 @@ from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, Rows, Timestamps, with_names_in_rest
 from loki_py.model.digests import KIND, Digests, digests_of
 from loki_py.model.labels import LabelSet
+from loki_py.model.runs import TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Scan
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import (
@@ -259,6 +260,21 @@ class DistinctUnit(WrappedUnit):
         if not all(names):
             return ""
         return lasting_name_of(names[0].partition("/")[0], *names)
+
+    def read_times(
+        self, columns: Columns, stats: ReadStats
+    ) -> Sequence[TimeRuns] | None:
+        """Return the unit's times if no earlier unit has an equal stream and time."""
+        if not self.unit.knows_times:
+            return None
+        window = self.common.overlaps.window_of(self.position)
+        if window is not None:
+            if not all(self.common.units[peer].is_local for peer in window.peers):
+                return None
+            edge = self.unit.narrowed(start_ns=window.min_ns, end_ns=window.max_ns + 1)
+            if self._suspects(_read_again(edge, _TIMES_ONLY, stats), window, stats)[0]:
+                return None
+        return self.unit.read_times(columns, stats)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows that no unit before this one holds."""

@@ -1,4 +1,4 @@
-"""Times of a block file: runs of all blocks are rows of one array, and checked."""
+"""Times of a block file: they choose the rows to read, and are checked."""
 
 import numpy as np
 import pyarrow as pa
@@ -27,10 +27,13 @@ def file_of(rows, block_bytes):
     return b"".join(map(bytes, parts))
 
 
-def times_of(file, part, columns=TIMES):
+def reader_of(file, part):
     streams = file.streams("t")
-    rows = file.rows(part, streams, np.arange(len(streams), dtype=np.uint32))
-    return rows.times(columns, ReadStats())
+    return file.rows(part, streams, np.arange(len(streams), dtype=np.uint32))
+
+
+def times_of(file, part, columns=TIMES):
+    return reader_of(file, part).times(columns, ReadStats())
 
 
 @pytest.mark.parametrize("alone_max", [0, 1000])
@@ -53,13 +56,28 @@ def test_parts_of_several_blocks_hold_the_rows_of_their_time(
         for columns in (Columns(), Columns(in_place=True)):
             assert [r for p in parts for r in rows_of(file.read(p, columns))] == wanted
 
-    assert all((runs.first < runs.last).all() for runs in found)
-    assert [
-        (runs.streams[i].as_dict, time)
-        for runs in found
-        for i, a, b in zip(runs.stream, runs.first, runs.last, strict=True)
-        for time in runs.timestamp_ns[a:b].tolist()
-    ] == [row[:2] for row in wanted]
+    streams = [r.streams[i].as_dict for r in found for i in r.stream.repeat(r.rows)]
+    times = [time for runs in found for piece in runs.timestamp_ns for time in piece]
+    assert list(zip(streams, times, strict=True)) == [row[:2] for row in wanted]
+
+
+@pytest.mark.parametrize("newest_first", [True, False])
+@given(entry_rows, st.integers(1, 60), st.integers(-1, 6), st.integers(1, 9))
+def test_first_rows_come_with_all_of_an_equal_time(
+    newest_first, rows, block_bytes, start_ns, count
+):
+    file = BlockFile(pa.py_buffer(file_of(rows, block_bytes)))
+    size = PartSize("rows", 99)
+    for part in file.select("t", None, size, start_ns=start_ns, end_ns=start_ns + 4):
+        every = rows_of(file.read(part, Columns()))
+        first = sorted((row[1] for row in every), reverse=newest_first)[:count]
+        reader, stats = reader_of(file, part), ReadStats()
+
+        reader.keep_first(count, newest_first=newest_first)
+
+        batch = reader.batch(Columns(), stats)
+        assert rows_of(batch) == [row for row in every if row[1] in first]
+        assert stats.block_bytes == batch.total_line_bytes()
 
 
 def test_times_are_compared_with_their_checksum_each_time():
@@ -68,7 +86,7 @@ def test_times_are_compared_with_their_checksum_each_time():
     file = BlockFile(pa.py_buffer(data))
     [part] = file.select("t", None, **ALL_TIME)
 
-    data[data.index(times_of(file, part).timestamp_ns.tobytes())] ^= 1
+    data[data.index(times_of(file, part).timestamp_ns[0].tobytes())] ^= 1
 
     with pytest.raises(BadChecksum):
         times_of(file, part)

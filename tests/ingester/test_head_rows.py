@@ -80,10 +80,10 @@ def test_rows_of_a_stream_stay_in_order_of_arrival():
 
     (unit,) = units_of_head(head, wanted_of(table, scan_of("app5", "app6")), "head/1")
 
-    (runs,) = unit.read_times(Columns(line=False), ReadStats())
-    assert (runs.last - runs.first).tolist() == [12, 12]
-    for first, last in zip(runs.first, runs.last, strict=True):
-        assert (np.diff(runs.timestamp_ns[first:last]) > 0).all()
+    batch = unit.read(Columns(line=False), ReadStats())
+    assert np.bincount(batch.stream).tolist() == [12, 12]
+    for stream in (0, 1):
+        assert (np.diff(batch.timestamp_ns[batch.stream == stream]) > 0).all()
 
 
 def test_rows_behind_those_that_came_first_are_the_same_ones():

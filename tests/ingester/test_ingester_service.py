@@ -24,6 +24,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
+from loki_py.querier.merge import merged
 from loki_py.runtime.clock import ManualClock
 from loki_py.wal.segment_file import Disk
 
@@ -446,3 +447,21 @@ async def test_disk_is_as_full_as_df_says(tmp_path, monkeypatch):
         look_at(ingester, total=100, used=90, free=5)
         assert "94.7% full" in ingester._disk_trouble
         await ingester.stop()
+
+
+@pytest.mark.parametrize(("second", "counts"), [(2, [2, 2]), (3, [2, None])])
+async def test_overlapping_units_give_their_times_unless_an_entry_may_repeat(
+    tmp_path, second, counts
+):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch((0, 1, "x"), (0, 3, "x")))
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch((0, second, "x"), (0, 4, "x")))
+    async with cell.ingester() as ingester:
+        scan = dataclasses.replace(ALL, newest_first=False)
+        units = merged((await ingester.select("t", scan)).units, scan)
+
+        found = [unit.read_times(Columns(line=False), ReadStats()) for unit in units]
+
+    assert [runs and runs[0].rows.sum() for runs in found] == counts

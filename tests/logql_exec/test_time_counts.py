@@ -22,25 +22,12 @@ STREAMS = tuple(
 )
 
 
-def runs_of(random, *, rows_max, apart):
-    """Return runs of all streams over ten minutes, and their rows as a batch."""
-    rows = random.integers(1, rows_max, len(STREAMS), endpoint=True)
-    times, first = [], []
-    at = 0
-    for count in rows.tolist():
-        at += apart
-        first.append(at)
-        times += [np.zeros(apart, np.int64)]
-        times += [np.sort(random.integers(1, 600 * S, count))]
-        at += count
-    timestamp_ns = np.concatenate(times)
-    stream = np.arange(len(STREAMS), dtype=np.uint32)
-    begin = np.array(first)
-    kept = np.concatenate(
-        [np.arange(a, a + n) for a, n in zip(first, rows, strict=True)]
-    )
-    batch = EntryBatch(STREAMS, np.repeat(stream, rows), timestamp_ns[kept], None)
-    return TimeRuns(STREAMS, stream, begin, begin + rows, timestamp_ns), batch
+def runs_of(streams, times, unused=0):
+    """Return a run of each stream, from a source that numbers them in another way."""
+    numbers = np.append(np.arange(len(streams))[::-1], np.full(unused, -1))
+    numbers, rows = numbers.astype(np.uint32), np.array(list(map(len, times)))
+    pieces = [np.array(each, np.int64) for each in times]
+    return TimeRuns(streams, numbers, numbers[: len(streams)], rows, pieces)
 
 
 def plan(query, step_s):
@@ -61,8 +48,8 @@ def series_of(plan):
     }
 
 
-@pytest.mark.parametrize("rows_max", [1, 5, 4_000])
-@pytest.mark.parametrize("apart", [0, 3, 80])
+@pytest.mark.parametrize("rows_max", [1, 12, 4_000])
+@pytest.mark.parametrize("unused", [0, 500])
 @pytest.mark.parametrize("step_s", [1, 60])
 @pytest.mark.parametrize(
     "query",
@@ -72,32 +59,18 @@ def series_of(plan):
         'sum by (app, none, pod) (count_over_time({app=~".+"}[1m] offset 30s))',
     ],
 )
-def test_runs_are_counted_as_their_rows_are(query, step_s, apart, rows_max):
-    """Long runs and short ones, adjoining or not, buckets few or many."""
-    runs, batch = runs_of(np.random.default_rng(7), rows_max=rows_max, apart=apart)
+def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
+    """Long runs, short and empty ones; buckets few or many."""
     by_row, by_run = plan(query, step_s), plan(query, step_s)
     scan = by_row.leaves[0].scan
-    inside = (batch.timestamp_ns >= scan.start_ns) & (batch.timestamp_ns < scan.end_ns)
-    first = [
-        a + np.searchsorted(runs.timestamp_ns[a:b], scan.start_ns)
-        for a, b in zip(runs.first, runs.last, strict=True)
-    ]
-    last = [
-        a + np.searchsorted(runs.timestamp_ns[a:b], scan.end_ns)
-        for a, b in zip(runs.first, runs.last, strict=True)
-    ]
-    some = np.array(first) < np.array(last)
-    cut = TimeRuns(
-        STREAMS,
-        runs.stream[some],
-        np.array(first)[some],
-        np.array(last)[some],
-        runs.timestamp_ns,
-    )
+    random = np.random.default_rng(7)
+    lengths = random.integers(0, rows_max, len(STREAMS), endpoint=True)
+    times = [np.sort(random.integers(scan.start_ns, scan.end_ns, n)) for n in lengths]
+    stream = np.arange(len(STREAMS), dtype=np.uint32).repeat(lengths)
 
     rows, counts = by_row.leaves[0].evaluator, by_run.leaves[0].evaluator
-    rows.add(rows.map(batch.filter(inside)))
-    counts.add(counts.map_times([cut]))
+    rows.add(rows.map(EntryBatch(STREAMS, stream, np.concatenate(times), None)))
+    counts.add(counts.map_times([runs_of(STREAMS, times, unused)]))
 
     assert counts.counts_times
     assert series_of(by_run) == series_of(by_row)
@@ -120,26 +93,19 @@ def test_times_do_not_suffice_for_every_count(query):
     assert not plan(query, 60).leaves[0].evaluator.counts_times
 
 
-def times_of(rng, entries, scan):
-    """Return the entries of a scan in runs, with rows of others around them."""
-    streams = [LabelSet.of(labels) for labels in LABELS]
-    times, stream, first, last = [], [], [], []
-    for number in range(len(streams)):
-        times += [rng.randrange(-200, 400) * S for _ in range(some(rng, [0, 0, 2, 90]))]
-        own = sorted(
+def times_of(entries, scan):
+    """Return the entries of a scan in runs."""
+    times = [
+        sorted(
             entry.timestamp_ns
             for entry in entries
-            if entry.stream == LABELS[number]
+            if entry.stream == labels
             and scan.start_ns <= entry.timestamp_ns < scan.end_ns
             and all(m.matches(entry.stream.get(m.name, "")) for m in scan.matchers)
         )
-        if own:
-            stream.append(number)
-            first.append(len(times))
-            times += own
-            last.append(len(times))
-    bounds = np.array(first, np.int64), np.array(last, np.int64)
-    return TimeRuns(streams, np.array(stream, np.uint32), *bounds, np.array(times))
+        for labels in LABELS
+    ]
+    return runs_of([LabelSet.of(labels) for labels in LABELS], times)
 
 
 @settings(max_examples=60, deadline=None)
@@ -168,7 +134,7 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
     (leaf,) = runs_plan.leaves
 
     assert leaf.evaluator.counts_times
-    runs = times_of(rng, entries, leaf.scan)
+    runs = times_of(entries, leaf.scan)
     leaf.evaluator.add(leaf.evaluator.map_times([runs]))
 
     times_ns = runs_plan.finish().data.timestamp_ns.tolist()
@@ -183,11 +149,15 @@ def test_more_series_and_buckets_than_the_kernel_has_slots_are_counted():
     streams = [LabelSet((("pod", str(n)),)) for n in range(300)]
     random = np.random.default_rng(1)
     stream = random.integers(0, 300, 50_000).astype(np.uint32)
-    times, first = random.integers(1, 600 * S, 50_000), np.arange(50_000)
+    times, numbers = (
+        random.integers(1, 600 * S, 50_000),
+        np.arange(300, dtype=np.uint32),
+    )
+    runs = TimeRuns(streams, numbers, stream, np.ones(50_000, np.int64), [times])
     by_row, by_run = (plan('sum by (pod) (rate({a="b"}[1s]))', 1) for _ in range(2))
     rows, counts = by_row.leaves[0].evaluator, by_run.leaves[0].evaluator
 
     rows.add(rows.map(EntryBatch(streams, stream, times, None)))
-    counts.add(counts.map_times([TimeRuns(streams, stream, first, first + 1, times)]))
+    counts.add(counts.map_times([runs]))
 
     assert series_of(by_run) == series_of(by_row)

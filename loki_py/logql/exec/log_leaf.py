@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 import numpy.typing as npt
 import polars as pl
+import pyarrow as pa
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
@@ -19,6 +20,7 @@ from loki_py.logql.exec.stream_table import Hashes, StreamTable, StreamTables
 from loki_py.logql.stages.pipeline import Pipeline, behind_line_filters, hints_of
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
+from loki_py.model import views
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.pieces import next_piece
@@ -75,25 +77,28 @@ class LogEvaluator:
         self._categorize = categorize
         self._tables = StreamTables()
         self._filtering = filtering(query.stages)
+        stages = behind_line_filters(query.stages)
+        hints = hints_of(query.stages, grouping=None)
+        # Without stages, the result takes its lines from the batches.
         self._whole = Pipeline(
-            behind_line_filters(query.stages),
-            Wants(labels=None, line=True, hints=hints_of(query.stages, grouping=None)),
+            stages, Wants(labels=None, line=bool(stages), hints=hints)
         )
         self.columns = replace(
-            self._whole.columns, search=self._filtering.columns.search
+            self._whole.columns, line=True, search=self._filtering.columns.search
         )
         self._held: list[EntryBatch] = []
         self._held_rows = 0
         self._held_bytes = 0
         self._cutoff_ns: int | None = None
         self.rows_kept = 0
+        self.keeps_all = self._filtering.is_empty
         self.by_line = self._filtering.by_line
 
     def map(self, batch: EntryBatch) -> LogPartial:
         """Return the rows that survive and may be among the result; thread-safe."""
         batch = self._within_cutoff(batch)
         rows: Rows = np.arange(len(batch))
-        if len(batch) and not self._filtering.is_empty:
+        if len(batch) and not self.keeps_all:
             table = self._tables.of(batch.streams)
             rows = surviving(self._filtering, batch, table)
         kept = len(rows)
@@ -182,7 +187,8 @@ class LogEvaluator:
         frames = []
         made = Held(sum(map(len, held)))
         labels_bytes = 0
-        for batch in map(with_used_streams, _joined_batches(held)):
+        batches = _joined_batches(held)
+        for batch in map(with_used_streams, batches):
             table = StreamTable(batch.streams)
             for start in range(0, len(batch), _PIECE_ROWS):
                 next_piece()
@@ -192,9 +198,11 @@ class LogEvaluator:
                 labels_bytes += frame.count_labels()
                 check_labels(labels_bytes, lines=made.lines)
                 frames.append(frame)
-        return self._streams_of(frames)
+        return self._streams_of(frames, batches)
 
-    def _streams_of(self, frames: Sequence[Frame]) -> Streams:
+    def _streams_of(
+        self, frames: Sequence[Frame], batches: Sequence[EntryBatch]
+    ) -> Streams:
         labels_of = stream_labels if self._categorize else all_labels
         labels, index = _merged([labels_of(frame) for frame in frames])
         times = _joined([frame.timestamp_ns for frame in frames])
@@ -209,15 +217,11 @@ class LogEvaluator:
         ]
         counts = np.bincount(rank)
         used, by_rank = counts.nonzero()[0], sorted(labels)
-        lines, *more = (frame.lines for frame in frames)
-        lines = pl.concat([lines, *more]) if more else lines
         return Streams(
             labels=[by_rank[i] for i in used.tolist()],
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
-            line=lines[pl.Series(grouped.astype(np.uint32))].to_arrow(
-                compat_level=pl.CompatLevel.oldest()
-            ),
+            line=_lines_of(frames, batches, grouped),
             categories=categories_of(frames, grouped) if self._categorize else None,
         )
 
@@ -315,6 +319,21 @@ def surviving(pipeline: Pipeline, batch: EntryBatch, table: StreamTable) -> Rows
     found = in_portions(batch, lambda part: pipeline.run(part, table).row)
     rows = [row + start if start else row for start, row in found]
     return rows[0] if len(rows) == 1 else np.concatenate(rows)
+
+
+def _lines_of(
+    frames: Sequence[Frame], batches: Sequence[EntryBatch], rows: Rows
+) -> "pa.LargeStringArray":
+    """Return some lines of the frames, or of their batches if frames have none."""
+    if frames[0].line is None:
+        stored = views.joined([batch.line for batch in batches])
+        if views.is_viewed(stored):
+            return views.taken(stored, rows).cast(pa.large_string())
+        return stored.take(rows)
+    lines, *more = (frame.lines for frame in frames)
+    lines = pl.concat([lines, *more]) if more else lines
+    taken = lines[pl.Series(rows.astype(np.uint32))]
+    return taken.to_arrow(compat_level=pl.CompatLevel.oldest())
 
 
 def _joined_batches(held: Sequence[EntryBatch]) -> list[EntryBatch]:

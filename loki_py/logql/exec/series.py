@@ -76,6 +76,9 @@ def _codes_of_any(column: "pa.Array") -> tuple[Rows, int]:
 
 _KEY_MAX = 2**62
 
+_TAKEN_ALONE_MAX = 32
+"""So few values are taken from a column faster one by one."""
+
 _ROWS_PER_GROUP = 16
 """With this many rows per group, groups that do not occur may be listed."""
 
@@ -165,8 +168,7 @@ def distinct_of(
             return frame.table.groups(tuple(stream_names), frame.stream)
     parts = [_stream_codes(frame, stream_names), *map(codes_of, present.values())]
     first, index = combined(parts, len(frame))
-    at = pl.Series(first.astype(np.uint32))
-    taken = [column[at].to_list() for column in present.values()]
+    taken = [_values_at(column, first) for column in present.values()]
     streams = frame.stream[first].tolist()
     names = frozenset(stream_names)
     of_stream = {
@@ -180,6 +182,12 @@ def distinct_of(
         ]
         sets.append(tuple(sorted(of_stream[stream] + own)))
     return sets, index
+
+
+def _values_at(column: pl.Series, rows: Rows) -> list[str | None]:
+    if len(rows) <= _TAKEN_ALONE_MAX:
+        return list(map(column.item, rows.tolist()))
+    return column[pl.Series(rows.astype(np.uint32))].to_list()
 
 
 def all_labels(frame: Frame) -> tuple[list[Labels], Rows]:

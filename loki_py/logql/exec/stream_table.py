@@ -1,6 +1,7 @@
 """The label sets of a source as columns."""
 
 from collections.abc import Hashable, Sequence
+from itertools import chain
 from typing import TypeAlias
 
 import numpy as np
@@ -37,7 +38,7 @@ class StreamTable:
             self._listed = HeldStreams(streams[: self.count])
         self._columns: dict[str, pl.Series | None] = {}
         self._names: list[str] | None = None
-        self._groups: dict[tuple[str, ...], list[Labels]] = {}
+        self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
         self._hashes: dict[int, int] = {}
         self._has: dict[str, Mask | None] = {}
         self._codes: dict[tuple[str, ...], tuple[Rows, int]] = {}
@@ -45,23 +46,23 @@ class StreamTable:
     def column(self, name: str) -> pl.Series | None:
         """Return the label's value by stream, null where missing; None if nowhere."""
         if name not in self._columns:
-            self._columns[name] = self._column(name)
+            self._columns[name] = None if self.has(name) is None else self._column(name)
         return self._columns[name]
 
-    def _column(self, name: str) -> pl.Series | None:
+    def _column(self, name: str) -> pl.Series:
         if self._listed is not None:
             codes, values = self._listed.coded(name)
             taken = values.take(pa.array(codes, mask=codes == MISSING))
-            column = pl.Series(name, pl.from_arrow(taken), pl.String)
-        else:
-            column = pl.Series(name, self._values(name), pl.String)
-        return None if column.null_count() == self.count else column
+            return pl.Series(name, pl.from_arrow(taken), pl.String)
+        return pl.Series(name, self._values(name), pl.String)
 
     def _values(self, name: str) -> list[str | None]:
         return [each.as_dict.get(name) for each in self.streams[: self.count]]
 
     def has(self, name: str) -> Mask | None:
         """Return bool by stream, true where it has the label; None if nowhere."""
+        if self._listed is None and name not in self.names():
+            return None
         if name not in self._has:
             if self._listed is not None:
                 has = self._listed.coded(name)[0] != MISSING
@@ -93,16 +94,22 @@ class StreamTable:
         self, names: tuple[str, ...], stream: StreamIndex
     ) -> tuple[list[Labels], Rows]:
         """Return the distinct combinations of the named labels, and each row's."""
-        codes, count = self.codes(names)
+        return self.groups_by_stream(names)[0], self.codes(names)[0].take(stream)
+
+    def groups_by_stream(
+        self, names: tuple[str, ...]
+    ) -> tuple[list[Labels], StreamIndex]:
+        """Return the distinct combinations of the named labels, and each stream's."""
         if names not in self._groups:
+            codes, count = self.codes(names)
             labels: list[Labels] = [()] * count
             stream_of = np.zeros(count, np.int64)
             stream_of[codes] = np.arange(self.count)
             for code, i in enumerate(stream_of.tolist() if self.count else ()):
                 pairs = self.streams[i].as_dict
                 labels[code] = tuple(sorted((n, pairs[n]) for n in names if n in pairs))
-            self._groups[names] = labels
-        return self._groups[names], codes.take(stream)
+            self._groups[names] = labels, codes.astype(np.uint32)
+        return self._groups[names]
 
     def hashes(self, stream: StreamIndex) -> Hashes:
         """Return per row the hash by which streams with equal times are ordered."""
@@ -117,9 +124,8 @@ class StreamTable:
         if self._names is None and self._listed is not None:
             self._names = list(self._listed.names)
         if self._names is None:
-            streams = (self.streams[i] for i in range(self.count))
-            found = dict.fromkeys(n for labels in streams for n, _ in labels.pairs)
-            self._names = list(found)
+            each = [labels.as_dict for labels in self.streams[: self.count]]
+            self._names = list(dict.fromkeys(chain.from_iterable(each)))
         return self._names
 
 

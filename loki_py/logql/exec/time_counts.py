@@ -14,6 +14,9 @@ from loki_py.model.runs import TimeRuns
 _CELL_NUMBERS = 3
 """The kernel gives series, bucket and count of each cell."""
 
+_COPIED_PER_RUN_MAX = 16
+"""The kernel gets a copy of the tables of all streams, unless the runs are few."""
+
 
 def counted(
     runs: TimeRuns, table: StreamTable, names: tuple[str, ...], windows: Windows
@@ -27,12 +30,16 @@ def counted(
     """
     edges_ns = windows.edges_ns
     assert edges_ns is not None
-    groups, code = table.groups(names, runs.stream)
+    groups, group_of = table.groups_by_stream(names)
+    numbered = runs.stream, runs.numbers, group_of
+    if len(runs.stream) * _COPIED_PER_RUN_MAX < len(runs.numbers) + len(group_of):
+        each = np.arange(len(runs.stream), dtype=np.uint32)
+        numbered = each, each, group_of.take(runs.numbers.take(runs.stream))
     cell, cells = run(
         "count_times",
-        *(runs.timestamp_ns, len(code), runs.first, runs.last, code),
-        np.array((edges_ns[0] + 1, edges_ns[1] - edges_ns[0], len(edges_ns))),
-        Output(np.uint32, _CELL_NUMBERS * len(runs.timestamp_ns)),
+        *(runs.timestamp_ns, len(runs.rows), runs.rows, *numbered),
+        np.array((edges_ns[0] + 1, edges_ns[1] - edges_ns[0], len(edges_ns) | 1)),
+        Output(np.uint32, _CELL_NUMBERS * sum(map(len, runs.timestamp_ns))),
         Output(np.uint32, 1),
     )
     code, bucket, count = cell.reshape(-1, _CELL_NUMBERS)[: cells[0]].T
