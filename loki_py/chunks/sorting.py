@@ -55,6 +55,12 @@ def sort_and_deduplicate(
     return batch.take(np.delete(rows, repeated)), len(repeated)
 
 
+def has_equal_times(batch: EntryBatch) -> bool:
+    """Return whether two rows have the same stream and time; needs one row or more."""
+    keys = np.sort(_packed([batch.stream, batch.timestamp_ns]))
+    return bool((keys[1:] == keys[:-1]).any())
+
+
 def duplicate_rows(batches: Sequence[EntryBatch]) -> list[Rows]:
     """Return per batch the rows, ascending, that repeat an entry of an earlier batch.
 

@@ -162,7 +162,9 @@ class SeriesTable:
         return sorted(
             name
             for name, column in self._columns.items()
-            if wanted[column.series].any()
+            if (
+                wanted if len(column.series) == len(wanted) else wanted[column.series]
+            ).any()
         )
 
     def values(self, name: str, wanted: SeriesMask) -> list[str]:

@@ -6,7 +6,7 @@ from dataclasses import field
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.sorting import sort_and_deduplicate
+from loki_py.chunks.sorting import has_equal_times, sort_and_deduplicate
 from loki_py.ingester.head import Head
 from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
@@ -18,7 +18,7 @@ from loki_py.model.units import BatchUnit, ScanUnit, no_rows
 from loki_py.model.values import dataclass, replace
 
 EVERYTHING = Columns()
-
+_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max
@@ -85,7 +85,7 @@ class HeadUnit(ScanUnit):
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
         """Return each wanted row as a run; to sort them would cost more."""
-        if not self.knows_times:
+        if self._may_repeat():
             return None
         found = _pieces_of(self.held, self.wanted, columns)
         if not found:
@@ -103,14 +103,22 @@ class HeadUnit(ScanUnit):
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the wanted rows, each once."""
-        needed = columns if self.knows_times else EVERYTHING
+        may_repeat = self._may_repeat()
+        needed = EVERYTHING if may_repeat else columns
         batch = selected_of(self.held, self.wanted, needed)
         if batch is None:
             return no_rows(self.wanted.streams, EVERYTHING)
-        if not self.knows_times:
+        if may_repeat:
             batch, dropped = sort_and_deduplicate(batch)
             stats.duplicates += dropped
         return BatchUnit(batch).read(columns, stats)
+
+    def _may_repeat(self) -> bool:
+        """Return whether two rows may be equal; mostly they just came out of order."""
+        if self.knows_times:
+            return False
+        times = selected_of(self.held, self.wanted, _TIMES_ONLY)
+        return times is not None and has_equal_times(times)
 
 
 def units_of_head(head: Head, wanted: Wanted, origin: str) -> list[ScanUnit]:

@@ -15,6 +15,7 @@ from contextlib import contextmanager
 from dataclasses import field
 from typing import Any, Protocol
 
+import msgspec
 import numpy as np
 
 from loki_py.errors import CorruptData, LokiError, RequestRejected
@@ -139,11 +140,11 @@ class RemoteUnit(ScanUnit):
 
     @property
     def min_ns(self) -> int:
-        return int(self.runs.min_ns.min()) if self.share else self.desc.min_ns
+        return self.desc.min_ns
 
     @property
     def max_ns(self) -> int:
-        return int(self.runs.max_ns.max()) if self.share else self.desc.max_ns
+        return self.desc.max_ns
 
     @property
     def rows_max(self) -> int:
@@ -166,9 +167,14 @@ class RemoteUnit(ScanUnit):
 
     def shared(self, share: Share) -> "RemoteUnit | None":
         """Return a share of the unit; units of one share contain no entry twice."""
-        runs = share.runs_of(self.runs)
-        whole = self.selection, self.number, self.desc, self.streams
-        return RemoteUnit(*whole, runs, share) if len(runs.stream) else None
+        desc, runs = self.desc, self.runs
+        if not share.is_whole:
+            runs = share.runs_of(runs)
+            if not len(runs.stream):
+                return None
+            min_ns, max_ns = int(runs.min_ns.min()), int(runs.max_ns.max())
+            desc = msgspec.structs.replace(desc, min_ns=min_ns, max_ns=max_ns)
+        return RemoteUnit(self.selection, self.number, desc, self.streams, runs, share)
 
     def digests(self, stats: ReadStats) -> Digests:  # noqa: ARG002
         with self.selection.fetched("Digests", self.share, unit=self.number) as (data,):

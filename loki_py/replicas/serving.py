@@ -38,6 +38,7 @@ from loki_py.model.units import ScanUnit
 from loki_py.model.values import dataclass
 from loki_py.replicas.outbox import Take, answers
 from loki_py.replicas.partials import counts_told, question_of
+from loki_py.replicas.sharing import are_few
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
 from loki_py.runtime.tenant_threads import TENANTS_AT_ONCE, TenantThreads
@@ -225,8 +226,7 @@ class ReadCalls:
     async def map(self, asked: wire.MapAsked, bits: memoryview) -> AsyncIterator[bytes]:
         """Send the partial results of some units, in order."""
         session = self._session_of(asked.tenant, asked.session)
-        share = partial(session.shared, asked.share, bits, self._distinct)
-        shared = await self._run(asked.tenant, share)
+        shared = await self._shared(session, asked.share, bits)
         units = [shared[number] for number in asked.units if number in shared]
         work = partial(self._leaves.run, units, question_of(asked.question))
         async for message in answers(asked.tenant, self._reads, work):
@@ -270,11 +270,20 @@ class ReadCalls:
             if not 0 <= asked.unit < len(session.units):
                 raise CorruptData(f"session has no unit {asked.unit}")
             return session.units[asked.unit]
-        share = partial(session.shared, asked.share, bits, self._distinct)
-        shared = await self._run(asked.tenant, share)
+        shared = await self._shared(session, asked.share, bits)
         if asked.unit not in shared:
             raise CorruptData(f"unit {asked.unit} has no row in the share")
         return shared[asked.unit]
+
+    async def _shared(
+        self, session: Session, asked: ShareAsked, bits: memoryview
+    ) -> Mapping[int, ScanUnit]:
+        share = partial(session.shared, asked, bits, self._distinct)
+        return (
+            share()
+            if are_few(session.units)
+            else await self._run(session.tenant, share)
+        )
 
     async def _cells_of(self, tenant: str, found: Selection) -> Cells | None:
         """Return the cells of a selection, if all its units use one table."""

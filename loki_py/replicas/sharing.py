@@ -27,6 +27,9 @@ SPREAD_ROWS_MIN = 4_000_000
 """With fewer entries, a single replica that holds all of them is asked: each further
 one costs more than it helps."""
 
+RUNS_AT_ONCE_MAX = 4_096
+"""Up to so many units times streams are shared out on the event loop."""
+
 _FRACTIONS = 1 << 20
 _Ints = npt.NDArray[np.int64]
 
@@ -38,6 +41,11 @@ class Replica:
     units: Sequence[ScanUnit]
     streams: Sequence[LabelSet]
     cells: Cells
+
+
+def are_few(units: Sequence[ScanUnit]) -> bool:
+    """Return whether sharing out the units costs less than a thread does."""
+    return sum(len(unit.streams) for unit in units) <= RUNS_AT_ONCE_MAX
 
 
 def shared_units(selections: Sequence[Selection]) -> tuple[list[ScanUnit], int]:
@@ -64,7 +72,7 @@ def shared_out(replicas: Sequence[Replica]) -> list[ScanUnit]:
     fraction = _fractions(numbers, replicas, cells)
     if all(
         _are_equal(numbers[0], cells[0], *rest)
-        for rest in zip(numbers, cells, strict=True)
+        for rest in zip(numbers[1:], cells[1:], strict=True)
     ):
         owners = (fraction * len(replicas)).astype(np.int64)
         doubtful = np.zeros(0, np.int64)
@@ -121,14 +129,10 @@ def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
     if all(tuple(each.streams) == tuple(first) for each in replicas):
         return [own] * len(replicas)
     numbers = StreamNumbers()
-    found = [
+    return [
         numbers.of(each.streams, np.arange(len(each.streams), dtype=np.uint32))
         for each in replicas
     ]
-    # Numbers have gaps; what is counted by stream needs them dense.
-    _, dense = np.unique(np.concatenate(found), return_inverse=True)
-    ends = np.cumsum([len(each) for each in found])
-    return np.split(dense.astype(np.int64), ends[:-1])
 
 
 def _are_equal(

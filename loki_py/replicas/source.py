@@ -14,6 +14,7 @@ import asyncio
 from asyncio import FIRST_COMPLETED
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from dataclasses import field, replace
+from functools import partial
 from typing import Protocol, TypeVar
 
 from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
@@ -22,7 +23,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
 from loki_py.model.values import dataclass
-from loki_py.replicas.sharing import shared_units
+from loki_py.replicas.sharing import are_few, shared_units
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.runtime.clock import Clock
@@ -106,7 +107,10 @@ class ReplicatedSource:
         holding = [each for each in found if each.units]
         units, left_out = [unit for each in holding for unit in each.units], 0
         if len(holding) > 1 and all(each.cells for each in holding):
-            units, left_out = await asyncio.to_thread(shared_units, holding)
+            share = partial(shared_units, holding)
+            units, left_out = (
+                share() if are_few(units) else await asyncio.to_thread(share)
+            )
 
         def once(count: int) -> int:
             """Divide a count over all replicas by the number of copies."""

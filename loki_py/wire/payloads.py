@@ -193,10 +193,12 @@ def decode_selection(
     low, high, stream = _decode_columns(source, _RUN_COLUMNS, edges[-1]).values()
     runs = [StreamRuns(stream[a:b], low[a:b], high[a:b]) for a, b in pairwise(edges)]
     tables = [decode_labels(source.view(size), cache) for size in header.tables]
+    highest = int(stream.max(initial=0))
     for unit, own in zip(header.units, runs, strict=True):
         if unit.table >= len(tables) or not unit.runs:
             raise CorruptData(f"unit of {unit.runs} runs refers to table {unit.table}")
-        _check_streams("run", own.stream, tables[unit.table])
+        if highest >= len(tables[unit.table]):
+            _check_streams("run", own.stream, tables[unit.table])
     cells = None
     if header.cells >= 0:
         cells = Cells(
