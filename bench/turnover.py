@@ -91,19 +91,27 @@ def streams_of(server: Server) -> int:
     return int(sum(float(line.split()[-1]) for line in lines))
 
 
+def mean_of(samples: list[dict[str, float]]) -> dict[str, float]:
+    keys = "resident_mib", "anonymous_mib"
+    return {key: round(statistics.mean(s[key] for s in samples), 1) for key in keys}
+
+
 def run(server: Server, life: Life, minutes: int) -> list[dict[str, float]]:
-    """Push and ask for so long; return what each minute ended with."""
+    """Push and ask for so long; return the mean memory of each minute."""
     asker = Asker(Target.of(server.url), uses_kept=True)
     found: list[dict[str, float]] = []
+    samples = []
     begin = time.monotonic()
     with Pusher(Target.of(server.url)) as pusher:
         for second in itertools.count():
             pusher.push(life.body(second))
             if second % 5 == 4:
                 ask(asker, second // 5, 10 * life.minute_s)
+            samples.append(memory_of(server.pid))
             passed_s = time.monotonic() - begin
             if passed_s >= (len(found) + 1) * life.minute_s:
-                found.append(memory_of(server.pid))
+                found.append(mean_of(samples))
+                samples = []
                 extra = {"streams": streams_of(server), "cpu_s": cpu_s_of(server.pid)}
                 report(bench="turnover", minute=len(found), **found[-1], **extra)
             if len(found) == minutes:
@@ -133,11 +141,7 @@ def main() -> None:
         return
     parts = {"settled": found[SETTLED_MINUTES:][:10], "last": found[-10:]}
     for name, part in parts.items():
-        figures = {
-            key: round(statistics.median(one[key] for one in part), 1)
-            for key in ("resident_mib", "anonymous_mib")
-        }
-        report(bench="turnover", part=name, **figures)
+        report(bench="turnover", part=name, **mean_of(part))
 
 
 if __name__ == "__main__":

@@ -285,7 +285,8 @@ def decode_tallies(data: "pa.Buffer", size_bytes: int) -> Tallies:
             by_field = _read(source, FIELDS_SCHEMA)
     except (pa.ArrowException, OSError) as error:
         raise CorruptData(f"tallies of pack: {error}") from error
-    numbers = {name: table[name].to_numpy() for name in _NUMBERS}
+    # Copies, because a view would keep all that was unpacked in memory.
+    numbers = {name: table[name].to_numpy().copy() for name in _NUMBERS}
     levels, level = _texts_of(table["level"])
     return Tallies(
         **numbers,
@@ -328,7 +329,8 @@ def _fields_of(table: "pa.Table", rows: _Ints) -> dict[tuple[str, str], FieldTal
     found = {}
     for each in np.unique(key).tolist():
         some = key == each
+        own = [column[some].astype(np.int32) for column in (span, value, entries)]
         found[names[each // len(shapes)], shapes[each % len(shapes)]] = FieldTallies(
-            span[some], values, value[some], entries[some], is_text[some]
+            own[0], values, own[1], own[2], is_text[some]
         )
     return found

@@ -38,7 +38,7 @@ from loki_py.model.object_keys import (
     pack_key,
 )
 from loki_py.model.pieces import next_piece
-from loki_py.model.scan import Columns, ReadStats
+from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
 from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
@@ -99,7 +99,6 @@ ROOM_BYTES_MIN = 4 * PACK_BYTES_MIN
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 _log = logger_of("ingester")
-_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +215,7 @@ class _Merge:
         return slices_of(order, sizes[order].astype(np.int64), self._timestamps_of)
 
     def _timestamps_of(self, part: Slice) -> Timestamps:
-        found = (batch.timestamp_ns for batch in self._read(part, _TIMES_ONLY))
+        found = (batch.timestamp_ns for batch in self._read(part, TIMES_ONLY))
         return np.concatenate([np.zeros(0, np.int64), *found])
 
     def _read(self, part: Slice, columns: Columns) -> Iterator[EntryBatch]:

@@ -13,12 +13,11 @@ from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
+from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import BatchUnit, ScanUnit, no_rows
 from loki_py.model.values import dataclass, replace
 
 EVERYTHING = Columns()
-_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max
@@ -117,7 +116,7 @@ class HeadUnit(ScanUnit):
         """Return whether two rows may be equal; mostly they just came out of order."""
         if self.knows_times:
             return False
-        times = selected_of(self.held, self.wanted, _TIMES_ONLY)
+        times = selected_of(self.held, self.wanted, TIMES_ONLY)
         return times is not None and has_equal_times(times)
 
 

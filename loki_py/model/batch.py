@@ -198,6 +198,12 @@ def bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
     return np.frombuffer(values.buffers()[2] or b"", np.uint8)[offsets[0] : offsets[-1]]
 
 
+def array_of(kind: "pa.DataType", values: npt.NDArray[Any]) -> "pa.Array":
+    """Return `pa.array(values)`, several times faster for short columns."""
+    data = pa.py_buffer(np.ascontiguousarray(values))
+    return pa.Array.from_buffers(kind, len(values), [None, data])
+
+
 def joined_arrays(parts: Sequence[npt.NDArray[Any]]) -> npt.NDArray[Any]:
     """Return the arrays as one; a single one is not copied."""
     return parts[0] if len(parts) == 1 else np.concatenate(parts)

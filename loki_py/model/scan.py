@@ -40,6 +40,9 @@ class Columns:
     fields: frozenset[str] | None = None
 
 
+TIMES_ONLY = Columns(line=False, metadata=frozenset())
+
+
 @dataclass(frozen=True, slots=True)
 class Scan:
     """One selection of entries, as the plan of a query asks for it.

@@ -31,10 +31,10 @@ class FieldTallies:
             the field, in no other, and is followed by nothing but a space.
     """
 
-    span: _Ints
+    span: npt.NDArray[np.int32]
     values: Sequence[str]
-    value: _Ints
-    entries: _Ints
+    value: npt.NDArray[np.int32]
+    entries: npt.NDArray[np.int32]
     is_text: npt.NDArray[np.bool_]
 
 
@@ -149,10 +149,9 @@ class Tallies:
         found = self.fields.get((name, shape))
         if found is None:
             return None
-        span, value, entries = found.span, found.value, found.entries
-        if as_text and not found.is_text.all():
-            some = found.is_text
-            span, value, entries = span[some], value[some], entries[some]
+        some = found.is_text if as_text else slice(None)
+        columns = found.span, found.value, found.entries
+        span, value, entries = (each[some].astype(np.int64) for each in columns)
         none = np.zeros(len(span), np.int64)
         return Tallies(
             row=self.row[span],

@@ -15,12 +15,10 @@ import numpy as np
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.removals import FOR_EVER, Removals, StreamRemovals
-from loki_py.model.scan import ALL_METADATA, Columns, ReadStats
+from loki_py.model.scan import ALL_METADATA, TIMES_ONLY, Columns, ReadStats
 from loki_py.model.units import ScanUnit, WrappedUnit, lasting_name_of, projected
 from loki_py.model.values import dataclass
 from loki_py.querier.pack_units import PackUnit
-
-_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 _Unit = TypeVar("_Unit", bound=ScanUnit)
 
@@ -107,6 +105,6 @@ def streams_with_entries(units: Sequence[ScanUnit]) -> set[LabelSet]:
     for unit, doubtful in unsure:
         if all(unit.streams[position] in found for position in doubtful):
             continue
-        batch = unit.read(_TIMES_ONLY, ReadStats())
+        batch = unit.read(TIMES_ONLY, ReadStats())
         found.update(batch.streams[i] for i in np.unique(batch.stream).tolist())
     return found

@@ -23,7 +23,7 @@ from loki_py.model.batch import EntryBatch, Rows, Timestamps, with_names_in_rest
 from loki_py.model.digests import KIND, Digests, digests_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import TimeRuns
-from loki_py.model.scan import Columns, ReadStats, Scan
+from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import (
     ScanUnit,
@@ -51,7 +51,6 @@ NARROWED_ROWS_MIN = 200_000
 _BY_NUMBER: Sequence[LabelSet] = ()
 """Stands for the label sets if `stream` holds numbers of all sources."""
 
-_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 _EVERYTHING = Columns()
 _SPREAD = np.uint64(0x9E3779B97F4A7C15)
 _Keys = npt.NDArray[np.uint64]
@@ -197,7 +196,7 @@ class _Shared:
         times = self.kept.get(position)
         if times is None:
             unit = self.overlapping(position, window)
-            times = _read_again(unit, _TIMES_ONLY, stats)
+            times = _read_again(unit, TIMES_ONLY, stats)
             whole = unit is self.units[position]
             if whole and self.kept_rows + len(times) <= KEPT_ROWS_MAX:
                 self.kept_rows += len(times)
@@ -272,7 +271,7 @@ class DistinctUnit(WrappedUnit):
             if not all(self.common.units[peer].is_local for peer in window.peers):
                 return None
             edge = self.unit.narrowed(start_ns=window.min_ns, end_ns=window.max_ns + 1)
-            if self._suspects(_read_again(edge, _TIMES_ONLY, stats), window, stats)[0]:
+            if self._suspects(_read_again(edge, TIMES_ONLY, stats), window, stats)[0]:
                 return None
         return self.unit.read_times(columns, stats)
 

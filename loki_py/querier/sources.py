@@ -12,7 +12,7 @@ from loki_py.model.components import InstanceLost, LabelledSource
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.removals import NO_REMOVALS, Removals
-from loki_py.model.scan import NOTHING_SKIPPED, Columns, Scan, Skipped
+from loki_py.model.scan import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 from loki_py.model.units import ScanUnit
 from loki_py.querier.kept_units import kept_units, streams_with_entries, without_gone
 from loki_py.querier.merge import DistinctUnit, MergedUnits, merged, merged_with_packs
@@ -26,8 +26,6 @@ LOSSES_MAX = 2
 
 SERIES_READ_MAX = 2
 """Questions about labels that read entries at once, because some are deleted."""
-
-_TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 
 @dataclass(frozen=True, slots=True)
@@ -252,7 +250,7 @@ class Sources:
         self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
     ) -> set[LabelSet]:
         """Return the label sets with entries that are neither deleted nor expired."""
-        scan = Scan(tuple(matchers), start_ns, end_ns, _TIMES_ONLY)
+        scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
         found = await Sources.select(self, tenant, scan, stops_early=False)
         if found.missing:
             raise DataUnreadable("; ".join(found.missing))

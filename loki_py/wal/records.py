@@ -39,7 +39,7 @@ from loki_py.encoding.checksum import Buffer
 from loki_py.encoding.decbuf import Decbuf
 from loki_py.encoding.framing import FRAME_PAYLOAD_BYTES_MAX
 from loki_py.errors import BodyTooLarge, CorruptData
-from loki_py.model.batch import REST_TYPE, EntryBatch, Timestamps
+from loki_py.model.batch import REST_TYPE, EntryBatch, Timestamps, array_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.values import dataclass
 
@@ -104,7 +104,7 @@ class EntriesRecord:
 
 def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> Record:
     """Return the record that gives each ref its label set, a canonical text."""
-    columns = [_array_of(pa.uint32(), refs), pa.array(labels, pa.large_string())]
+    columns = [array_of(pa.uint32(), refs), pa.array(labels, pa.large_string())]
     message = pa.RecordBatch.from_arrays(columns, schema=_SERIES_SCHEMA).serialize()
     tenant_raw = tenant.encode()
     head = struct.pack("<I", len(tenant_raw)) + tenant_raw
@@ -168,8 +168,8 @@ def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
     names = tuple(batch.metadata)
     rest = batch.metadata_rest
     columns = [
-        _array_of(pa.uint32(), refs),
-        _array_of(pa.int64(), batch.timestamp_ns),
+        array_of(pa.uint32(), refs),
+        array_of(pa.int64(), batch.timestamp_ns),
         batch.line,
         *batch.metadata.values(),
     ]
@@ -238,12 +238,6 @@ def _schema_of(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
     if has_rest:
         fields.append(pa.field("metadata_rest", REST_TYPE))
     return pa.schema(fields)
-
-
-def _array_of(kind: "pa.DataType", values: "npt.NDArray[np.generic]") -> "pa.Array":
-    # Several times cheaper than pa.array() for the columns of a small push.
-    data = pa.py_buffer(np.ascontiguousarray(values))
-    return pa.Array.from_buffers(kind, len(values), [None, data])
 
 
 def _check_size(payload_bytes: int, tenant: str) -> None:

@@ -24,7 +24,7 @@ import pyarrow as pa
 
 from loki_py.encoding.decbuf import Decbuf
 from loki_py.errors import CorruptData, RequestRejected
-from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch
+from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch, array_of
 from loki_py.model.cells import Cells
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
@@ -74,8 +74,8 @@ def encode_batch(
         len(batch), [*batch.metadata], line is not None, rest is not None
     )
     columns = [
-        _array_of(pa.uint32(), stream),
-        _array_of(pa.int64(), batch.timestamp_ns),
+        array_of(pa.uint32(), stream),
+        array_of(pa.int64(), batch.timestamp_ns),
     ]
     columns += (c for c in (line, *batch.metadata.values(), rest) if c is not None)
     schema = _schema_of(*shape.names, line=shape.has_line, rest=shape.has_rest)
@@ -156,11 +156,6 @@ def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
     if rest:
         fields.append(pa.field("metadata_rest", REST_TYPE))
     return pa.schema(fields)
-
-
-def _array_of(kind: "pa.DataType", values: "npt.NDArray[np.generic]") -> "pa.Array":
-    data = pa.py_buffer(np.ascontiguousarray(values))
-    return pa.Array.from_buffers(kind, len(values), [None, data])
 
 
 def encode_selection(
