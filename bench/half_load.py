@@ -5,7 +5,8 @@
 Pushes 2,000,000 lines as fast as they are taken and flushes them; the rate of both
 together is the full load. Then it pushes as many again on a schedule, twice: alone, and
 with four questions a second about the first lines. A push's time counts from when it
-was due. Prints JSON lines: percentiles of pushes, medians of questions.
+was due. Prints JSON lines: percentiles of pushes, medians of questions. These are
+asked alone before and afterwards, which shows how much the machine varies.
 """
 
 import argparse
@@ -66,6 +67,12 @@ def asked(
     return {name: round(statistics.median(each), 1) for name, each in times.items()}
 
 
+def ask_alone(target: Target, workload: Workload) -> None:
+    end_s = time.perf_counter() + ALONE_S
+    found = asked(target, workload, lambda: time.perf_counter() > end_s)
+    report(questions="alone", **found)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--body-lines", type=int, default=5_000)
@@ -85,16 +92,14 @@ def main() -> None:
         push_all(target, first, connections=CONNECTIONS)
         Asker(target).post("/flush")
         every_s = (time.perf_counter() - began_s) / len(first) / args.load
-        end_s = time.perf_counter() + ALONE_S
-        report(
-            questions="alone",
-            **asked(target, hours[0], lambda: time.perf_counter() > end_s),
-        )
+        ask_alone(target, hours[0])
         rate = round(len(first[0].data) / every_s / 1e6, 1)
         report(pushes="alone", mb_per_s=rate, **paced(target, second, every_s))
         pushes = pool.submit(paced, target, third, every_s)
         report(questions="beside pushes", **asked(target, hours[0], pushes.done))
         report(pushes="beside questions", **pushes.result(), **memory_of(server.pid))
+        Asker(target).post("/flush")
+        ask_alone(target, hours[0])
 
 
 if __name__ == "__main__":
