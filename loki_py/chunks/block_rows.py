@@ -46,8 +46,8 @@ class BlockRows:
     ) -> None:
         self._sections, self._part = sections, part
         self._streams, self._numbers = streams, numbers
-        self._state = state = sections.medium.state()
-        self._times = {block: sections.times(block, state) for block in part.blocks}
+        self._state = sections.medium.state()
+        self._times: dict[int, Timestamps] = {}  # by block, once they are needed
         self._first: Rows = part.runs["row_first"]
         self._rows: Rows = part.runs["rows"]
         self._count = part.rows_max
@@ -118,6 +118,8 @@ class BlockRows:
         return batch
 
     def _times_of(self, pieces: _Pieces) -> list[Timestamps]:
+        for block in dict(pieces).keys() - self._times.keys():
+            self._times[block] = self._sections.times(block, self._state)
         return [self._times[block][rows] for block, rows in pieces]
 
     def _cut_to_time(self) -> None:
@@ -134,8 +136,9 @@ class BlockRows:
         self._count = int(self._rows.sum())
 
     def _pieces(self) -> _Pieces:
-        if self._count == sum(map(len, self._times.values())):
-            return [(b, slice(0, len(times))) for b, times in self._times.items()]
+        sizes = {b: self._sections.directory[b].rows for b in self._part.blocks}
+        if self._count == sum(sizes.values()):
+            return [(number, slice(0, rows)) for number, rows in sizes.items()]
         first, block = self._first, self._part.runs["block"]
         last = first + self._rows
         is_edge = np.ones(len(first) + 1, np.bool_)

@@ -93,12 +93,9 @@ class HeadUnit(ScanUnit):
             return None
         refs = np.concatenate([piece.stream for piece in found])
         stats.head_rows += len(refs)
-        numbers, rows = (
-            self.wanted.local_of_ref.view(np.uint32),
-            np.ones(len(refs), int),
-        )
+        numbers = self.wanted.local_of_ref.view(np.uint32)
         times = [np.concatenate([piece.timestamp_ns for piece in found])]
-        return [TimeRuns(self.streams, numbers, refs, rows, times)]
+        return [TimeRuns(self.streams, numbers, refs, np.ones(len(refs), int), times)]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the wanted rows, each once."""

@@ -443,7 +443,7 @@ def select(
         mine = units_of_head(head, wanted, f"head/{number}")
         skipped.append(skipped_of_head(head, wanted, mine))
         units += mine
-        chunks += sum(len(unit.runs.stream) for unit in mine)
+        chunks += len(mine[0].runs.stream) if mine else 0  # they share their runs
     held = Held(tenant, wanted, [(n, head.held()) for n, head in heads], files)
     if scan.newest_first:
         units.reverse()
