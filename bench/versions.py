@@ -17,7 +17,8 @@ from generate import bodies_of, workload_until
 from questions import FINE, LOGFMT, answer_of
 from server import Server
 
-ROUNDS = 21
+ROUNDS_MIN = 21
+ASKED_S_MIN = 4
 
 
 def main() -> None:
@@ -40,7 +41,10 @@ def main() -> None:
         for question in LOGFMT + FINE:
             asked = question.path(), question.params(workload)
             ours, theirs = (answer_of(asker.ask(*asked)[1]) for asker in askers)
-            rounds = [[a.ask(*asked)[0] * 1000 for a in askers] for _ in range(ROUNDS)]
+            rounds: list[list[float]] = []
+            end_s = time.monotonic() + ASKED_S_MIN
+            while len(rounds) < ROUNDS_MIN or time.monotonic() < end_s:
+                rounds.append([asker.ask(*asked)[0] * 1000 for asker in askers])
             this_ms, other_ms = map(statistics.median, zip(*rounds, strict=True))
             report(
                 query=question.name,

@@ -28,6 +28,13 @@ class PartSize(NamedTuple):
 
 BY_BLOCK = PartSize("rows", 0)
 
+SPAN_ROWS_MIN = 12
+"""Spans of adjoining rows that are shorter on average are taken row by row, and are not
+searched: a call for each span would cost more."""
+
+Spans: TypeAlias = list[tuple[int, slice]]
+"""Adjoining rows in file order, each with their block."""
+
 
 @dataclass(frozen=True)
 class BlockPart:
@@ -55,6 +62,23 @@ class BlockPart:
     def name(self) -> str:
         """Names the runs among all of their file; begins with the tenant."""
         return lasting_name_of(self.tenant, named_by(self.runs["run"]))
+
+    @cached_property
+    def spans(self) -> Spans | None:
+        """The rows of the whole runs; None if too few of them adjoin."""
+        return self.spans_of(self.runs["row_first"], self.runs["rows"], self.rows_max)
+
+    def spans_of(self, first: Rows, rows: Rows, count: int) -> Spans | None:
+        """Return the same for some rows of each run, `count` in all."""
+        last, block = first + rows, self.runs["block"]
+        is_edge = np.ones(len(first) + 1, np.bool_)
+        is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
+        edges = is_edge.nonzero()[0]
+        if (len(edges) - 2) * SPAN_ROWS_MIN > count:
+            return None
+        columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
+        spans = zip(*(column.tolist() for column in columns), strict=True)
+        return [(number, slice(a, b)) for number, a, b in spans if a < b]
 
     def by_block(self) -> "Sequence[BlockPart]":
         times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}

@@ -18,10 +18,6 @@ from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import no_rows
 from loki_py.model.views import ROOT_BYTES_MAX, viewed, viewed_in
 
-SPAN_ROWS_MIN = 12
-"""Spans of adjoining rows that are shorter on average are taken row by row, and are not
-searched: a call for each span would cost more."""
-
 SEARCHED_ALONE_MAX = 48
 """Up to so many runs are cut to a time one by one; more by one binary search in all."""
 
@@ -136,18 +132,13 @@ class BlockRows:
         self._count = int(self._rows.sum())
 
     def _pieces(self) -> _Pieces:
-        sizes = {b: self._sections.directory[b].rows for b in self._part.blocks}
-        if self._count == sum(sizes.values()):
-            return [(number, slice(0, rows)) for number, rows in sizes.items()]
-        first, block = self._first, self._part.runs["block"]
-        last = first + self._rows
-        is_edge = np.ones(len(first) + 1, np.bool_)
-        is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
-        edges = is_edge.nonzero()[0]
-        if (len(edges) - 2) * SPAN_ROWS_MIN <= self._count:
-            columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
-            spans = zip(*(column.tolist() for column in columns), strict=True)
-            return [(number, slice(a, b)) for number, a, b in spans if a < b]
+        part, first = self._part, self._first
+        is_whole = self._count == part.rows_max
+        spans = (
+            part.spans if is_whole else part.spans_of(first, self._rows, self._count)
+        )
+        if spans is not None:
+            return spans
         ends = np.append(0, self._rows.cumsum())
         rows = np.arange(self._count) + (first - ends[:-1]).repeat(self._rows)
         by_block = self._part.blocks.items()

@@ -24,7 +24,8 @@ from loki_py.querier.limits import LimitBroken
 from loki_py.querier.pack_units import PackUnit
 
 DENSE_MAX = 1 << 18
-"""Up to this many pairs of stream and interval, sums are arrays with all pairs."""
+"""Up to this many pairs of stream and interval, or with one interval, sums are arrays
+with all pairs."""
 
 _Ints: TypeAlias = npt.NDArray[np.int64]
 
@@ -184,7 +185,8 @@ class Tally:
         return Volumes(whole.streams, stream, bucket, whole.size_bytes, entries)
 
     def _is_dense(self, streams: Sequence[LabelSet]) -> bool:
-        return len(streams) * len(self._edges_ns) <= DENSE_MAX
+        spans = len(self._edges_ns)
+        return spans == 1 or len(streams) * spans <= DENSE_MAX
 
     def _part(
         self,

@@ -7,7 +7,7 @@ from fakes.entry_batches import batch_of, entry_rows, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.chunks import block_rows
+from loki_py.chunks import block_parts, block_rows
 from loki_py.chunks.block_parts import PartSize
 from loki_py.chunks.block_reader import BlockFile
 from loki_py.chunks.block_writer import encode_block_file
@@ -51,7 +51,7 @@ def test_parts_of_several_blocks_hold_the_rows_of_their_time(
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(block_rows, "SEARCHED_ALONE_MAX", alone_max)
-        patch.setattr(block_rows, "SPAN_ROWS_MIN", alone_max)
+        patch.setattr(block_parts, "SPAN_ROWS_MIN", alone_max)
         found = [times_of(file, part) for part in parts]
         for columns in (Columns(), Columns(in_place=True)):
             assert [r for p in parts for r in rows_of(file.read(p, columns))] == wanted

@@ -6,6 +6,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
@@ -21,7 +22,7 @@ from loki_py.logql.stages.pipeline import Pipeline, behind_line_filters, hints_o
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
 from loki_py.model import views
-from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.batch import EntryBatch, array_of, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.pieces import next_piece
 from loki_py.model.results import Categories, Labels, Streams
@@ -329,7 +330,7 @@ def _lines_of(
         stored = views.joined([batch.line for batch in batches])
         if views.is_viewed(stored):
             return views.taken(stored, rows).cast(pa.large_string())
-        return stored.take(rows)
+        return pc.call_function("array_take", [stored, array_of(pa.int64(), rows)])
     lines, *more = (frame.lines for frame in frames)
     lines = pl.concat([lines, *more]) if more else lines
     taken = lines[pl.Series(rows.astype(np.uint32))]

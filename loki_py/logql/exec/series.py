@@ -21,6 +21,10 @@ from loki_py.model.words import Words
 _SLOTS_BITS = 12
 """Few distinct values rarely share one of so many slots."""
 
+_SLOTTED_ROWS_MIN = 2_000
+"""For fewer rows, one call of Arrow costs less than the passes over slots."""
+
+_NULL_AS_VALUE = pc.DictionaryEncodeOptions("encode")
 _MULTIPLIERS = (np.uint64(0x9E3779B97F4A7C15), np.uint64(0xC2B2AE3D27D4EB4F))
 
 
@@ -31,8 +35,10 @@ def codes_of(values: pl.Series) -> tuple[Rows, int]:
     """
     if values.null_count() == len(values):
         return np.zeros(len(values), dtype=np.int64), 1
+    if len(values) < _SLOTTED_ROWS_MIN:
+        return _codes_of_any(values.to_arrow(compat_level=pl.CompatLevel.oldest()))
     column = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
-    return _codes_of_short(column) or _codes_of_any(column)
+    return _codes_of_short(column) or _codes_of_any(column.cast(pa.large_string()))
 
 
 def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, int] | None:
@@ -69,9 +75,8 @@ def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, int] | None:
 
 
 def _codes_of_any(column: "pa.Array") -> tuple[Rows, int]:
-    encoded = pc.dictionary_encode(column.cast(pa.large_string()))
-    codes = encoded.indices.fill_null(-1).to_numpy(zero_copy_only=False)
-    return codes.astype(np.int64) + 1, len(encoded.dictionary) + 1
+    encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
+    return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
 
 
 _KEY_MAX = 2**62
