@@ -6,6 +6,7 @@ that answers can be embedded in a web page.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any
 
 import msgspec
@@ -117,11 +118,10 @@ def _encoded_streams(data: Streams, piece_rows: int) -> Iterator[bytes]:
         end = min(start + piece_rows, full, len(data))
         text, at = _printed(data, slice(start, end))
         parts: list[bytes | memoryview] = []
-        for stream in range(
-            bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
-        ):
-            first, last = edges[stream], edges[stream + 1]
-            values = text[at[max(first, start) - start] : at[min(last, end) - start]]
+        low, high = bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
+        cuts = [at.item(row - start) for row in (start, *edges[low + 1 : high], end)]
+        for stream, (a, b) in enumerate(pairwise(cuts), low):
+            first, last, values = edges[stream], edges[stream + 1], text[a:b]
             if first >= start:
                 labels = encode_json(dict(data.labels[stream]))
                 parts += (

@@ -208,18 +208,17 @@ class LogEvaluator:
         labels, index = _merged([labels_of(frame) for frame in frames])
         times = _joined([frame.timestamp_ns for frame in frames])
         order = self._query_order(frames, times, labels, index)
-        ranks = _ranks(labels)
         if self._interval_ns:
             order = _spaced(order, times, self._interval_ns)
-        rank = ranks[index[order]]
+        rank = index[order]
         # Small integers are sorted by counting.
         grouped = order[
             rank.astype(np.min_scalar_type(len(labels))).argsort(kind="stable")
         ]
         counts = np.bincount(rank)
-        used, by_rank = counts.nonzero()[0], sorted(labels)
+        used = counts.nonzero()[0]
         return Streams(
-            labels=[by_rank[i] for i in used.tolist()],
+            labels=[labels[i] for i in used.tolist()],
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
             line=_lines_of(frames, batches, grouped),
@@ -379,13 +378,14 @@ def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
 
 
 def _merged(parts: Sequence[tuple[list[Labels], Rows]]) -> tuple[list[Labels], Rows]:
-    """Return the distinct label sets of all parts, and each row's position."""
-    ids: dict[Labels, int] = {}
-    indices = []
-    for labels, index in parts:
-        places = [ids.setdefault(one, len(ids)) for one in labels]
-        indices.append(np.array(places, dtype=np.int64)[index])
-    return list(ids), _joined(indices)
+    """Return the distinct label sets of all parts, sorted, and each row's position."""
+    every = sorted(dict.fromkeys(one for labels, _ in parts for one in labels))
+    place_of = {one: place for place, one in enumerate(every)}
+    indices = [
+        np.array([place_of[one] for one in labels], np.int64)[index]
+        for labels, index in parts
+    ]
+    return every, _joined(indices)
 
 
 def _joined(parts: Sequence[Rows]) -> Rows:
@@ -394,7 +394,7 @@ def _joined(parts: Sequence[Rows]) -> Rows:
     return np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)
 
 
-def _ranks(values: Sequence[Labels] | Sequence[str]) -> Rows:
+def _ranks(values: Sequence[str]) -> Rows:
     """Return the rank of each value in sorted order."""
     order = sorted(range(len(values)), key=values.__getitem__)
     ranks = np.empty(len(values), dtype=np.int64)

@@ -1,6 +1,7 @@
 """Rows to series: the distinct label sets of rows, by factorised columns."""
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 
 import numpy as np
 import polars as pl
@@ -29,20 +30,27 @@ _MULTIPLIERS = (np.uint64(0x9E3779B97F4A7C15), np.uint64(0xC2B2AE3D27D4EB4F))
 
 
 def codes_of(values: pl.Series) -> tuple[Rows, int]:
-    """Return a code per row, equal where values are equal, and a bound of the codes.
+    """Return a code per row, equal where values are equal, and the number of codes."""
+    code, distinct = _coded(values)
+    return code, len(distinct)
 
-    Codes are below the bound; some may not occur. Null is a value of its own.
-    """
+
+def _coded(values: pl.Series) -> "tuple[Rows, pa.Array]":
+    """Return which of the distinct values each row has, and these; null is one."""
     if values.null_count() == len(values):
-        return np.zeros(len(values), dtype=np.int64), 1
-    if len(values) < _SLOTTED_ROWS_MIN:
-        return _codes_of_any(values.to_arrow(compat_level=pl.CompatLevel.oldest()))
-    column = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
-    return _codes_of_short(column) or _codes_of_any(column.cast(pa.large_string()))
+        return np.zeros(len(values), dtype=np.int64), pa.nulls(1)
+    if len(values) >= _SLOTTED_ROWS_MIN:
+        viewed = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+        if found := _codes_of_short(viewed):
+            owner, code = found
+            return code, values[pl.Series(owner.astype(np.uint32))].to_arrow()
+    column = values.to_arrow(compat_level=pl.CompatLevel.oldest())
+    encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
+    return encoded.indices.to_numpy().astype(np.int64), encoded.dictionary
 
 
-def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, int] | None:
-    """Return the codes of few distinct values of at most 12 bytes, else None.
+def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, Rows] | None:
+    """Return a row of each value, and each row's code; for few values up to 12 bytes.
 
     Such a value lies in its view, which is length, bytes and zeros: two words
     that are equal where the values are.
@@ -71,18 +79,10 @@ def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, int] | None:
         return None
     if is_wide and (high[owner].take(code) != high).any():
         return None
-    return code, len(owner)
-
-
-def _codes_of_any(column: "pa.Array") -> tuple[Rows, int]:
-    encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
-    return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
+    return owner, code
 
 
 _KEY_MAX = 2**62
-
-_TAKEN_ALONE_MAX = 32
-"""So few values are taken from a column faster one by one."""
 
 _ROWS_PER_GROUP = 16
 """With this many rows per group, groups that do not occur may be listed."""
@@ -171,28 +171,21 @@ def distinct_of(
         if count <= max(len(frame) // _ROWS_PER_GROUP, 1):
             # As good as counting which groups occur, without the counting.
             return frame.table.groups(tuple(stream_names), frame.stream)
-    parts = [_stream_codes(frame, stream_names), *map(codes_of, present.values())]
-    first, index = combined(parts, len(frame))
-    taken = [_values_at(column, first) for column in present.values()]
+    coded = list(map(_coded, present.values()))
+    parts = [(code, len(values)) for code, values in coded]
+    first, index = combined([_stream_codes(frame, stream_names), *parts], len(frame))
+    pairs = []
+    for name, (code, values) in zip(present, coded, strict=True):
+        each = [() if text is None else ((name, text),) for text in values.to_pylist()]
+        pairs.append(map(each.__getitem__, code[first].tolist()))
     streams = frame.stream[first].tolist()
     names = frozenset(stream_names)
     of_stream = {
         i: [pair for pair in frame.table.streams[i].pairs if pair[0] in names]
         for i in set(streams)
     }
-    sets = []
-    for stream, *values in zip(streams, *taken, strict=True):
-        own = [
-            pair for pair in zip(present, values, strict=True) if pair[1] is not None
-        ]
-        sets.append(tuple(sorted(of_stream[stream] + own)))
-    return sets, index
-
-
-def _values_at(column: pl.Series, rows: Rows) -> list[str | None]:
-    if len(rows) <= _TAKEN_ALONE_MAX:
-        return list(map(column.item, rows.tolist()))
-    return column[pl.Series(rows.astype(np.uint32))].to_list()
+    own = zip(map(of_stream.__getitem__, streams), *pairs, strict=True)
+    return [tuple(sorted(chain(*each))) for each in own], index
 
 
 def all_labels(frame: Frame) -> tuple[list[Labels], Rows]:
