@@ -41,13 +41,13 @@ BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)
 """Garbage collection is rare, because requests leave few objects and no cycles."""
 
-TRIM_PERIOD_S = 5
-"""How often free memory is given back; else it stays as large as it ever was."""
+TRIM_CPU_S = 0.2
+"""After so much work, free memory is given back; else it stays as large as it was."""
 
-TRIM_PERIODS_MAX = 12
-BUSY_CORES = 0.25
-"""A process that uses more CPU would take the memory again at once, so it waits for up
-to TRIM_PERIODS_MAX periods."""
+QUIET_CORES = 0.1
+TRIM_DELAY_S_MAX = 60
+"""A process that uses more CPU would take the memory again at once, so it waits up to
+this long for a quiet second."""
 
 _AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared
 
@@ -179,10 +179,12 @@ async def _make_routes(wired: Wired) -> None:
 
 async def _trim_forever() -> None:
     while True:
-        for _ in range(TRIM_PERIODS_MAX):
+        trimmed_s = time.process_time()
+        for _ in range(TRIM_DELAY_S_MAX):
             began_s = time.process_time()
-            await asyncio.sleep(TRIM_PERIOD_S)
-            if time.process_time() - began_s < BUSY_CORES * TRIM_PERIOD_S:
+            await asyncio.sleep(1)
+            is_quiet = time.process_time() - began_s < QUIET_CORES
+            if is_quiet and began_s - trimmed_s >= TRIM_CPU_S:
                 break
         await asyncio.to_thread(release_memories)
         await asyncio.to_thread(give_back_free_memory)

@@ -39,7 +39,7 @@ UNIT_LINE_BYTES = 4 * 1024 * 1024
 ROW_BYTES_MIN = 64
 """Whether a unit is cut is decided by its rows; longer lines count as several."""
 
-PARTS_AT_ONCE_MAX = 8
+PARTS_AT_ONCE_MAX = 5
 """Row groups whose lines are unpacked together. A unit of few rows may still have some
 in each row group of its pack."""
 

@@ -566,4 +566,4 @@ async def test_rows_in_many_row_groups_are_unpacked_a_few_groups_at_a_time(
     found = await reader.select("t", scan())
 
     assert lines_of(found.units) == sorted(batch.line.to_pylist())
-    assert counts == [8, 8, 4]
+    assert counts == [5, 5, 5, 5]
