@@ -62,6 +62,9 @@ ROW_GROUP_COLUMNS: dict[str, type[pl.DataType]] = {
 ROW_GROUP_BYTES = 1 << 20
 """Lines of a row group, about, and a part of its metadata."""
 
+MERGED_ROW_GROUP_BYTES = 1_280 << 10
+"""The same in packs that stay: real logs take a hundredth less room so."""
+
 REST_NAME = "metadata"
 TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 LABELS_TYPE = pa.map_(pa.string(), pa.string())

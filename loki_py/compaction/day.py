@@ -17,6 +17,7 @@ from typing import Any
 
 import numpy as np
 
+from loki_py.chunks.pack_format import MERGED_ROW_GROUP_BYTES
 from loki_py.chunks.pack_reader import Pack, PackPart
 from loki_py.chunks.pack_writer import PackWriter
 from loki_py.chunks.promoted_fields import FieldFinder, usual_fields
@@ -270,6 +271,7 @@ class _Work:
                 metadata_names=sorted({n for f in footers for n in f.metadata_names}),
                 has_rest=any(footer.has_rest for footer in footers),
                 is_merged=True,
+                row_group_bytes=MERGED_ROW_GROUP_BYTES,
                 text_field=next(iter(text_fields)) if len(text_fields) == 1 else "",
             ),
             self._upload,
