@@ -6,9 +6,11 @@ times as long as alone. So work that is done in pieces stops between two of them
 tenant that has used less has a new request. Cuts and flushes stop for any tenant.
 """
 
+import asyncio
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import Token, copy_context
 from dataclasses import field
 from typing import ParamSpec, Self, TypeVar
@@ -66,6 +68,9 @@ class Turns:
         """Return when this thread may go on to work for a tenant."""
         if all(asker.tenant == tenant for asker in tuple(self._new)):
             return
+        with suppress(RuntimeError):
+            asyncio.get_running_loop()
+            return  # the request that we would rest for needs this thread
         self.count(tenant)
         with self._lock:
             now_s = time.monotonic()

@@ -101,3 +101,10 @@ def test_background_work_rests_no_longer_than_it_works(
         background.next_piece()
 
     assert sum(passed) == pytest.approx(10 + rested_s)
+
+
+async def test_the_event_loop_never_rests(turns, monkeypatch):
+    monkeypatch.setattr(module, "REST_S_MAX", 5)
+    monkeypatch.setattr(module, "NEW_S", 5)
+    with Asker("quiet", turns):
+        assert rested_s(turns, "busy") < 4
