@@ -164,6 +164,11 @@ class Sections:
         self._decoded[offset] = state, found
         return found
 
+    def are_checked(self, part: BlockPart) -> bool:
+        """Return whether the part's lines can be read without computing a checksum."""
+        state, told = self.medium.state(), self.directory
+        return all(self._kept(told[block].lines_offset, state) for block in part.blocks)
+
     def _kept(self, offset: int, state: Hashable) -> Any:
         compared, found = self._decoded.get(offset, (None, None))
         return found if compared == state else None

@@ -30,6 +30,10 @@ UNIT_OF_SEARCH = PartSize("line_bytes", 40 << 20)
 UNIT_OF_TIMES = PartSize("rows", 200_000)
 """The same if lines are not read, since their bytes say little then."""
 
+AT_HAND_BYTES_MAX = 2 << 20
+AT_HAND_ROWS_MAX = 16_384
+"""The first rows of such a unit are read in less than a millisecond."""
+
 
 @dataclass(frozen=True, slots=True)
 class FileScan:
@@ -55,6 +59,14 @@ class BlockUnit(ScanUnit):
 
     is_local = True
     knows_times = True
+
+    @property
+    def is_at_hand(self) -> bool:
+        return (
+            self.part.line_bytes <= AT_HAND_BYTES_MAX
+            and self.part.rows_max <= AT_HAND_ROWS_MAX
+            and self.scan.local.file.has_checked(self.part)
+        )
 
     @property
     def can_cut(self) -> bool:

@@ -41,6 +41,8 @@ class ScanUnit(ABC):
     Attributes:
         is_local: whether its rows lie in memory or in a mapped file, so that
             reading waits for nobody.
+        is_at_hand: whether it is small and was read a moment ago, so that the event
+            loop may read it.
         can_cut: whether `pieces` and `narrowed` give less than the unit.
         knows_times: whether its rows lie in runs by stream and time, see `read_times`.
         maps: whether `mapped` can evaluate its rows where they lie.
@@ -130,6 +132,10 @@ class ScanUnit(ABC):
         Raises: DataUnreadable.
         """
         return None
+
+    @property
+    def is_at_hand(self) -> bool:
+        return False
 
     @property
     def can_cut(self) -> bool:

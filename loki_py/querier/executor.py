@@ -168,12 +168,7 @@ class QueryExecutor:
             units = small_joined(units, groups_min=least, columns=scan.columns)
         run = LeafRun(scan, evaluator, self._own(), policy, watch, question, results)
         run.start(units)
-        try:
-            await asyncio.wrap_future(run.done)
-        except asyncio.CancelledError:
-            run.stop()
-            raise
-        return LeafOutcome(run.stats, tuple(run.warnings))
+        return await _outcome_of(run)
 
     async def call(self, function: Callable[[], T], *, tenant: str = "") -> T:
         """Return what the function returns, called on a thread of the tenant.
@@ -197,6 +192,18 @@ class QueryExecutor:
         """Return the threads of the tenant."""
         asker = asks.get()
         return self._threads.of(tenant or (asker.tenant if asker else ""))
+
+
+async def _outcome_of(run: LeafRun) -> LeafOutcome:
+    """Wait for the end of a run; stop it if the caller is cancelled."""
+    if not run.done.done():
+        try:
+            await asyncio.wrap_future(run.done)
+        except asyncio.CancelledError:
+            run.stop()
+            raise
+    run.done.result()
+    return LeafOutcome(run.stats, tuple(run.warnings))
 
 
 def _alone_max(

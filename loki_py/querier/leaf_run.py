@@ -3,7 +3,7 @@
 A run has no threads of its own. It works in slices on a shared pool: after SLICE_NS a
 slice queues again behind those of other queries, so a long query does not delay short
 ones. At most one unit per thread is in memory, and at most `ahead_max` partial results
-wait for earlier ones.
+wait for earlier ones. The caller's thread reads at most one unit, see `LeafRun.start`.
 """
 
 import heapq
@@ -165,7 +165,10 @@ class LeafRun:
     _error: BaseException | None = None
 
     def start(self, units: Sequence[ScanUnit]) -> None:
-        """Begin; returns at once."""
+        """Begin. The first lines of a unit that is at hand are read at once.
+
+        They are often all that is needed, and a thread would take as long to start.
+        """
         self.done.set_running_or_notify_cancel()
         self._map_rows = self.policy.map_rows_first
         if counts_times(self.evaluator):
@@ -175,6 +178,11 @@ class LeafRun:
             at_once = QUEUED_MAX if isinstance(units, MergedUnits) else len(units)
             for _ in range(at_once):
                 self._queue_next()
+        if self.scan.rows_wanted and self._heap and self._heap[0][2].is_at_hand:
+            self._running += 1
+            self._slice(length_ns=0)
+            return
+        with self._lock:
             self._wake()
             self._end_if_idle()
 
@@ -222,12 +230,12 @@ class LeafRun:
             else:
                 self.done.set_exception(self._error)
 
-    def _slice(self) -> None:
-        until_ns = time.monotonic_ns() + SLICE_NS
+    def _slice(self, length_ns: int = SLICE_NS) -> None:
+        until_ns = time.monotonic_ns() + length_ns
         while (task := self._take()) is not None:
             try:
                 self._do(task)
-                if time.monotonic_ns() >= until_ns:
+                if time.monotonic_ns() >= until_ns and not self._stopped:
                     self.pool.submit(self._slice)
                     return
             except BaseException as error:  # noqa: BLE001  the waiter gets it
@@ -255,6 +263,7 @@ class LeafRun:
         small = self.policy.cut_small and self._begun < SMALL_PIECES_MAX
         rows_max = 0 if small else PIECE_ROWS_MAX
         if unit.is_local:
+            small = small and not self.scan.rows_wanted  # see `read_first`
             rows_max = UNCUT_ROWS_MAX if small else LOCAL_ROWS_MAX
         return unit.can_cut and unit.rows_max > rows_max
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import dataclasses
+import os
 import random
 import shutil
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.querier.merge import merged
 from loki_py.runtime.clock import ManualClock
+from loki_py.wal import mapped_file
 from loki_py.wal.segment_file import Disk
 
 SECOND = 10**9
@@ -465,3 +467,21 @@ async def test_overlapping_units_give_their_times_unless_an_entry_may_repeat(
         found = [unit.read_times(Columns(line=False), ReadStats()) for unit in units]
 
     assert [runs and runs[0].rows.sum() for runs in found] == counts
+
+
+async def test_block_is_at_hand_once_it_was_read_and_until_it_changes(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(mapped_file, "TRUSTED_S", 10**12)
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch((0, 1, "x")))
+    async with cell.ingester() as ingester:
+        (unit,) = (await ingester.select("t", ALL)).units
+        assert not unit.is_at_hand
+
+        unit.read(Columns(), ReadStats())
+        assert unit.is_at_hand
+
+        os.utime(unit.scan.local.path, (1, 1))
+        assert not unit.is_at_hand

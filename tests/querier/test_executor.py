@@ -578,3 +578,22 @@ async def test_parts_of_a_unit_are_added_as_rows_of_equal_time_stand_in_the_answ
     is_last_first = newest_first and stops_early
     assert len(evaluator.added) > 1
     assert evaluator.added == sorted(evaluator.added, reverse=is_last_first)
+
+
+async def test_only_the_first_unit_at_hand_is_read_on_the_event_loop(executor):
+    on_loop, loop_thread = [], threading.get_ident()
+
+    class AtHand(BatchUnit):
+        is_at_hand = True
+
+        def read_first(self, scan, stats):
+            on_loop.append(threading.get_ident() == loop_thread)
+            return self.batch
+
+    units = [AtHand(unit_at(n).batch) for n in (10, 20, 30)]
+    evaluator, scan = Newest(limit=15), Scan((), 0, 100, rows_wanted=15)
+
+    await run(executor, units, evaluator, scan, stops_early=True)
+
+    assert evaluator.added == list(range(39, 19, -1))
+    assert on_loop == [True, False]
