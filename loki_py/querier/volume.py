@@ -158,8 +158,9 @@ class Tally:
                 others.append(unit)
                 continue
             runs = unit.runs
-            fits = (runs.min_ns >= start_ns) & (runs.max_ns < end_ns)
-            fits &= self.are_alike(runs.min_ns, runs.max_ns)
+            fits = self.are_alike(runs.min_ns, runs.max_ns)
+            if unit.min_ns <= start_ns or unit.max_ns >= end_ns - 1:
+                fits &= (runs.min_ns >= start_ns) & (runs.max_ns < end_ns)
             if fits.all():
                 counted.append(unit)
             elif fits.any() and isinstance(unit, PackUnit):
