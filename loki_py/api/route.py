@@ -139,6 +139,7 @@ class LokiRoute(APIRoute):
                 _log.info("answer broken off", route=self.gate.name, reason=str(ended))
                 status = ended.status
             finally:
+                del scope[_REQUEST]  # a cycle would keep the request's body in memory
                 duration_ns = context.clock.monotonic_ns() - started_ns
                 self._tell(request, context, sent, status, duration_ns)
 

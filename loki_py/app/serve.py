@@ -39,7 +39,11 @@ from loki_py.runtime.tasks import end_task
 
 BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)
-"""Garbage collection is rare, because requests leave few objects and no cycles."""
+"""Garbage collection is rare, because requests leave few objects."""
+
+FULL_GC_S = 600
+"""Python collects old objects only as they become more, which in a steady server they
+do not. A few of them in a cycle can hold much memory of Arrow."""
 
 TRIM_CPU_S = 0.2
 """After so much work, free memory is given back; else it stays as large as it was."""
@@ -178,6 +182,7 @@ async def _make_routes(wired: Wired) -> None:
 
 
 async def _trim_forever() -> None:
+    collected_s = time.monotonic()
     while True:
         trimmed_s = time.process_time()
         for _ in range(TRIM_DELAY_S_MAX):
@@ -186,6 +191,9 @@ async def _trim_forever() -> None:
             is_quiet = time.process_time() - began_s < QUIET_CORES
             if is_quiet and began_s - trimmed_s >= TRIM_CPU_S:
                 break
+        if time.monotonic() - collected_s >= FULL_GC_S:
+            gc.collect()
+            collected_s = time.monotonic()
         await asyncio.to_thread(release_memories)
         await asyncio.to_thread(give_back_free_memory)
 

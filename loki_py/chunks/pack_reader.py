@@ -38,6 +38,9 @@ from loki_py.model.values import dataclass
 SEARCHES_KEPT_MAX = 16
 """Searches of which a pack that stays open knows which row groups may have lines."""
 
+COLUMN_CHUNK_BYTES = 1_000
+"""Memory for one column of one row group in a parsed footer."""
+
 
 class SparseFile:
     """Ranges of an object; reading outside of them is an error.
@@ -174,7 +177,9 @@ class PackFooter:
         self.object_bytes = object_bytes
         self.parquet = _parquet_metadata_of(footer)
         values = self.parquet.metadata or {}
-        names = self.column_names = self.parquet.schema.to_arrow_schema().names
+        # Its attribute `schema` would make a cycle that keeps megabytes alive.
+        schema = pq.ParquetSchema(self.parquet)
+        names = self.column_names = schema.to_arrow_schema().names
         self.metadata_columns = pack_format.metadata_columns_of(values, names)
         self.metadata_names = tuple(self.metadata_columns)
         self.has_rest = pack_format.REST_NAME in names
@@ -185,7 +190,7 @@ class PackFooter:
         )
         self.rows = int(self.parquet.num_rows)
         leaves = range(self.parquet.num_columns)
-        self._leaf_paths = [self.parquet.schema.column(i).path for i in leaves]
+        self._leaf_paths = [schema.column(i).path for i in leaves]
         filters = json.loads(values.get(pack_format.KEY_FILTERS, b"{}"))
         self.shelves_start = filters.get("start", 0)
         self.shelf_bytes = np.array(filters.get("shelf_bytes", ()), np.int64)
@@ -214,6 +219,11 @@ class PackFooter:
                 UnknownVersion.
         """
         return cls(tail, object_bytes=object_bytes)
+
+    @property
+    def parsed_bytes(self) -> int:
+        """The memory that Parquet's descriptions of the column chunks take, about."""
+        return COLUMN_CHUNK_BYTES * len(self.row_groups) * len(self._leaf_paths)
 
     @property
     def tallies_bytes(self) -> int:

@@ -91,8 +91,8 @@ TENANTS_MAX = 10_000
 PACKS_OPEN_MAX = 512
 """Packs whose footers are kept."""
 
-FOOTER_BYTES_MAX = 128 * 1024 * 1024
-"""Bytes of footers that are kept."""
+FOOTER_BYTES_MAX = 512 * 1024 * 1024
+"""Memory for footers that are kept."""
 
 TALLIES_BYTES_MAX = 128 * 1024 * 1024
 """Memory for tallies of packs that are kept. Those of others are unpacked each time."""
@@ -520,8 +520,9 @@ class _OpenPacks:
                 if old.footer.filters_in_grid:
                     self._close(key)
             if ref.key not in self._kept:
-                self._kept[ref.key] = pack, ref.footer_bytes, now_ns
-                self._bytes += ref.footer_bytes
+                footer_bytes = ref.footer_bytes + pack.footer.parsed_bytes
+                self._kept[ref.key] = pack, footer_bytes, now_ns
+                self._bytes += footer_bytes
                 tallies_bytes = self._tallies_bytes + pack.footer.tallies_bytes
                 if tallies_bytes <= TALLIES_BYTES_MAX:
                     self._tallies_bytes = tallies_bytes

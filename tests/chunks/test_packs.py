@@ -1,5 +1,6 @@
 """Packs: Parquet that anyone reads, and that we read only after checking it."""
 
+import gc
 import hashlib
 import io
 import tarfile
@@ -377,3 +378,20 @@ def test_entry_longer_than_a_row_group_is_a_row_group():
 
     assert [row[2:4] for row in rows_read(pack)] == [(rows[0][2], rows[0][3]), ("", {})]
     assert pack.footer.row_groups["rows"].to_list() == [1, 1]
+
+
+def test_a_footer_goes_with_its_pack_without_garbage_collection():
+    def footers():
+        return sum(type(each) is pq.FileMetaData for each in gc.get_objects())
+
+    data, _ = written(sorted_batch([(A, 1, "one"), (B, 2, "two")]))
+    gc.disable()
+    try:
+        before = footers()
+        pack = opened(data)
+        assert len(rows_read(pack)) == 2
+        assert footers() == before + 1
+        del pack
+        assert footers() == before
+    finally:
+        gc.enable()
