@@ -66,6 +66,8 @@ def test_one_whose_link_to_peers_is_down_costs_no_line(apart):
         check_found(load, whole)
         spaces.heal(2)
         load.grows()
+        with nodes[2].api() as api:  # it connects again after a back-off
+            until(lambda: api.query_range(load.selector).status == 200)
 
     told("one whose link to peers is down", load)
     check_ring(nodes)
