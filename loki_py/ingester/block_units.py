@@ -165,12 +165,19 @@ def _touched_bytes(stats: ReadStats) -> int:
     return stats.block_bytes + stats.metadata_bytes + 8 * stats.block_rows
 
 
+def unit_size_of(scan: Scan) -> PartSize:
+    if not scan.columns.line:
+        return UNIT_OF_TIMES
+    # A scan from another process has only the literals of its search.
+    return UNIT_OF_SEARCH if scan.columns.search or scan.literals else UNIT_OF_LINES
+
+
 def units_of_files(
     store: BlockStore,
     files: Iterable[tuple[LocalFile, TenantPart]],
     tenant: str,
     wanted: Wanted,
-    columns: Columns,
+    size: PartSize,
 ) -> tuple[list[ScanUnit], int, Skipped]:
     """Return the units for a scan, how many chunks they have, and the other chunks.
 
@@ -178,9 +185,6 @@ def units_of_files(
 
     Raises: DataUnreadable if a file was cut, or cannot be read.
     """
-    size = UNIT_OF_TIMES
-    if columns.line:
-        size = UNIT_OF_SEARCH if columns.search else UNIT_OF_LINES
     start_ns, end_ns = wanted.start_ns, wanted.end_ns
     units: list[ScanUnit] = []
     chunks = in_time = matched = 0

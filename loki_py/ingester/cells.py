@@ -26,6 +26,9 @@ from loki_py.runtime.lru import Lru
 KEPT_CELLS_MAX = 2_000_000
 """Cells in the cache, 28 bytes each."""
 
+SELECTED_CELLS_MAX = 200_000
+"""The same for the cells of selections, which dashboards and paging ask for again."""
+
 ENTRY_CELLS = 40
 """Each cached head or file counts as this many cells more, for its own memory."""
 
@@ -64,6 +67,7 @@ class CellBook:
 
     def __init__(self) -> None:
         self._kept = Lru[tuple[int, Cells]](KEPT_CELLS_MAX)
+        self._selected = Lru[Cells](SELECTED_CELLS_MAX)
         self._joined: dict[str, _Key] = {}
 
     def cells_of(self, held: Held, cells_max: int) -> Cells | None:
@@ -79,8 +83,16 @@ class CellBook:
             return None
         for number, head in held.heads:
             found.append(self._of_head(("head", held.tenant, number), head))
-        shift = _shift_of(found, held.wanted, cells_max)
-        return added([_wanted_of(cells, held.wanted, shift) for cells in found])
+        wanted = held.wanted
+        shift = _shift_of(found, wanted, cells_max)
+        key = _files_key(held), shift, wanted.refs.tobytes()
+        if (stored := self._selected.get(key)) is None:
+            stored = _of_streams(found[0], wanted, shift)
+            self._selected.put(
+                key, stored, len(stored) + len(wanted.refs) + ENTRY_CELLS
+            )
+        recent = [_of_streams(cells, wanted, shift) for cells in found[1:]]
+        return added([_in_time(cells, wanted) for cells in (stored, *recent)])
 
     def has_counted(self, held: Held) -> bool:
         """Return whether the cells are in the cache already, and few."""
@@ -166,8 +178,8 @@ def _shift_of(found: Sequence[Cells], wanted: Wanted, cells_max: int) -> int:
     )
 
 
-def _wanted_of(cells: Cells, wanted: Wanted, shift: int) -> Cells:
-    """Return the cells of wanted streams and times, by position in `wanted`.
+def _of_streams(cells: Cells, wanted: Wanted, shift: int) -> Cells:
+    """Return the cells of wanted streams, by position in `wanted`.
 
     Args:
         cells: by ref, in its order.
@@ -182,7 +194,10 @@ def _wanted_of(cells: Cells, wanted: Wanted, shift: int) -> Cells:
         if not chosen.all():
             cells, local = cells.take(chosen), local[chosen]
     cells = replace(cells, stream=local.astype(np.uint32))
-    cells = cells.coarser(max(shift, cells.shift))
+    return cells.coarser(max(shift, cells.shift))
+
+
+def _in_time(cells: Cells, wanted: Wanted) -> Cells:
     first = wanted.start_ns >> cells.shift
     last = (wanted.end_ns - 1) >> cells.shift
     inside = (cells.slice >= first) & (cells.slice <= last)

@@ -22,7 +22,7 @@ from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded
 from loki_py.ingester.admission import AdmissionRules, admit
-from loki_py.ingester.block_units import units_of_files
+from loki_py.ingester.block_units import unit_size_of, units_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
 from loki_py.ingester.cutter import Cutter, register
@@ -436,7 +436,8 @@ def select(
         return Selection([], missing=blocks.missing)
     wanted = wanted_of(table, scan)
     files = list(blocks.parts_of(tenant))
-    units, chunks, others = units_of_files(blocks, files, tenant, wanted, scan.columns)
+    size = unit_size_of(scan)
+    units, chunks, others = units_of_files(blocks, files, tenant, wanted, size)
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:

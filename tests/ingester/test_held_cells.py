@@ -13,7 +13,7 @@ from loki_py.config.schema import Config
 from loki_py.ingester import cells as cells_module
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
-from loki_py.model.cells import CELLS_MAX, cells_of
+from loki_py.model.cells import CELLS_MAX, SHIFT_MIN, cells_of
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Scan
 from loki_py.runtime.clock import ManualClock
@@ -179,3 +179,18 @@ async def test_cells_that_are_not_kept_are_worked_out_anew(tmp_path, monkeypatch
         await ingester.push("t", batch_of(ROWS))
 
         assert await told(ingester) == await told(ingester) == of(ROWS)
+
+
+async def test_kept_cells_follow_streams_times_and_new_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(cells_module, "ROWS_PER_CELL", 1)
+    a, b = (replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, v),)) for v in "ab")
+    edge_ns = ROWS[30][1] >> SHIFT_MIN << SHIFT_MIN
+    async with started(tmp_path) as ingester:
+        for count in (40, 80):
+            await ingester.push("t", batch_of(ROWS[count - 40 : count]))
+            await ingester.flush()
+            late = [row for row in ROWS[:count:2] if row[1] >= edge_ns]
+
+            assert await told(ingester, replace(a, start_ns=edge_ns)) == of(late)
+            assert await told(ingester, a) == of(ROWS[:count:2])
+            assert await told(ingester, b) == of(ROWS[1:count:2])

@@ -11,7 +11,7 @@ from loki_py.chunks.block_reader import BlockFile
 from loki_py.chunks.block_writer import encode_block_file
 from loki_py.chunks.blocks import BlockFileHeader
 from loki_py.errors import DataUnreadable
-from loki_py.ingester.block_units import units_of_files
+from loki_py.ingester.block_units import UNIT_OF_LINES, units_of_files
 from loki_py.ingester.blockstore import BlockStore, TenantPart
 from loki_py.ingester.selection import Wanted
 from loki_py.logql.stages.search import LiteralSearch
@@ -77,7 +77,7 @@ def units(
     )
     part = TenantPart(refs, line_bytes=0, min_ns=0, max_ns=ROWS - 1, chunks=0)
     files = [(local, part)]
-    return units_of_files(BlockStore(tmp_path), files, "t", wanted, Columns())[0]
+    return units_of_files(BlockStore(tmp_path), files, "t", wanted, UNIT_OF_LINES)[0]
 
 
 def holding(batches, text):
