@@ -134,7 +134,7 @@ async def test_a_tail_goes_on_after_the_store_was_killed(fresh_server):
     lines = [f"line {number}" for number in range(400)]
 
     def write_and_restart(client):
-        for number, line in enumerate(lines):
+        for number, line in enumerate(lines[1:], 1):
             if number == 200:
                 fresh_server.kill()
                 fresh_server.start()
@@ -143,9 +143,11 @@ async def test_a_tail_goes_on_after_the_store_was_killed(fresh_server):
     with Client(fresh_server.url, retries_max=20) as client:
         writer = threading.Thread(target=write_and_restart, args=(client,))
         found = []
+        client.push([Entry({"app": "shop"}, lines[0])])
         async with asyncio.timeout(WAIT_S_MAX), client.tail('{app="shop"}') as tail:
-            writer.start()
             async for entry in tail:
+                if not found:  # of lines before it connects, a tail shows only `limit`
+                    writer.start()
                 found.append(entry.line)
                 if found[-1] == lines[-1]:
                     break

@@ -116,7 +116,7 @@ def reason_of_end(tail):
 
 
 def test_a_tail_ends_with_its_token_and_others_go_on(guarded):
-    expires_s = time.time() + 3
+    expires_s = int(time.time()) + 4  # PyJWT drops fractions of a second
     claims = {"sub": "someone", "aud": "logs", "exp": expires_s, "scope": "read"}
     signed = jwt.encode({**claims, "tenants": "fake"}, guarded.key, algorithm="ES256")
     with guarded.tail("kept") as kept, guarded.tail("lost") as lost:
