@@ -91,8 +91,11 @@ TENANTS_MAX = 10_000
 PACKS_OPEN_MAX = 512
 """Packs whose footers are kept."""
 
-FOOTER_BYTES_MAX = 512 * 1024 * 1024
-"""Memory for footers that are kept."""
+FOOTER_BYTES_MAX = 128 * 1024 * 1024
+"""Bytes of footers that are kept, as they are stored; these grow with the streams."""
+
+PARSED_BYTES_MAX = 512 * 1024 * 1024
+"""Memory that they take besides once they are parsed; it grows with the row groups."""
 
 TALLIES_BYTES_MAX = 128 * 1024 * 1024
 """Memory for tallies of packs that are kept. Those of others are unpacked each time."""
@@ -498,6 +501,7 @@ class _OpenPacks:
         self._lock = threading.Lock()
         self._kept: OrderedDict[str, tuple[Pack, int, int]] = OrderedDict()
         self._bytes = 0
+        self._parsed_bytes = 0
         self._tallies_bytes = 0
 
     def open(self, ref: PackRef, stats: ReadStats) -> Pack:
@@ -520,19 +524,24 @@ class _OpenPacks:
                 if old.footer.filters_in_grid:
                     self._close(key)
             if ref.key not in self._kept:
-                footer_bytes = ref.footer_bytes + pack.footer.parsed_bytes
-                self._kept[ref.key] = pack, footer_bytes, now_ns
-                self._bytes += footer_bytes
+                self._kept[ref.key] = pack, ref.footer_bytes, now_ns
+                self._bytes += ref.footer_bytes
+                self._parsed_bytes += pack.footer.parsed_bytes
                 tallies_bytes = self._tallies_bytes + pack.footer.tallies_bytes
                 if tallies_bytes <= TALLIES_BYTES_MAX:
                     self._tallies_bytes = tallies_bytes
                     pack.keeps_tallies = True
-            while len(self._kept) > PACKS_OPEN_MAX or self._bytes > FOOTER_BYTES_MAX:
+            while (
+                len(self._kept) > PACKS_OPEN_MAX
+                or self._bytes > FOOTER_BYTES_MAX
+                or self._parsed_bytes > PARSED_BYTES_MAX
+            ):
                 self._close(next(iter(self._kept)))
         return pack
 
     def _close(self, key: str) -> None:
         pack, footer_bytes, _ = self._kept.pop(key)
         self._bytes -= footer_bytes
+        self._parsed_bytes -= pack.footer.parsed_bytes
         if pack.keeps_tallies:
             self._tallies_bytes -= pack.footer.tallies_bytes

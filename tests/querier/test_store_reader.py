@@ -367,6 +367,16 @@ async def test_open_packs_are_bounded(bucket, reader, monkeypatch):
     assert len(reader._packs._kept) == 1
 
 
+@pytest.mark.parametrize("bound", ["FOOTER_BYTES_MAX", "PARSED_BYTES_MAX"])
+async def test_kept_footers_are_bounded(bucket, reader, monkeypatch, bound):
+    monkeypatch.setattr(reader_module, bound, 1)
+    bucket.flush(entries(1))
+    found = await reader.select("t", scan())
+
+    assert len(lines_of(found.units)) == 4
+    assert not reader._packs._kept
+
+
 async def test_chunk_tables_are_bounded(bucket, reader, monkeypatch):
     monkeypatch.setattr(reader_module, "INDEX_BYTES_MAX", 1)
     bucket.flush(entries(1))
