@@ -5,6 +5,7 @@ Pure. Without a `Guard`, security is off.
 
 import base64
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum
 from hashlib import sha256
 from typing import NamedTuple
@@ -12,7 +13,6 @@ from typing import NamedTuple
 from loki_py.api.tenants import SEPARATOR, Tenancy
 from loki_py.config.security_schema import ANY_TENANT
 from loki_py.errors import AccessDenied
-from loki_py.model.values import dataclass
 
 AUTHORIZATION_CHARS_MAX = 8_192
 """Longer headers are refused without being decoded."""

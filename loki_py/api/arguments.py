@@ -7,14 +7,13 @@ dependencies of these, we resolve them once, when the route is made.
 
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, get_origin
 
 from fastapi.dependencies.models import Dependant
 from fastapi.exceptions import RequestValidationError
 from starlette.requests import Request
 from starlette.responses import Response
-
-from loki_py.model.values import dataclass
 
 _ONLY_FASTAPI = (
     "header_params",

@@ -4,13 +4,12 @@ import asyncio
 import os
 import re
 from collections import Counter
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 
 import msgspec
 
 from loki_py.config.units import print_time
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock, SystemClock
 from loki_py.runtime.logs import logger_of
 

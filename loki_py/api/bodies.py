@@ -1,6 +1,6 @@
 """Read request bodies, up to a limit per body and for all together."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Self
 
 from starlette.types import Receive
@@ -8,7 +8,6 @@ from starlette.types import Receive
 from loki_py.encoding.compression import check_body_bytes
 from loki_py.errors import ClientGone, Overloaded
 from loki_py.model.tenant_shares import Shares
-from loki_py.model.values import dataclass
 
 
 class BytesInFlight(Shares):

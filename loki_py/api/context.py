@@ -1,7 +1,7 @@
 """What all routes need from the process: tenants, security, metrics, clock."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
 from prometheus_client import CollectorRegistry
@@ -17,7 +17,6 @@ from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import NotReady
 from loki_py.model.tenants import TENANT_BYTES_MAX
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lifecycle import Lifecycle
 from loki_py.runtime.logs import LogLevel

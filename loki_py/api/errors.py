@@ -4,6 +4,7 @@ If the caller made a mistake, the answer has the exception's text. Texts of inte
 errors are only logged.
 """
 
+from dataclasses import dataclass
 from typing import TypeAlias
 
 from starlette.exceptions import HTTPException
@@ -18,7 +19,6 @@ from loki_py.errors import (
     RequestRejected,
     Unavailable,
 )
-from loki_py.model.values import dataclass
 
 CLIENT_GONE_STATUS = 499
 RETRY_LATER = {429, 503}

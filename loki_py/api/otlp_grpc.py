@@ -11,7 +11,7 @@ import asyncio
 import importlib
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import quote
 
@@ -26,7 +26,6 @@ from loki_py.errors import (
     NotReady,
     RequestRejected,
 )
-from loki_py.model.values import dataclass
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.wire.otlp import PROTO_TYPE

@@ -7,7 +7,7 @@ its body is read up to a limit, and the answer is two ASGI messages. OTLP over H
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
 
 from starlette.types import Receive, Scope, Send
@@ -20,7 +20,6 @@ from loki_py.api.large_bodies import Decoder, LargeBodies
 from loki_py.distributor.metrics import FORMAT
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.wire.push import PushDecoder
 

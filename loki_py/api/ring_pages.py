@@ -5,6 +5,7 @@ ours. Pure.
 """
 
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
 from html import escape
 from operator import itemgetter
 from typing import Any, Protocol
@@ -13,7 +14,6 @@ import msgspec
 
 from loki_py.api.pages import page_of
 from loki_py.config.units import print_duration, print_time
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceState, RingDesc
 from loki_py.ring.tokens import shares_of
 

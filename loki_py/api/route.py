@@ -7,7 +7,7 @@ returns its answer.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from fastapi.dependencies.models import Dependant
@@ -29,7 +29,6 @@ from loki_py.api.requests import LokiRequest
 from loki_py.api.sending import BROKEN_OFF_STATUS, Sent, in_slices
 from loki_py.api.sockets import is_socket
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.turns import Asker
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, MutableMapping
+from dataclasses import dataclass
 from typing import Any
 
 from starlette.responses import Response, StreamingResponse
@@ -9,7 +10,6 @@ from starlette.types import Send
 
 from loki_py.api.answers import Answer
 from loki_py.api.context import StandingRight
-from loki_py.model.values import dataclass
 
 SLICE_BYTES_MAX = 256 << 10
 """What is given to a connection at once: the client has the write time for each."""

@@ -10,7 +10,7 @@ nothing accept links from other sites.
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
@@ -20,7 +20,6 @@ from loki_py.api.errors import failure_of
 from loki_py.api.sockets import is_socket
 from loki_py.api.tenants import RawHeaders
 from loki_py.errors import AccessDenied
-from loki_py.model.values import dataclass
 
 SETTING = "server.http_allowed_origins"
 _READS = {"GET", "HEAD"}

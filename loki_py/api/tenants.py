@@ -1,12 +1,11 @@
 """Read the tenant from `X-Scope-OrgID`, by Loki's rules."""
 
 from collections.abc import Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from loki_py.errors import TenantInvalid, ValidationFailed
 from loki_py.model.tenants import check_tenant
-from loki_py.model.values import dataclass
 
 RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 """The headers of a request, with lower-case names."""

@@ -3,7 +3,7 @@
 import contextlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, get_args
@@ -19,7 +19,6 @@ from loki_py.config.security_schema import (
 from loki_py.config.units import NS_PER_S
 from loki_py.encoding.text import text_of
 from loki_py.errors import AccessDenied, ConfigInvalid
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 
 ALGORITHMS = (

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import cache
 from hashlib import sha256
 from importlib.resources import files
@@ -18,7 +19,6 @@ from loki_py.api.front import not_found
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import LokiRoute
 from loki_py.errors import AccessDenied
-from loki_py.model.values import dataclass
 
 TYPES = {
     "css": "text/css",

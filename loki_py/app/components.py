@@ -6,6 +6,7 @@ follow from the row. Nothing is started here.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 
 from starlette.types import ASGIApp
@@ -31,7 +32,6 @@ from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, DataUnreadable, RequestRejected
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
-from loki_py.model.values import dataclass
 from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.index_service import IndexQuerier
 from loki_py.querier.query_shards import ShardCalls

@@ -8,14 +8,13 @@ import asyncio
 import ssl
 import time
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from loki_py.config.units import NS_PER_S
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import Throttle, logger_of
 
 HEADERS_BYTES_MAX = 64 << 10

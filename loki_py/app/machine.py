@@ -7,12 +7,12 @@ import fcntl
 import os
 import resource
 import stat
+from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from loki_py.config.schema import Config, IngesterConfig
 from loki_py.errors import NotReady
 from loki_py.ingester.generation import SEALED_MAX
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 
 FILES_FEW = 1_024

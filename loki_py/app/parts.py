@@ -4,7 +4,7 @@ import asyncio
 import re
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,7 +26,6 @@ from loki_py.errors import ConfigInvalid
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.kv.news import TenantNews
-from loki_py.model.values import dataclass
 from loki_py.patterns.service import PatternService
 from loki_py.patterns.store import PatternStore, UnstoredCounts
 from loki_py.querier.executor import QueryExecutor

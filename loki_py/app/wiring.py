@@ -1,6 +1,7 @@
 """Construct a process: its components, HTTP listeners, and the order of the start."""
 
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version as version_of
 from pathlib import Path
@@ -19,7 +20,6 @@ from loki_py.app.parts import Brought, Hooks, Parts, instance_id_of
 from loki_py.app.security import api_of, sites_of
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import SystemClock

@@ -4,6 +4,7 @@ A run is the rows of one stream in one block; they are sorted by time.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
 from typing import Any, Literal, NamedTuple, TypeAlias
@@ -13,7 +14,6 @@ import numpy.typing as npt
 
 from loki_py.model.batch import Rows
 from loki_py.model.units import lasting_name_of, named_by
-from loki_py.model.values import dataclass
 
 Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
 """The columns of `blocks.RUNS_SCHEMA`, and `run`, each run's number in its file."""

@@ -30,6 +30,7 @@ Invariants:
 """
 
 import struct
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
 
@@ -40,7 +41,6 @@ from loki_py.encoding.decbuf import Decbuf
 from loki_py.encoding.framing import decode_frame, encode_frame
 from loki_py.errors import BadChecksum, BadMagic, TruncatedData, UnknownVersion
 from loki_py.model.batch import REST_TYPE
-from loki_py.model.values import dataclass
 
 MAGIC = b"LOKIBLK\n"
 VERSION = 3

@@ -24,6 +24,7 @@ Pure. The kernel `filter_keys.c` finds the pieces.
 
 import re
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
@@ -31,7 +32,6 @@ import numpy.typing as npt
 
 from loki_py.kernels.sandbox import Output, run
 from loki_py.model.scan import Needles
-from loki_py.model.values import dataclass
 
 GRAM_BYTES = 6
 WINDOW = 11

@@ -1,6 +1,7 @@
 """Checksums of parts of the lines of a block, so that few runs are read alone."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -10,7 +11,6 @@ from loki_py.chunks import blocks
 from loki_py.encoding.checksum import Buffer, crc32c, crc32c_of_all
 from loki_py.errors import BadChecksum
 from loki_py.model.batch import bytes_of, offsets_of, total_bytes_of
-from loki_py.model.values import dataclass
 
 CHECK_COST_BYTES = 16 << 10
 """To compare a checksum costs about as much as to compute it over so many bytes."""

@@ -20,6 +20,7 @@ cover neither page headers nor the footer.
 import json
 import struct
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import islice
 
 import numpy as np
@@ -37,7 +38,6 @@ from loki_py.errors import (
     UnknownVersion,
 )
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE
-from loki_py.model.values import dataclass
 
 FORMAT_VERSION = 2
 FIRST_VERSION = 1

@@ -8,7 +8,7 @@ before it is decoded.
 import json
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from io import SEEK_CUR, SEEK_END, SEEK_SET
 from itertools import accumulate
@@ -33,7 +33,6 @@ from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns
 from loki_py.model.tallies import Tallies
-from loki_py.model.values import dataclass
 
 SEARCHES_KEPT_MAX = 16
 """Searches of which a pack that stays open knows which row groups may have lines."""

@@ -9,6 +9,7 @@ import base64
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 import numpy as np
@@ -41,7 +42,6 @@ from loki_py.model.batch import EntryBatch, bytes_of, with_names_in_rest
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.pieces import next_piece
-from loki_py.model.values import dataclass
 
 
 class ChunkList:

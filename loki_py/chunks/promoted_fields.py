@@ -7,7 +7,7 @@ them; merges take over what the packs have. Pure.
 import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
@@ -15,7 +15,6 @@ import pyarrow as pa
 from loki_py.chunks.pack_format import ROW_GROUP_BYTES, columns_of_names
 from loki_py.model.batch import EntryBatch, total_bytes_of
 from loki_py.model.line_fields import LineParser
-from loki_py.model.values import dataclass
 
 FIELDS_SHARE = 0.02
 """What promoted fields may take of a pack, about."""

@@ -1,11 +1,12 @@
 """Which rows of a stored piece are wanted, and taking them from its columns."""
 
+from dataclasses import dataclass
+
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.model.batch import Rows, StreamIndex, Timestamps
-from loki_py.model.values import dataclass
 
 _Ints = npt.NDArray[np.int64]
 

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Self, TextIO
 
 import msgspec
@@ -20,7 +21,6 @@ from loki_py.cli.printing import (
 from loki_py.client.answers import ANSWER, Answer, Rows, decode_rows
 from loki_py.client.connection import QUERY_RANGE, Connections, Params
 from loki_py.client.paging import Page, pages
-from loki_py.model.values import dataclass
 
 if TYPE_CHECKING:
     from loki_py.cli.stdin_client import StdinClient

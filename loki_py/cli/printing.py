@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import tzinfo
 from typing import Any, Literal, TypeAlias
 
@@ -9,7 +10,6 @@ from loki_py.cli.inert import inert, inert_json, shown_json
 from loki_py.cli.moments import print_moment
 from loki_py.client.answers import Rows
 from loki_py.model.labels import quote
-from loki_py.model.values import dataclass
 
 Labels: TypeAlias = tuple[tuple[str, str], ...]
 Mode: TypeAlias = Literal["default", "raw", "jsonl"]

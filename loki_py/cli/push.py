@@ -8,7 +8,7 @@ import select
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from itertools import chain
@@ -26,7 +26,6 @@ from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import unix_ns_of
 from loki_py.encoding.text import in_utf8
 from loki_py.errors import ValidationFailed
-from loki_py.model.values import dataclass
 
 KNOWN_MOMENTS_MAX = 1_000_000
 """Timestamps that are remembered as used; beyond it the older half is forgotten."""

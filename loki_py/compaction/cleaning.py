@@ -8,12 +8,11 @@ Blocking.
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from loki_py.compaction.day import AtStep, TenantDay
 from loki_py.index.files import IndexFile
 from loki_py.model.object_keys import made_ns_of, parts_of_key
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.storage.abc import ObjectStore
 

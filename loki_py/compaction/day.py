@@ -9,7 +9,7 @@ are deleted later (`cleaning`).
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -42,7 +42,6 @@ from loki_py.model.object_keys import (
 )
 from loki_py.model.removals import Removals, StreamRemovals
 from loki_py.model.scan import Columns
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack

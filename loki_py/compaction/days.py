@@ -6,14 +6,13 @@ Blocking; used by one thread at a time.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 
 from loki_py.compaction.cleaning import Cleaner, FileFacts, living
 from loki_py.compaction.day import DataDamaged, Outcome, TenantDay
 from loki_py.compaction.jobs import Removing, facts_of, merge_day
 from loki_py.compaction.process import Merging
-from loki_py.model.values import dataclass
 from loki_py.storage.abc import ObjectStore
 
 OnMerged = Callable[[str, str, bytes], None]

@@ -4,7 +4,7 @@ Blocking.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 from loki_py.compaction.cleaning import FileFacts, living
 from loki_py.compaction.day import DataDamaged, DayMerger, Outcome, TenantDay
@@ -13,7 +13,6 @@ from loki_py.deletion.requests import DeleteRequest, removal_of
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import IndexFile, decode_index_file
 from loki_py.model.removals import FOR_EVER, Removals, Retention
-from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

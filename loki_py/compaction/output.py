@@ -1,7 +1,7 @@
 """Write sorted rows to packs, one at a time for each span of time. Blocking."""
 
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO, TypeAlias
 
@@ -10,7 +10,6 @@ import numpy as np
 from loki_py.chunks.pack_writer import ByteSink, PackWriter
 from loki_py.index.files import PackEntry
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 
 PACK_BYTES = 128 << 20
 """After this many compressed bytes another pack begins."""

@@ -9,7 +9,7 @@ Pure.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -22,7 +22,6 @@ from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.removals import StreamRemovals
 from loki_py.model.runs import StreamRuns
-from loki_py.model.values import dataclass
 
 SPANS_MAX = 400
 """If a day of writing has rows of more days than this, some share a pack."""

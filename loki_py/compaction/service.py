@@ -8,7 +8,7 @@ Owns one task; the work is done on threads, and in the process that merges.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 
@@ -22,7 +22,6 @@ from loki_py.config.units import DAY_NS
 from loki_py.errors import LokiError, NotReady
 from loki_py.model.object_keys import ObjectKind, parts_of_key
 from loki_py.model.removals import Removals
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.metrics import Metrics

@@ -10,7 +10,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from shutil import disk_usage
@@ -28,7 +28,6 @@ from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import decode_index_file
 from loki_py.model.object_keys import prefix_of
 from loki_py.model.removals import FOR_EVER, Retention
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore

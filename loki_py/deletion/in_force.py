@@ -6,7 +6,7 @@ REFRESH_NS.
 
 import asyncio
 from collections import OrderedDict
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from loki_py.config.limits import Overrides
@@ -14,7 +14,6 @@ from loki_py.deletion.requests import removal_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.removals import FOR_EVER, NO_REMOVALS, Removal, Removals
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 
 REFRESH_NS = 30_000_000_000

@@ -1,5 +1,6 @@
 """Delete requests: their queries, their files, and the entries they remove. Pure."""
 
+from dataclasses import dataclass
 from enum import Enum
 
 import msgspec
@@ -10,7 +11,6 @@ from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
 from loki_py.model.json_types import decoder_of
 from loki_py.model.removals import Removal
-from loki_py.model.values import dataclass
 
 VERSION = 1
 

@@ -5,6 +5,7 @@ Owns nothing. `tell` lets every process know that the requests of a tenant chang
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 
 from loki_py.config.limits import Overrides
 from loki_py.deletion.in_force import DISABLED
@@ -17,7 +18,6 @@ from loki_py.deletion.requests import (
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.literals import print_go_duration
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 
 NOT_AVAILABLE = "deletion is not available for this tenant"

@@ -9,11 +9,10 @@ Owns the tasks that store groups. Used on one event loop.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Generic, TypeAlias, TypeVar
 
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 
 ROWS_MAX = 2_000
 """The most entries of a push that may join a group; larger ones are stored at once."""

@@ -1,11 +1,11 @@
 """How many bytes a tenant may push a second: one token bucket for each."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
-from loki_py.model.values import dataclass
 
 TENANTS_MAX = 100_000
 """Only this many tenants, the last to push, keep a bucket; an idle one is full."""

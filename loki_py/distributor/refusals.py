@@ -1,12 +1,11 @@
 """Why entries of a push are refused: Loki's texts and reasons, counted."""
 
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard
-from loki_py.model.values import dataclass
 
 MISSING_LABELS = "missing_labels"
 MAX_LABEL_NAMES = "max_label_names_per_series"

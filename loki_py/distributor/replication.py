@@ -4,6 +4,7 @@ Pure: `replicated` sends the parts and passes the answers in.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum
 
 import numpy as np
@@ -11,7 +12,6 @@ import numpy.typing as npt
 
 from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import NOBODY, Replicas, ReplicaTable, Tokens
 from loki_py.ring.replication import quorum_of

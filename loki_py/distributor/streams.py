@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 from loki_py.config.limits import Limits
@@ -13,7 +14,6 @@ from loki_py.distributor.level_words import (
 from loki_py.logql.parser import parse_selector
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, selects
-from loki_py.model.values import dataclass
 
 SERVICE_NAME = "service_name"
 UNKNOWN_SERVICE = "unknown_service"

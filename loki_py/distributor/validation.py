@@ -5,7 +5,7 @@ an entry is refused for the first that it breaks.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from operator import attrgetter
 
 import numpy as np
@@ -18,7 +18,6 @@ from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream
 from loki_py.model.batch import EntryBatch, Rows, null_mask_of
 from loki_py.model.components import Discard
 from loki_py.model.results import Mask
-from loki_py.model.values import dataclass
 
 DETECTED_LEVEL = "detected_level"
 

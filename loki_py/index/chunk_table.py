@@ -9,6 +9,7 @@ The chunks of a pack are taken out when a query gets to that pack.
 """
 
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import compress
 
@@ -21,7 +22,6 @@ from loki_py.index.series import SeriesMask, SeriesTable, SomeSeries
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
-from loki_py.model.values import dataclass, replace
 
 PIECES_MAX = 8
 """Beyond, pieces are joined: a look-up costs some 20 µs a piece."""

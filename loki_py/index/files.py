@@ -9,6 +9,7 @@ Pure: bytes in, bytes out.
 
 import json
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import polars as pl
@@ -18,7 +19,6 @@ import pyarrow.parquet as pq
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.model.values import dataclass
 
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokiidx1"

@@ -8,6 +8,7 @@ have, and numbers stay.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, TypeAlias, overload
 
 import numpy as np
@@ -20,7 +21,6 @@ from loki_py.index.postings import SELECTIONS_MAX, column_matched
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import MISSING, StreamList
-from loki_py.model.values import dataclass
 
 LABELS_KEPT_MAX = 20_000
 """Label sets that stay objects; they keep what was found out about them."""

@@ -6,6 +6,7 @@ the stream table that it is given.
 
 import math
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import pairwise
 
 import numpy as np
@@ -20,7 +21,6 @@ from loki_py.model.components import Discard
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts
-from loki_py.model.values import dataclass
 
 RETURNED_ERRORS_MAX = 10
 """Refused entries listed in one answer; the others are only counted."""

@@ -1,6 +1,7 @@
 """Scan units over block files: what a query may read of local disk."""
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import numpy as np
@@ -17,7 +18,6 @@ from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.shares import ALWAYS, Share
 from loki_py.model.units import ScanUnit, UnitShare
-from loki_py.model.values import dataclass, replace
 
 T = TypeVar("T")
 

@@ -19,7 +19,7 @@ Methods that change anything are called on the event loop; those that say
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
@@ -29,7 +29,6 @@ from loki_py.encoding.checksum import Buffer, crc32c
 from loki_py.errors import BadChecksum, CorruptData, UnknownVersion
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.json_types import decoder_of
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.paced_writes import write_paced

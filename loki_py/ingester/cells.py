@@ -7,7 +7,7 @@ Blocking, for several worker threads at once. The cache is bounded.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -20,7 +20,6 @@ from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.cells import SHIFT_MIN, Cells, added, at_most, cells_of, shift_of
 from loki_py.model.scan import Columns
-from loki_py.model.values import dataclass
 from loki_py.runtime.lru import Lru
 
 KEPT_CELLS_MAX = 2_000_000

@@ -7,7 +7,7 @@ generations are waiting, `room` makes pushes wait, and then refuses them.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -24,7 +24,6 @@ from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.selection import Wanted, all_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.values import dataclass
 from loki_py.model.views import as_views
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.turns import Background

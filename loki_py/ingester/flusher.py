@@ -14,6 +14,7 @@ import io
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
@@ -39,7 +40,6 @@ from loki_py.model.object_keys import (
 )
 from loki_py.model.pieces import next_piece
 from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore

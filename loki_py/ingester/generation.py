@@ -7,12 +7,11 @@ the event loop only. Pure.
 """
 
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from loki_py.ingester.head import Head, Runs
 from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 
 SEALED_MAX = 2
 """Sealed generations that may wait for their cut; beyond it, pushes wait."""

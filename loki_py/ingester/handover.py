@@ -9,6 +9,7 @@ entries already store them twice, and queries return them once.
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -20,7 +21,6 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 

@@ -6,6 +6,7 @@ it, which is the usual case, is never compared. Pure.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -14,7 +15,6 @@ from loki_py.ingester.head_rows import HeadRows, OrderedRows
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable, grown
 from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.runs import run_starts
-from loki_py.model.values import dataclass
 
 MERGE_FAN_IN = 64
 """This many pieces of one size class are merged into one of the next."""

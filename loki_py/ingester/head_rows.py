@@ -5,6 +5,7 @@ ones are scanned by each query. Pure.
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 import numpy as np
@@ -15,7 +16,6 @@ from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat, joined_ar
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
 from loki_py.model.units import projected
-from loki_py.model.values import dataclass
 
 FEW_STREAMS_MAX = 16
 """Up to this many streams are looked up one by one; for more, rows are scanned."""

@@ -6,6 +6,7 @@ are sealed as while serving, and no more of them may wait for their cut.
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 
 import numpy as np
 
@@ -13,7 +14,6 @@ from loki_py.ingester.generation import Generation
 from loki_py.ingester.head import runs_of
 from loki_py.ingester.stream_table import Refs, StreamTable, grown
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 from loki_py.wal.records import EntriesRecord, SeriesRecord
 
 UNCUT_HEADS_MAX = 2

@@ -1,7 +1,7 @@
 """Scan units over heads: what a query may read of memory."""
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -15,7 +15,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import BatchUnit, ScanUnit, no_rows
-from loki_py.model.values import dataclass, replace
 
 EVERYTHING = Columns()
 

@@ -7,7 +7,7 @@ dropped, so a slow reader never delays a push.
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -18,7 +18,6 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Arrivals
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType, selects
-from loki_py.model.values import dataclass
 
 QUEUE_BYTES_MAX = 8 << 20
 """Bytes waiting for one tail."""

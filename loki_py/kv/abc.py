@@ -1,11 +1,10 @@
 """A small, strongly consistent key-value store with leases and watches."""
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from loki_py.errors import LokiError, Unavailable
-from loki_py.model.values import dataclass
 
 
 class KvUnavailable(Unavailable):

@@ -9,12 +9,12 @@ so that a plan made from a tree needs no error paths for them.
 
 import operator
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, TypeAlias
 
 from loki_py.logql.patterns import parse_key, parse_path
 from loki_py.model.matchers import Matcher
-from loki_py.model.values import dataclass
 
 # ---------------------------------------------------------------- line filters
 

@@ -8,6 +8,7 @@ the text shows only if nothing before it is wrong. Linear in the text.
 
 import re
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import islice
 
 from loki_py.errors import QueryInvalid
@@ -23,7 +24,6 @@ from loki_py.logql.literals import (
     parse_size_literal,
     unquote,
 )
-from loki_py.model.values import dataclass
 
 END, IDENTIFIER, STRING, NUMBER = "$end", "IDENTIFIER", "STRING", "NUMBER"
 BYTES, DURATION, RANGE, FLAG = "BYTES", "DURATION", "RANGE", "FUNCTION_FLAG"

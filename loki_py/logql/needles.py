@@ -6,12 +6,11 @@ known here give nothing.
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from loki_py.logql import ast
 from loki_py.logql.patterns import parse_line_pattern
 from loki_py.model.scan import Needles
-from loki_py.model.values import dataclass
 
 ALTERNATIVES_MAX = 16
 """More texts of which one suffices are not looked for."""

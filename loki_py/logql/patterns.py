@@ -6,13 +6,13 @@ All parsers raise TextInvalid.
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from itertools import pairwise
 from typing import TypeAlias
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.model.labels import quote
-from loki_py.model.values import dataclass
 
 _TOKEN = re.compile(
     r"\s*(?:(?P<FIELD>[a-zA-Z_][a-zA-Z0-9_]*)|(?P<INDEX>[0-9]+)"

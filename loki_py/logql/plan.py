@@ -6,6 +6,7 @@ for the result.
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Any, Protocol
 
 from loki_py.errors import QueryInvalid
@@ -28,7 +29,6 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.results import Data, Result
 from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 
 LIMIT_DEFAULT = 100
 SERIES_MAX_DEFAULT = 500

@@ -1,9 +1,10 @@
 """A query with its parameters, from which any process can make the same plan. Pure."""
 
+from dataclasses import dataclass
+
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import SERIES_MAX_DEFAULT, Leaf, Plan, plan_of
-from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 Reading order: `labels`, `matchers`, `batch`, `views`, `words`,
 `line_facts`, `line_search`, `line_fields`, `scan`, `runs`, `shares`, `digests`,
 `cells`, `units`, `stream_numbers`, `stream_list`, `removals`, `tallies`, `components`,
-`results`; `values`, with the decorator of most classes; `json_types`; `tenants`,
+`results`; `json_types`; `tenants`,
 `tenant_shares`, `pieces`; `object_keys`, `chunk_refs` and `pattern_rows` for what is
 stored.
 """

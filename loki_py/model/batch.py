@@ -1,7 +1,7 @@
 """Entry batches: log entries as columns, from the request to the result."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -12,7 +12,6 @@ import pyarrow.compute as pc
 from loki_py.model import views
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_facts import LineFacts
-from loki_py.model.values import dataclass, replace
 
 StreamIndex: TypeAlias = npt.NDArray[np.uint32]
 Timestamps: TypeAlias = npt.NDArray[np.int64]

@@ -11,13 +11,13 @@ Pure.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.digests import keys_in_stream
-from loki_py.model.values import dataclass
 
 SHIFT_MIN = 33
 """The shortest slice: 8.6 s."""

@@ -5,7 +5,7 @@ them, or an object that stands for all, through these protocols.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from loki_py.errors import LokiError, Unavailable
@@ -16,7 +16,6 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.model.scan import NOTHING_SKIPPED, Scan, Skipped
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 
 
 class InstanceLost(Unavailable):

@@ -5,12 +5,13 @@ and metadata; two different entries collide with a chance of 1 in 2^64. Processe
 the same `KIND` compute the same hashes.
 """
 
+from dataclasses import dataclass
+
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 
 from loki_py.model.batch import EntryBatch, Timestamps
-from loki_py.model.values import dataclass
 
 KIND = f"2-polars-{pl.__version__}"
 """Identifies the hash function, which may change with the version of polars."""

@@ -5,12 +5,11 @@ keeps the result, and later batches refer to it.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
-
-from loki_py.model.values import dataclass, replace
 
 _Kinds: TypeAlias = npt.NDArray[np.uint8]
 _Ints: TypeAlias = npt.NDArray[np.int64]

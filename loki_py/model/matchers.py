@@ -1,13 +1,13 @@
 """Matchers: what a stream selector asks of one label."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property
 
 import re2
 
 from loki_py.model.labels import LabelSet, quote
-from loki_py.model.values import dataclass
 
 
 class MatchType(Enum):

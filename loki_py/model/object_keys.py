@@ -14,11 +14,10 @@ time they were made.
 """
 
 import re
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
 from urllib.parse import quote, unquote
-
-from loki_py.model.values import dataclass
 
 ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts"]
 

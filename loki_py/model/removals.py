@@ -8,7 +8,7 @@ Pure: the caller says what time it is.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 import numpy as np
@@ -18,7 +18,6 @@ from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, selects
 from loki_py.model.runs import StreamRuns
-from loki_py.model.values import dataclass
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 RowTest: TypeAlias = Callable[[EntryBatch], Mask]

@@ -5,13 +5,12 @@ labels may hold empty values: a parser stage can set a label to "".
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-
-from loki_py.model.values import dataclass
 
 Labels: TypeAlias = tuple[tuple[str, str], ...]
 """(name, value) pairs, sorted by name, names unique."""

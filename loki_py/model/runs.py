@@ -1,12 +1,12 @@
 """Runs: the time range and the rows that each stream has among some entries."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 
 from loki_py.model.batch import Rows, StreamIndex, Timestamps
 from loki_py.model.labels import LabelSet
-from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,14 +1,13 @@
 """Scans: what a reader is asked for, and what reading it cost."""
 
 from collections.abc import Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import TypeAlias
 
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.line_search import LineSearch
 from loki_py.model.matchers import Matcher
-from loki_py.model.values import dataclass
 
 Needles: TypeAlias = tuple[tuple[str, ...], ...]
 """Every line of interest has one text of each; upper and lower case are the same."""

@@ -6,14 +6,13 @@ which they differ, all of them answer and their entries are compared.
 Pure.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import EntryBatch
 from loki_py.model.runs import StreamRuns
-from loki_py.model.values import dataclass
 
 Flags = npt.NDArray[np.bool_]
 Spans = tuple[tuple[int, int], ...]

@@ -1,13 +1,12 @@
 """Tallies: how many entries streams have in spans of time, without the entries."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import StreamIndex
-from loki_py.model.values import dataclass
 
 LEVEL = "detected_level"
 """The structured metadata by which tallies are split."""

@@ -9,7 +9,7 @@ what they have in common, and the units that are made of others.
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
 import numpy as np
@@ -23,7 +23,6 @@ from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import ALL_METADATA, Columns, ReadStats, Scan
 from loki_py.model.shares import Share
-from loki_py.model.values import dataclass
 
 
 class ScanUnit(ABC):

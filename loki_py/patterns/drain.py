@@ -8,11 +8,9 @@ depth tree", 2017.
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 import msgspec
-
-from loki_py.model.values import dataclass
 
 WILDCARD = "<_>"
 LINE_CHARS_MAX = 3_000

@@ -9,7 +9,7 @@ in both; the ingester names the files that its answer covers, and those are skip
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 import numpy as np
 import numpy.typing as npt
@@ -29,7 +29,6 @@ from loki_py.model.matchers import Matcher, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, kept_rows
 from loki_py.model.removals import Removal, Removals
 from loki_py.model.tenant_shares import Shares
-from loki_py.model.values import dataclass
 from loki_py.patterns.drain import WILDCARD
 from loki_py.patterns.store import PatternStore
 from loki_py.runtime.tenant_turns import TenantTurns

@@ -8,6 +8,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 
 import numpy as np
@@ -26,7 +27,6 @@ from loki_py.model.pattern_rows import (
     check_rows,
     selected_rows,
 )
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore

@@ -5,7 +5,7 @@ A line is taken for JSON if it parses as such, else for logfmt. Pure.
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
@@ -23,7 +23,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.pieces import next_piece
 from loki_py.model.results import Labels, Streams
 from loki_py.model.units import BatchUnit
-from loki_py.model.values import dataclass
 
 JSON, LOGFMT = "json", "logfmt"
 EXTRACTED = "_extracted"

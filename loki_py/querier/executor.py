@@ -12,6 +12,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Executor
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 from typing import TypeVar
 
 from loki_py.logql.question import LeafQuestion
@@ -20,7 +21,6 @@ from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.stream_list import LISTED_MIN
 from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.leaf_run import (
     MAP_ROWS_FIRST,
     MAP_ROWS_FIRST_BY_LINE,

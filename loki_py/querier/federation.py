@@ -8,7 +8,7 @@ modules below this one know only single tenants.
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from loki_py.config.limits import Limits, Overrides
@@ -17,7 +17,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import ScanUnit, WrappedUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.merge import in_order
 from loki_py.querier.sources import Selected, Sources, labels_in
 

@@ -9,6 +9,7 @@ Blocking; called on threads.
 
 import hashlib
 from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 
 import pyarrow as pa
 
@@ -21,7 +22,6 @@ from loki_py.index.files import (
     encode_index_file,
 )
 from loki_py.model.object_keys import ObjectKey, prefix_of
-from loki_py.model.values import dataclass
 from loki_py.storage.abc import ObjectStore
 
 _WRITER = "repair"

@@ -5,6 +5,7 @@ They read the same sources as queries do, and wait in the same queues.
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from uuid import UUID
 
@@ -19,7 +20,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Matrix, Streams, Vector
 from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.values import dataclass
 from loki_py.querier import limits as rules
 from loki_py.querier.detected_fields import Field, fields_of, values_of
 from loki_py.querier.executor import QueryExecutor

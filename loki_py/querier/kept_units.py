@@ -7,7 +7,7 @@ Pure: units read, on whatever thread calls them.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import numpy as np
@@ -17,7 +17,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.removals import FOR_EVER, Removals, StreamRemovals
 from loki_py.model.scan import ALL_METADATA, TIMES_ONLY, Columns, ReadStats
 from loki_py.model.units import ScanUnit, WrappedUnit, lasting_name_of, projected
-from loki_py.model.values import dataclass
 from loki_py.querier.pack_units import PackUnit
 
 _Unit = TypeVar("_Unit", bound=ScanUnit)

@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import Executor, Future
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeGuard
 
 from loki_py.errors import DataUnreadable
@@ -21,7 +21,6 @@ from loki_py.model.pieces import next_piece
 from loki_py.model.runs import TimeRuns
 from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.merge import MergedUnits
 from loki_py.querier.result_cache import LeafResults
 

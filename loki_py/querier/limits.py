@@ -5,6 +5,7 @@ Pure: the caller supplies the clock and the limits.
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
 import re2
 
@@ -14,7 +15,6 @@ from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.literals import print_go_duration, print_prometheus_duration
 from loki_py.model.matchers import Matcher
-from loki_py.model.values import dataclass
 from loki_py.querier.texts import size_text
 
 _FNV_OFFSET = 0x811C9DC5

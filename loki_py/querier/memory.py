@@ -8,14 +8,13 @@ room as it needs, and begins anew. So none waits for another that waits for it.
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql.plan import Leaf
 from loki_py.model.batch import EntryBatch
 from loki_py.model.tenant_shares import LEFT_FREE, Shares
-from loki_py.model.values import dataclass
 from loki_py.querier.leaf_run import counts_times
 from loki_py.querier.texts import size_text
 

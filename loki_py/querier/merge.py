@@ -11,7 +11,7 @@ Pure: units read, on whatever thread calls them.
 """
 
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import overload
 
 import numpy as np
@@ -32,7 +32,6 @@ from loki_py.model.units import (
     no_rows,
     projected,
 )
-from loki_py.model.values import dataclass
 from loki_py.querier.overlap import Overlaps, Window, overlaps_of, shared_times
 from loki_py.querier.pack_units import PackUnits
 

@@ -8,6 +8,7 @@ Pure: nothing is read here.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -16,7 +17,6 @@ from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
 from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 
 _Ints = npt.NDArray[np.int64]
 _Bools = npt.NDArray[np.bool_]

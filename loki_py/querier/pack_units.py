@@ -8,6 +8,7 @@ Pure: an `OpenPack` that is passed in does the fetching.
 
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any, NamedTuple, Protocol, overload
 
@@ -31,7 +32,6 @@ from loki_py.model.pieces import next_piece
 from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, lasting_name_of, no_rows
-from loki_py.model.values import dataclass, replace
 
 UNIT_LINE_BYTES = 4 * 1024 * 1024
 """Lines in one unit, so many that starting a thread's work costs little against it."""

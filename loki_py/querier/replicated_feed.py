@@ -11,6 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -20,7 +21,6 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Arrivals, EntryFeed, Following, InstanceLost
 from loki_py.model.digests import keys_of
 from loki_py.model.matchers import Matcher
-from loki_py.model.values import dataclass
 from loki_py.replicas.source import ReadRing
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadTracker

@@ -1,7 +1,7 @@
 """What the querier is asked, and what it answers."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
@@ -9,7 +9,6 @@ from loki_py.logql.parser import parse
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Result
 from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Skipped
-from loki_py.model.values import dataclass
 from loki_py.querier.shared_ranges import SharedRanges
 
 

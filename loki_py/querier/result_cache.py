@@ -11,7 +11,7 @@ hide for ever that a unit was damaged later.
 
 import struct
 from collections.abc import Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from itertools import compress, groupby
 from typing import Any
 from zlib import crc32
@@ -30,7 +30,6 @@ from loki_py.logql.question import Question
 from loki_py.model.batch import EntryBatch
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, UnitGroup, WrappedUnit
-from loki_py.model.values import dataclass
 from loki_py.replicas.partials import decode_partials, encode_partial
 from loki_py.runtime.clock import Clock, SystemClock
 from loki_py.runtime.lru import IDLE_S_MAX, Lru

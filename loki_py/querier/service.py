@@ -7,7 +7,7 @@ whoever made them, after the last question.
 import asyncio
 import threading
 from collections.abc import Awaitable, Coroutine, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from loki_py.config.limits import Limits, Overrides
@@ -21,7 +21,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.scan import ReadStats, Skipped
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier import limits as rules
 from loki_py.querier.executor import LeafOutcome, QueryExecutor
 from loki_py.querier.memory import CountedLeaf, Held, QueryMemory

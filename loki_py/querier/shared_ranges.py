@@ -4,14 +4,13 @@ For example, a recording rule counts errors and an alerting rule compares the sa
 count with a threshold.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from loki_py.logql.ast import MetricExpr, RangeAggregation
 from loki_py.logql.exec.range_plan import ranges_of, with_pushed_groupings
 from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.plan import Leaf, MetricPlan
-from loki_py.model.values import dataclass
 
 RANGES_MAX = 100
 """Ranges that are kept for one evaluation time."""

@@ -1,12 +1,12 @@
 """Join small units, because each unit has a fixed cost for a thread."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.pieces import next_piece
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, UnitGroup
-from loki_py.model.values import dataclass
 
 JOINED_ROWS_MAX = 50_000
 """Small units are joined up to this many rows, and half a unit more."""

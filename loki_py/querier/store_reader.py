@@ -13,7 +13,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TypeVar
 
@@ -39,7 +39,6 @@ from loki_py.model.scan import (
     Scan,
     Skipped,
 )
-from loki_py.model.values import dataclass
 from loki_py.querier.filter_search import FilterSearch
 from loki_py.querier.index_repair import rebuild_index
 from loki_py.querier.pack_units import (

@@ -6,7 +6,7 @@ is wrapped in another kind of unit, and is read.
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Protocol
 
@@ -19,7 +19,6 @@ from loki_py.model.pieces import next_piece
 from loki_py.model.scan import ReadStats
 from loki_py.model.tallies import Tallies
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.executor import QueryExecutor
 from loki_py.querier.pack_units import Chunks, PackUnit
 

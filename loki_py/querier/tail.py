@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import field
+from dataclasses import dataclass, field
 
 import numpy as np
 from prometheus_client import CollectorRegistry
@@ -23,7 +23,6 @@ from loki_py.logql.parser import parse
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Arrivals, EntryFeed, Following
 from loki_py.model.results import Labels, Streams
-from loki_py.model.values import dataclass
 from loki_py.querier import limits as rules
 from loki_py.querier.executor import QueryExecutor
 from loki_py.querier.limits import LimitBroken

@@ -4,7 +4,7 @@ Bytes are those of lines and of structured metadata. Pure: units do the reading.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeAlias
 
 import numpy as np
@@ -19,7 +19,6 @@ from loki_py.model.results import Labels
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.tallies import Tallies
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.querier.limits import LimitBroken
 from loki_py.querier.pack_units import PackUnit
 

@@ -3,12 +3,11 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 from loki_py.errors import Unavailable
 from loki_py.model.scan import ReadStats
-from loki_py.model.values import dataclass
 from loki_py.replicas.partials import Partial, Told, counts_told, encode_partial
 from loki_py.runtime.tenant_turns import TenantTurns
 from loki_py.runtime.turns import Asker

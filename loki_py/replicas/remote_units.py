@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 import msgspec
@@ -28,7 +28,6 @@ from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import ALL_METADATA, Columns, ReadStats, Skipped
 from loki_py.model.shares import Share
 from loki_py.model.units import ScanUnit, UnitGroup, projected
-from loki_py.model.values import dataclass
 from loki_py.replicas.partials import (
     counts_of,
     decoded_partials,

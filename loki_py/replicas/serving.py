@@ -17,7 +17,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -35,7 +35,6 @@ from loki_py.model.scan import Columns, ReadStats, Scan
 from loki_py.model.shares import Share
 from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
-from loki_py.model.values import dataclass
 from loki_py.replicas.outbox import Take, answers
 from loki_py.replicas.partials import counts_told, question_of
 from loki_py.replicas.sharing import are_few

@@ -8,6 +8,7 @@ Pure.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -18,7 +19,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.shares import ALWAYS, END_NS, FIRST_NS, Share, Spans
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.units import ScanUnit, chunks_of
-from loki_py.model.values import dataclass
 
 SPANS_MAX = 32
 """Time spans in which replicas differ; if there are more, near ones are joined."""

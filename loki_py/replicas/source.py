@@ -13,7 +13,7 @@ without it, so that a repeated query does not fail again.
 import asyncio
 from asyncio import FIRST_COMPLETED
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -22,7 +22,6 @@ from loki_py.model.components import HeldPatterns, InstanceLost, ReadSource, Sel
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
-from loki_py.model.values import dataclass
 from loki_py.replicas.sharing import are_few, shared_units
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker

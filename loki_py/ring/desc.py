@@ -11,13 +11,12 @@ Invariants:
 """
 
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 
 import msgspec
 
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.model.values import dataclass
 
 VERSION = 1
 TOKENS_MAX = 4_096

@@ -13,11 +13,11 @@ process.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 
 Tokens = npt.NDArray[np.uint32]

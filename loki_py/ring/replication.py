@@ -6,10 +6,9 @@ of an entry are never in the same zone.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 
 

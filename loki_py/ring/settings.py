@@ -1,8 +1,9 @@
 """The settings of a ring's lifecycler and watcher."""
 
+from dataclasses import dataclass
+
 from loki_py.config.ring_schema import RingConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.model.values import dataclass
 from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 
 FORGET_TIMEOUTS = 2

@@ -8,7 +8,7 @@ each writes its own object. Either one is valid, because each holds a whole eval
 
 from collections import OrderedDict, defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from math import isfinite
 from typing import TypeVar
@@ -18,7 +18,6 @@ import msgspec
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.model.json_types import decoder_of
 from loki_py.model.results import Labels
-from loki_py.model.values import dataclass
 from loki_py.ruler.alerts import Alert, Alerts
 from loki_py.ruler.groups import RuleId
 from loki_py.ruler.store import key_prefix, newest_of

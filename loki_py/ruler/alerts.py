@@ -9,12 +9,11 @@ and returns the alerts there are. An alert is known by its labels.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from loki_py.errors import RequestRejected
 from loki_py.model.results import Labels
-from loki_py.model.values import dataclass
 
 ALERT_NAME = "alertname"
 

@@ -6,10 +6,10 @@ Owns nothing. The state of groups that other rulers evaluate comes from the stor
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
+from dataclasses import dataclass
 
 from loki_py.config.limits import Overrides
 from loki_py.errors import RequestRejected
-from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import (
     GroupAlerts,
     StoredAlerts,

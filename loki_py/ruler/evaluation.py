@@ -6,10 +6,10 @@ since when.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Self, TypeAlias
 
 from loki_py.model.results import Data, Labels, Scalar, Vector
-from loki_py.model.values import dataclass
 from loki_py.ruler.alerts import (
     AlertPolicy,
     Alerts,

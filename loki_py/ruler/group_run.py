@@ -6,7 +6,7 @@ again for as long as an outage is tolerated, so that a failure does not resolve 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
 
@@ -15,7 +15,6 @@ from loki_py.errors import LokiError
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.model.results import Data, Labels
-from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import GroupAlerts, matched, stored_rules
 from loki_py.ruler.alerts import (
     Alerts,

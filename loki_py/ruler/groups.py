@@ -2,10 +2,8 @@
 
 import base64
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
-
-from loki_py.model.values import dataclass
 
 RuleId: TypeAlias = tuple[str, tuple[tuple[str, str], ...]]
 """Identifies a rule when its group changes: its name, and its labels as written."""

@@ -7,7 +7,7 @@ another. A failed request is repeated with the newest state of its alerts.
 import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from urllib.parse import quote_plus
 
@@ -20,7 +20,6 @@ from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse
 from loki_py.logql.printer import print_expr
 from loki_py.model.results import Labels
-from loki_py.model.values import dataclass
 from loki_py.ruler.alerts import Alert, labels_with
 from loki_py.ruler.metrics import NotifierMetrics
 from loki_py.ruler.receivers import Alertmanagers, Receiver, alertmanager_server

@@ -7,7 +7,7 @@ a request, the halves are sent separately, so that bad samples do not cost good 
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TypeAlias
@@ -23,7 +23,6 @@ from loki_py.config.ruler_schema import (
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid
 from loki_py.model.results import Labels
-from loki_py.model.values import dataclass
 from loki_py.ruler.metrics import WriterMetrics
 from loki_py.ruler.receivers import Receiver, remote_write_server
 from loki_py.ruler.relabel import relabelled

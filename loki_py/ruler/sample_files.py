@@ -21,12 +21,12 @@ import struct
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from errno import ENOSPC
 from pathlib import Path
 from typing import BinaryIO
 
 from loki_py.encoding.framing import Damaged, Frame, encode_frame, iter_frames_or_damage
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 
 FILE_BYTES_MAX = 16 * 1024 * 1024

@@ -7,11 +7,11 @@ within `poll_ns`. With many tenants, a tenant's first rules may take several pol
 import asyncio
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from loki_py.errors import LokiError
 from loki_py.model.tenant_shares import Shares
-from loki_py.model.values import dataclass
 from loki_py.ruler.alert_store import AlertStore, alerts_prefix
 from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.group_task import GroupTask

@@ -9,6 +9,7 @@ Blocking; called on worker threads.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
@@ -28,7 +29,6 @@ from loki_py.errors import (
 from loki_py.model.json_types import decoder_of
 from loki_py.model.object_keys import prefix_of
 from loki_py.model.tenants import check_tenant
-from loki_py.model.values import dataclass
 from loki_py.ruler.groups import NamedGroup, RuleGroup, in_order
 from loki_py.ruler.validation import check_groups
 from loki_py.ruler.yaml_reading import read_file

@@ -5,7 +5,7 @@ does I/O; `query` calls what the caller gave, on the thread that expands the tem
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import lru_cache
 from urllib.parse import urlsplit
 
@@ -17,7 +17,6 @@ from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.template import Execution
 from loki_py.logql.template.values import Record, TextMap, Value
 from loki_py.model.results import Labels
-from loki_py.model.values import dataclass
 from loki_py.ruler.template_functions import ALERT_FUNCTIONS, SAMPLE
 
 _VARIABLES = (

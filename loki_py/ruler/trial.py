@@ -6,7 +6,7 @@ fails, its range is halved until the evaluations that fail are found.
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol, TypeAlias
 
@@ -16,7 +16,6 @@ from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.model.results import Data, Labels, Matrix
-from loki_py.model.values import dataclass
 from loki_py.ruler.alerts import Alert, Alerts, AlertState, RuleFailed
 from loki_py.ruler.evaluation import (
     NOT_A_VECTOR,

@@ -6,6 +6,7 @@ named 12. The `read_` functions raise RulesUnreadable. Pure.
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
 
 import yaml
@@ -14,7 +15,6 @@ from yaml.composer import Composer
 
 from loki_py.errors import ValidationFailed
 from loki_py.logql.literals import TextInvalid, parse_prometheus_duration
-from loki_py.model.values import dataclass
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 
 T = TypeVar("T")

@@ -2,10 +2,10 @@
 
 import os
 import time
+from dataclasses import dataclass
 from typing import Protocol
 
 from loki_py.model.object_keys import ULID_RANDOM_BYTES, made_ns_of, ulid_of
-from loki_py.model.values import dataclass
 
 
 class Clock(Protocol):

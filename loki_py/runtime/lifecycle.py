@@ -2,11 +2,10 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Protocol
 
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import logger_of
 
 _log = logger_of("lifecycle")

@@ -3,12 +3,11 @@
 import logging
 import sys
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Literal
 
 import structlog
 from structlog.typing import EventDict, Processor
-
-from loki_py.model.values import dataclass
 
 LEVELS = {
     "debug": logging.DEBUG,

@@ -3,6 +3,7 @@
 import platform
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from functools import cache
 
 from prometheus_client import (
@@ -16,7 +17,6 @@ from prometheus_client import (
     ProcessCollector,
 )
 
-from loki_py.model.values import dataclass
 from loki_py.runtime.logs import LEVELS
 
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)

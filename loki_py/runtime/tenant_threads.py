@@ -10,11 +10,11 @@ from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
+from dataclasses import dataclass
 from typing import Any, ParamSpec, TypeVar
 
 from loki_py.model.pieces import asks
 from loki_py.model.tenant_shares import FairQueue, Shares
-from loki_py.model.values import dataclass
 from loki_py.runtime.turns import TURNS
 
 P = ParamSpec("P")

@@ -12,12 +12,11 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Token, copy_context
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import ParamSpec, Self, TypeVar
 
 from loki_py.errors import ClientGone
 from loki_py.model.pieces import Asks, asks
-from loki_py.model.values import dataclass
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -13,7 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from dataclasses import field
+from dataclasses import dataclass, field
 from operator import methodcaller
 from typing import Any, TypeAlias
 
@@ -23,7 +23,6 @@ from pymemcache.exceptions import MemcacheServerError
 
 from loki_py.config.storage_schema import MemcachedConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.model.values import dataclass
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.storage.cache import CacheMetrics

@@ -7,6 +7,7 @@ import asyncio
 import weakref
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -28,7 +29,6 @@ from loki_py.model.components import (
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan
-from loki_py.model.values import dataclass
 from loki_py.replicas.remote_units import (
     MAP_S_MAX,
     RemoteSelection,

@@ -8,6 +8,7 @@ a channel keeps using the one it began with. Clients that are not used are close
 import asyncio
 import contextlib
 import ssl
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
 
@@ -16,7 +17,6 @@ import grpc
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.model.components import ServedIngester
-from loki_py.model.values import dataclass
 from loki_py.ring.desc import InstanceDesc
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.tasks import Tasks

@@ -23,13 +23,13 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 from typing import Literal, NamedTuple
 
 from loki_py.encoding.checksum import Buffer
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
-from loki_py.model.values import dataclass
 from loki_py.wal.records import Record
 from loki_py.wal.segment import SegmentHeader, encode_record
 from loki_py.wal.segment_file import (

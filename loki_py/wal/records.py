@@ -25,6 +25,7 @@ Pure: bytes in, bytes out. Framing and checksums are the job of `wal.segment`.
 
 import struct
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
 from itertools import accumulate, pairwise
@@ -41,7 +42,6 @@ from loki_py.encoding.framing import FRAME_PAYLOAD_BYTES_MAX
 from loki_py.errors import BodyTooLarge, CorruptData
 from loki_py.model.batch import REST_TYPE, EntryBatch, Timestamps, array_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.values import dataclass
 
 Refs = npt.NDArray[np.uint32]
 

@@ -13,14 +13,13 @@ Guarantees:
 
 import os
 from collections.abc import Iterator
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pyarrow as pa
 
 from loki_py.encoding.framing import Damaged
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.model.values import dataclass
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.records import EntriesRecord, RecordKind, SeriesRecord
 from loki_py.wal.segment import decode, iter_records_or_damage

@@ -23,6 +23,7 @@ Invariants:
 
 import struct
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
 import pyarrow as pa
 
@@ -40,7 +41,6 @@ from loki_py.errors import (
     TruncatedData,
     UnknownVersion,
 )
-from loki_py.model.values import dataclass
 from loki_py.wal.records import (
     EntriesRecord,
     Record,

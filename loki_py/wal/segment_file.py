@@ -7,10 +7,10 @@ disk refuses, is the job of `wal.log`.
 import contextlib
 import os
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from loki_py.encoding.checksum import Buffer
-from loki_py.model.values import dataclass
 from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_header
 
 SEGMENT_SUFFIX = ".wal"

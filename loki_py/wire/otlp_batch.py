@@ -5,6 +5,7 @@ then the record's field, then its last attribute.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -21,7 +22,6 @@ from loki_py.model.batch import (
 )
 from loki_py.model.labels import NAME_PATTERN, LabelSet
 from loki_py.model.shares import Flags
-from loki_py.model.values import dataclass
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp_values import flattened
 

@@ -12,7 +12,7 @@ number, so fields may come in any order; rounds are few, as messages are small.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 import numpy as np
@@ -21,7 +21,6 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from loki_py.errors import BodyTooLarge, ValidationFailed
 from loki_py.model.batch import Rows
-from loki_py.model.values import dataclass
 from loki_py.model.words import WORD_BYTES, Words, words_of
 
 ROUNDS_MAX = 2_000

@@ -1,9 +1,10 @@
 """Decode a push body, whatever its encoding and content type, into columns."""
 
+from dataclasses import dataclass
+
 from loki_py.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
-from loki_py.model.values import dataclass
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.push_json import JsonDecoder
 from loki_py.wire.push_proto import ProtoDecoder

@@ -10,17 +10,6 @@ pytestmark = pytest.mark.slow
 
 IMPORTED = "sorted(sys.modules)"
 
-# Classes whose methods `dataclasses` has compiled, which takes a millisecond each.
-COMPILED = """sorted(
-    f"{each.__module__}.{each.__name__}"
-    for name, module in sys.modules.items()
-    if name.startswith("loki_py.")
-    for each in vars(module).values()
-    if isinstance(each, type) and each.__module__ == name
-    if "__dataclass_params__" in vars(each)
-)"""
-COMPILED_MAX = 80
-
 
 def found_after(*statements, what=IMPORTED):
     """Return the value of `what` in a fresh process after these."""
@@ -71,13 +60,6 @@ def test_a_command_starts_without_the_others(name, without):
     statement = f"from loki_py.cli.main import command_line; command_line({name!r})"
 
     assert not imported_by(statement) & without
-
-
-def test_few_classes_are_compiled_at_the_start():
-    """`model.values` makes the others."""
-    compiled = found_after("import loki_py.app.serve", what=COMPILED)
-
-    assert len(compiled) <= COMPILED_MAX, compiled
 
 
 def test_checked_settings_are_read_without_what_the_server_leaves_out():

@@ -7,13 +7,12 @@ are summed up once per bucket however many windows they are in.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
-
-from loki_py.model.values import dataclass
 
 Ints: TypeAlias = npt.NDArray[np.int64]
 Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]

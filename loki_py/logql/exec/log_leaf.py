@@ -1,6 +1,7 @@
 """Log queries: the newest (or oldest) surviving entries, up to a limit."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -28,7 +29,6 @@ from loki_py.model.pieces import next_piece
 from loki_py.model.results import Categories, Labels, Streams
 from loki_py.model.scan import Columns
 from loki_py.model.units import no_rows
-from loki_py.model.values import dataclass, replace
 
 _SLACK = 8
 """Rows are cut back to the limit once this many times the limit are held."""

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from itertools import islice
 from typing import TypeAlias
 
@@ -33,7 +34,6 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Floats, Labels
 from loki_py.model.runs import TimeRuns
 from loki_py.model.tallies import LEVEL, Tallies
-from loki_py.model.values import dataclass
 
 _SERIES_MAX = 1_000_000
 """Series that a range may have: about 0.5 GB of label sets."""

@@ -5,6 +5,7 @@ samples; if that is 0 the others do not matter.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
@@ -12,7 +13,6 @@ import numpy.typing as npt
 
 from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.exec.grid import Fields, Ints
-from loki_py.model.values import dataclass
 
 Floats: TypeAlias = npt.NDArray[np.float64]
 Fold: TypeAlias = Callable[[Ints, int, Fields], Fields]

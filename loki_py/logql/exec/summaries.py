@@ -1,6 +1,7 @@
 """Summaries: collect samples by series, and compute each window's value at the end."""
 
 import itertools
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
@@ -21,7 +22,6 @@ from loki_py.logql.exec.whole_windows import (
     quantiles,
 )
 from loki_py.model.results import Floats
-from loki_py.model.values import dataclass
 
 _HELD_STATES_MAX = 1_000_000
 """States are folded when they exceed this, and twice what the last fold left."""

@@ -1,6 +1,7 @@
 """Tables: series on one grid, as metric arithmetic sees them."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
@@ -9,7 +10,6 @@ from loki_py.errors import LimitExceeded, QueryInvalid
 from loki_py.logql.exec.frame import Mask
 from loki_py.model.pieces import next_piece
 from loki_py.model.results import Floats, Labels
-from loki_py.model.values import dataclass
 
 VALUES_MAX = 10_000_000
 """Values, of all series at all times, that one table may have: 90 MB."""

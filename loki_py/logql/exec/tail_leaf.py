@@ -1,6 +1,7 @@
 """Tails: entries that survive the pipeline, in order of time, whole batches at once."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import numpy.typing as npt
@@ -14,7 +15,6 @@ from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch, value_bytes_of
 from loki_py.model.results import Categories, Indices, Labels
-from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

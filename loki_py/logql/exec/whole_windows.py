@@ -4,6 +4,7 @@ Pure numpy on sorted samples; a window is a run of them.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
@@ -11,7 +12,6 @@ import polars as pl
 
 from loki_py.logql.exec.grid import Ints
 from loki_py.model.results import Floats
-from loki_py.model.values import dataclass
 
 _EXPANDED_MAX = 4_000_000
 """Samples, counted once per window they are in, that are sorted at a time."""

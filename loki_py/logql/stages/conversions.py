@@ -6,6 +6,7 @@ once by the exact parsers in `logql.literals`.
 
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 
 import numpy as np
 import polars as pl
@@ -22,7 +23,6 @@ from loki_py.logql.literals import (
 )
 from loki_py.model.labels import quote
 from loki_py.model.results import Floats
-from loki_py.model.values import dataclass
 from loki_py.model.views import views_of
 
 _BETWEEN_DIGITS = re.compile(r"(?<=[0-9])_(?=[0-9])")

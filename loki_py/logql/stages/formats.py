@@ -6,7 +6,7 @@ distinct input.
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import fields, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from functools import lru_cache
 
 import polars as pl
@@ -27,7 +27,6 @@ from loki_py.logql.template.template import (
     outcomes_of,
 )
 from loki_py.logql.template.utf8 import size_of, valid
-from loki_py.model.values import dataclass
 
 TEMPLATE_ERROR = "TemplateFormatErr"
 LINE_FUNCTION, TIME_FUNCTION = "__line__", "__timestamp__"

@@ -6,7 +6,7 @@ cut out in C, those that are objects or arrays themselves are the next level.
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from itertools import pairwise
 from operator import attrgetter
 from typing import Any, TypeAlias
@@ -19,7 +19,6 @@ from loki_py.logql.exec.frame import Mask, constant, with_nulls
 from loki_py.logql.stages.json_scan import unescape
 from loki_py.logql.stages.line_bytes import LineBytes
 from loki_py.model.batch import Rows
-from loki_py.model.values import dataclass
 from loki_py.model.words import WORD_BYTES, Bytes
 
 Path: TypeAlias = tuple[str | int, ...]

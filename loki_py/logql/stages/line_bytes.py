@@ -5,6 +5,7 @@ same buffer, so no line is copied.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import reduce
 from typing import TypeAlias
 
@@ -14,7 +15,6 @@ import pyarrow as pa
 
 from loki_py.logql.exec.frame import Mask
 from loki_py.model.batch import Rows, offsets_of
-from loki_py.model.values import dataclass
 from loki_py.model.views import INLINE_BYTES
 from loki_py.model.words import MASKS, WORD_BYTES, Bytes, Words, words_of
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import dropwhile
 from typing import Any
 
@@ -41,7 +41,6 @@ from loki_py.logql.stages.unpack import unpack
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, LabelNeedles
-from loki_py.model.values import dataclass
 
 Build = Callable[[Any, Wants], Apply]
 

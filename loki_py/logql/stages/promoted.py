@@ -8,6 +8,7 @@ import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 import numpy as np
 import polars as pl
@@ -33,7 +34,6 @@ from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.pieces import next_piece
-from loki_py.model.values import dataclass
 
 JSON, LOGFMT = "json", "logfmt"
 

@@ -1,6 +1,7 @@
 """Search many lines at once for a text that a pipeline requires, with `search.c`."""
 
 from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
@@ -12,7 +13,6 @@ from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits, Span
 from loki_py.model.scan import LabelNeedles
-from loki_py.model.values import dataclass, replace
 from loki_py.model.views import is_viewed
 
 SOUGHT_BYTES_MAX = 64

@@ -1,11 +1,10 @@
 """What a pipeline stage is told when it is made, and what it must do."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from loki_py.logql.exec.frame import Frame, Mask
-from loki_py.model.values import dataclass
 
 Apply: TypeAlias = Callable[[Frame], None]
 """Change a frame in place: filter rows, set labels, replace lines."""

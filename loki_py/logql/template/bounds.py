@@ -1,13 +1,13 @@
 """Limits on the text that templates and parsers produce. Pure."""
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from io import StringIO
 from sys import getsizeof
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import size_of
-from loki_py.model.values import dataclass
 
 TEXT_BYTES_MAX = 4 * 1024 * 1024
 """The longest text that a function, or a template as a whole, makes of a line."""

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import TypeAlias
@@ -10,7 +11,6 @@ from zoneinfo import ZoneInfo
 from loki_py.config.units import DAY_NS, unix_ns_of
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.template.bounds import checked_size
-from loki_py.model.values import dataclass
 
 NS = 1_000_000_000
 ZERO_NS = -62_135_596_800 * NS

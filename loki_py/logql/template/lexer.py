@@ -2,8 +2,7 @@
 
 import re
 from collections.abc import Iterator
-
-from loki_py.model.values import dataclass
+from dataclasses import dataclass
 
 KEYWORDS = frozenset(
     {

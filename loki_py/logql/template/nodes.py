@@ -1,9 +1,7 @@
 """The syntax tree of a template; `str(node)` is how errors show a node."""
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
-
-from loki_py.model.values import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from loki_py.logql.literals import print_float
 from loki_py.logql.template.bounds import collected
@@ -10,7 +11,6 @@ from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.utf8 import raw
 from loki_py.logql.template.values import PRINTED_BY_NAME, Value, shown, type_name
 from loki_py.model.labels import quote
-from loki_py.model.values import dataclass
 
 WIDTH_MAX = 10_000
 """Widths and precisions beyond are refused, they would only fill memory."""

@@ -8,7 +8,7 @@ and repeated for smaller groups. So an error always belongs to a single entry.
 import dataclasses
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from loki_py.logql.literals import TextInvalid
@@ -36,7 +36,6 @@ from loki_py.logql.template.values import (
     type_name,
 )
 from loki_py.model.labels import quote
-from loki_py.model.values import dataclass
 
 STEPS_MAX = 100_000
 """Rounds of all loops of a template for one entry."""

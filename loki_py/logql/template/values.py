@@ -5,6 +5,7 @@ or what JSON holds: lists and dicts of values.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import tzinfo
 from typing import Any, TypeAlias
 
@@ -12,7 +13,6 @@ from loki_py.logql.literals import print_float, print_go_duration
 from loki_py.logql.template.bounds import collected
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import DAYS, MONTHS, GoTime
-from loki_py.model.values import dataclass
 
 Value: TypeAlias = Any
 
