@@ -1,0 +1,44 @@
+"""Delete objects. No other module does, and each deletion needs a reason.
+
+The reasons are positive: the caller knows why the object is no longer needed. That no
+index names an object is not among them.
+
+Blocking; called on threads.
+"""
+
+from enum import Enum
+
+from loki_py.errors import ObjectNotFound
+from loki_py.runtime.logs import logger_of
+from loki_py.storage.abc import ObjectStore
+
+log = logger_of("storage")
+
+
+class Reason(Enum):
+    """Why an object is deleted; the value appears in logs and metrics."""
+
+    REPLACED = "replaced"
+    """Newer objects, which exist and verify, hold its content."""
+    EXPIRED = "expired"
+    """What newer objects do not hold of it is older than the retention period."""
+    SIZE_LIMIT = "size_limit"
+    """It belongs to the oldest days of a tenant or disk that is over its limit."""
+    DELETE_REQUEST = "delete_request"
+    """A user asked to delete what newer objects do not hold of it."""
+    FAILED_WRITE = "failed_write"
+    """The caller wrote it for an operation that is known to have failed."""
+
+
+def remove_object(store: ObjectStore, key: str, reason: Reason) -> int:
+    """Delete an object and log why; return its size, or 0 if it was gone already.
+
+    Raises: Unavailable.
+    """
+    try:
+        size_bytes = store.size(key)
+    except ObjectNotFound:
+        return 0
+    store.delete(key)
+    log.info("object removed", key=key, reason=reason.value, bytes=size_bytes)
+    return size_bytes
