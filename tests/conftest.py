@@ -4,6 +4,7 @@ import gc
 
 import hypothesis
 import pytest
+from fakes.required import summary
 
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
 hypothesis.settings.register_profile(
@@ -42,6 +43,13 @@ def pytest_collection_modifyitems(config, items):
     for item in items:
         if item.get_closest_marker("nightly"):
             item.add_marker(skip)
+
+
+def pytest_terminal_summary(terminalreporter):
+    skipped = terminalreporter.stats.get("skipped", [])
+    if lines := summary(report.longrepr[2] for report in skipped):
+        terminalreporter.section("missing programs", yellow=True)
+        terminalreporter.write_line("\n".join(lines))
 
 
 @pytest.fixture

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from e2e.harness import Api, until
+from fakes.required import require
 
 from bench.ports import free_port
 from bench.server import Server
@@ -96,14 +97,12 @@ def run_python(run):
 @pytest.fixture(scope="session")
 def node_folder(tmp_path_factory):
     """A folder with the programs for Node.js and the packages of the lock file."""
-    for program in ("node", "npm"):
-        if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed")
+    require("node")
     folder = tmp_path_factory.mktemp("node")
     shutil.copytree(HERE / "node", folder, dirs_exist_ok=True)
     done = subprocess.run(
         [
-            "npm",
+            require("npm"),
             "ci",
             "--no-audit",
             "--no-fund",

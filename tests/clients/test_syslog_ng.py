@@ -2,16 +2,15 @@
 
 import contextlib
 import os
-import shutil
 import socket
 import subprocess
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 
-import pytest
 from clients.conftest import MESSAGES
 from e2e.harness import until
+from fakes.required import require
 
 from bench.ports import free_port
 
@@ -67,9 +66,7 @@ def frame_of(number, message, *, at_ns):
 
 
 def test_syslog_ng(server, stored, app, tmp_path):
-    program = shutil.which("syslog-ng") or shutil.which("syslog-ng", path="/usr/sbin")
-    if program is None:
-        pytest.skip("syslog-ng is not installed")
+    program = require("syslog-ng")
     port = free_port()
     settings = {"SYSLOG_PORT": str(port), "STORE_URL": server.url, "APP": app}
     now_ns = time.time_ns()

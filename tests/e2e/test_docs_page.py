@@ -2,9 +2,9 @@
 
 import json
 import os
-import shutil
 import subprocess
 
+from fakes.required import require
 from harness import Server
 
 PAGE_S_MAX = 300
@@ -29,8 +29,7 @@ FLAGS = (
 
 def opened(url, folder):
     """Return the page after its scripts ran, its console, and what it requested."""
-    program = shutil.which("chromium")
-    assert program, "chromium is not installed: apt-get install chromium"
+    program = require("chromium")
     log = folder / "requests.json"
     # As root, Chromium does not start with its sandbox.
     unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from fakes.programs import Program, start_listening
+from fakes.required import require
 
 from bench.ports import free_port
 
@@ -13,6 +14,7 @@ class EtcdServer(Program):
     """One member; its data outlives `kill` and a new `start`."""
 
     def __init__(self, folder: Path, *extra: str, scheme: str = "http") -> None:
+        self._binary = require("etcd")
         self._choose_ports()
         self._folder = folder
         self._extra = extra
@@ -43,12 +45,10 @@ class EtcdServer(Program):
         shutil.rmtree(self._folder / "data", ignore_errors=True)
 
     def _command(self) -> tuple[Sequence[str], int]:
-        binary = shutil.which("etcd")
-        assert binary, "etcd is not installed: apt-get install etcd-server"
         client = f"{self._scheme}://{self.endpoint}"
         peer = f"http://127.0.0.1:{self._peer_port}"
         command = [
-            binary,
+            self._binary,
             "--name=m",
             f"--data-dir={self._folder}/data",
             f"--listen-client-urls={client}",

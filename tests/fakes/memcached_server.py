@@ -1,9 +1,9 @@
 """A real memcached: started, killed, frozen."""
 
-import shutil
 from collections.abc import Sequence
 
 from fakes.programs import Program, start_listening
+from fakes.required import require
 
 from bench.ports import free_port
 
@@ -22,7 +22,6 @@ class MemcachedServer(Program):
         self._process = start_listening(self._command)
 
     def _command(self) -> tuple[Sequence[str], int]:
-        binary = shutil.which("memcached")
-        assert binary, "memcached is not installed: apt-get install memcached"
+        binary = require("memcached")
         command = [binary, "-u", "nobody", "-l", "127.0.0.1", "-p", str(self.port)]
         return command, self.port

@@ -2,13 +2,13 @@
 
 import http.client
 import json
-import shutil
 import time
 import urllib.parse
 from collections.abc import Sequence
 from pathlib import Path
 
 from fakes.programs import Program, start_listening
+from fakes.required import require
 
 from bench.ports import free_port
 
@@ -22,6 +22,7 @@ class WebProgram(Program):
     config: str
 
     def __init__(self, folder: Path) -> None:
+        self._path = require(self.binary)
         self.port = free_port()
         self._folder = folder
         folder.mkdir(exist_ok=True)
@@ -47,10 +48,8 @@ class WebProgram(Program):
             connection.close()
 
     def _command(self) -> tuple[Sequence[str], int]:
-        binary = shutil.which(self.binary)
-        assert binary, f"{self.binary} is not installed: apt-get install {self.binary}"
         return [
-            binary,
+            self._path,
             f"--config.file={self._folder}/config.yml",
             f"--web.listen-address=127.0.0.1:{self.port}",
             *self._options(),

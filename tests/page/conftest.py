@@ -2,12 +2,12 @@
 
 import json
 import os
-import shutil
 import time
 import urllib.request
 from urllib.parse import urlencode
 
 import pytest
+from fakes.required import require
 from page.shop_logs import shop_streams
 from playwright.sync_api import expect, sync_playwright
 
@@ -84,8 +84,7 @@ class Reader:
 # module could run one.
 @pytest.fixture(scope="module")
 def browser():
-    program = shutil.which("chromium")
-    assert program, "chromium is not installed: apt-get install chromium"
+    program = require("chromium")
     # As root, Chromium does not start with its sandbox.
     unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
     with sync_playwright() as playwright:

@@ -9,6 +9,7 @@ import pytest_asyncio
 from aetcd import rpc
 from fakes.etcd_server import EtcdServer
 from fakes.forwarder import Forwarder
+from fakes.required import require
 
 from loki_py.config.ring_schema import EtcdConfig
 from loki_py.kv.abc import KvUnavailable
@@ -339,7 +340,7 @@ def make_certificate(folder):
     certificate, key = folder / "cert.pem", folder / "key.pem"
     subprocess.run(
         [
-            *("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes"),
+            *(require("openssl"), "req", "-x509", "-newkey", "rsa:2048", "-nodes"),
             *("-keyout", key, "-out", certificate, "-days", "2"),
             *("-subj", "/CN=etcd", "-addext", "subjectAltName=IP:127.0.0.1"),
         ],

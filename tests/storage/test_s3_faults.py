@@ -8,6 +8,7 @@ import warnings
 
 import pytest
 from fakes.fault_proxy import FaultProxy
+from fakes.required import require
 from fakes.s3_servers import MotoServer, RcloneServer
 from prometheus_client import CollectorRegistry
 
@@ -240,7 +241,16 @@ def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
 
 def test_certificates_are_checked_unless_told_otherwise(request, tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
-    command = ["openssl", "req", "-x509", "-newkey", "ec", "-nodes", "-days", "1"]
+    command = [
+        require("openssl"),
+        "req",
+        "-x509",
+        "-newkey",
+        "ec",
+        "-nodes",
+        "-days",
+        "1",
+    ]
     command += ["-pkeyopt", "ec_paramgen_curve:prime256v1", "-subj", "/CN=s3"]
     command += ["-addext", "subjectAltName=IP:127.0.0.1"]
     command += ["-keyout", str(key), "-out", str(cert)]

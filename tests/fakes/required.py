@@ -1,0 +1,67 @@
+"""Find a program that a test needs; without it the test is skipped, or fails in CI."""
+
+import os
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+TOOLS = Path(__file__).parents[2] / ".venv" / "tools" / "bin"
+"""Where `scripts/programs` installs what comes from conda-forge."""
+
+DEBIAN = {
+    "cc": "gcc",
+    "chromium": "chromium",
+    "etcd": "etcd-server",
+    "ip": "iproute2",
+    "memcached": "memcached",
+    "node": "nodejs",
+    "npm": "npm",
+    "openssl": "openssl",
+    "prometheus": "prometheus",
+    "prometheus-alertmanager": "prometheus-alertmanager",
+    "syslog-ng": "syslog-ng-core syslog-ng-mod-http",
+}
+CONDA_FORGE = {
+    "helm": "kubernetes-helm",
+    "kube-apiserver": "kubernetes-server",
+    "minio": "minio-server",
+}
+_MISSING = " is not installed"
+
+
+def require(name: str) -> str:
+    """Return the path of a program. Call it in the thread of the test or fixture."""
+    assert name in DEBIAN | CONDA_FORGE, f"add {name} here and to scripts/programs"
+    folders = [str(TOOLS), *os.get_exec_path(), "/usr/sbin"]
+    path = shutil.which(name, path=os.pathsep.join(folders))
+    if path is not None:
+        return path
+    if os.environ.get("CI") == "true":
+        pytest.fail("\n".join([name + _MISSING, *_commands([name])]), pytrace=False)
+    pytest.skip(name + _MISSING)
+
+
+def summary(skip_reasons: Iterable[str]) -> list[str]:
+    """Return lines that say what to install; none if no program was missing."""
+    named = (reason.removeprefix("Skipped: ") for reason in skip_reasons)
+    names = [each.removesuffix(_MISSING) for each in named if each.endswith(_MISSING)]
+    if not names:
+        return []
+    missing = sorted(set(names))
+    return [
+        f"{len(names)} skipped for lack of {', '.join(missing)}",
+        *_commands(missing),
+    ]
+
+
+def _commands(names: list[str]) -> list[str]:
+    commands = []
+    if packages := [DEBIAN[name] for name in names if name in DEBIAN]:
+        commands.append(f"as root: apt-get install {' '.join(packages)}")
+    if packages := [CONDA_FORGE[name] for name in names if name in CONDA_FORGE]:
+        commands.append(
+            f"with micromamba on PATH, scripts/test installs {' '.join(packages)}"
+        )
+    return commands

@@ -1,0 +1,48 @@
+"""Tests whose program is missing are skipped with one summary, and fail in CI."""
+
+import re
+from pathlib import Path
+
+import pytest
+from fakes import required
+
+
+@pytest.fixture
+def nothing_installed(monkeypatch):
+    monkeypatch.setattr(required.shutil, "which", lambda *_, **__: None)
+
+
+@pytest.mark.usefixtures("nothing_installed")
+def test_skipped_tests_end_in_one_summary(monkeypatch):
+    monkeypatch.delenv("CI", raising=False)
+    reasons = ["Skipped: runs with --nightly"]
+    for name in ("etcd", "minio", "etcd"):
+        with pytest.raises(pytest.skip.Exception) as skipped:
+            required.require(name)
+        reasons.append(f"Skipped: {skipped.value}")
+
+    assert required.summary(reasons) == [
+        "3 skipped for lack of etcd, minio",
+        "as root: apt-get install etcd-server",
+        "with micromamba on PATH, scripts/test installs minio-server",
+    ]
+    assert required.summary(reasons[:1]) == []
+
+
+@pytest.mark.usefixtures("nothing_installed")
+def test_missing_program_fails_in_ci(monkeypatch):
+    monkeypatch.setenv("CI", "true")
+
+    with pytest.raises(pytest.fail.Exception, match="apt-get install etcd-server"):
+        required.require("etcd")
+
+
+def test_script_installs_every_program_that_tests_may_require():
+    script = (Path(__file__).parents[1] / "scripts" / "programs").read_text()
+    lists = " ".join(re.findall(r"=\((.*?)\)", script, re.DOTALL))
+
+    assert set(lists.split()) == {
+        f"{program}:{package}"
+        for program, packages in (required.DEBIAN | required.CONDA_FORGE).items()
+        for package in packages.split()
+    }
