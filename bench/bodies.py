@@ -1,0 +1,122 @@
+"""Push bodies of the mixed workload: Loki's JSON and protobuf, and OTLP's protobuf."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+import cramjam
+import msgspec
+import polars as pl
+
+from bench.workload import METADATA, NS_PER_S, Workload
+
+BODY_LINES = 5_000
+RESOURCE_ATTRIBUTES = {
+    "cluster": "k8s.cluster.name",
+    "namespace": "k8s.namespace.name",
+    "pod": "k8s.pod.name",
+    "service_name": "service.name",
+}
+
+Entry = tuple[int, str] | tuple[int, str, Mapping[str, str]]
+Streams = Iterable[tuple[Mapping[str, str], list[Entry]]]
+
+
+@dataclass(frozen=True)
+class Body:
+    """One push body, ready to send, and what is in it."""
+
+    data: bytes
+    content_type: str
+    lines_count: int
+    lines_bytes: int
+    encoding: str = ""
+
+
+def json_of(streams: Streams) -> bytes:
+    values = [
+        {"stream": labels, "values": [(str(e[0]), *e[1:]) for e in entries]}
+        for labels, entries in streams
+    ]
+    return msgspec.json.encode({"streams": values})
+
+
+def protobuf_of(streams: Streams) -> bytes:
+    """Return Loki's PushRequest, as raw snappy."""
+    request = bytearray()
+    for labels, entries in streams:
+        text = "{" + ", ".join(f'{k}="{v}"' for k, v in labels.items()) + "}"
+        stream = bytearray(_field(1, text.encode()))
+        for ns, line, *metadata in entries:
+            seconds, nanos = divmod(ns, NS_PER_S)
+            when = b"\x08" + varint(seconds) + b"\x10" + varint(nanos)
+            entry = _field(1, when) + _field(2, line.encode())
+            for name, value in metadata[0].items() if metadata else ():
+                entry += _field(3, _field(1, name.encode()) + _field(2, value.encode()))
+            stream += _field(2, entry)
+        request += _field(1, stream)
+    return bytes(cramjam.snappy.compress_raw(bytes(request)))
+
+
+def otlp_of(streams: Streams) -> bytes:
+    """Return an ExportLogsServiceRequest with a resource for each stream."""
+
+    def attributes(number: int, pairs: Mapping[str, str]) -> bytes:
+        return b"".join(
+            _field(number, _field(1, k.encode()) + _field(2, _field(1, v.encode())))
+            for k, v in pairs.items()
+        )
+
+    request = bytearray()
+    for labels, entries in streams:
+        records = bytearray()
+        for ns, line, *metadata in entries:
+            record = b"\x09" + ns.to_bytes(8, "little")
+            record += _field(5, _field(1, line.encode()))
+            records += _field(2, record + b"".join(attributes(6, m) for m in metadata))
+        resource = {RESOURCE_ATTRIBUTES[name]: value for name, value in labels.items()}
+        request += _field(1, _field(1, attributes(1, resource)) + _field(2, records))
+    return bytes(request)
+
+
+FORMATS = {
+    "json": (json_of, "application/json"),
+    "protobuf": (protobuf_of, "application/x-protobuf"),
+    "otlp": (otlp_of, "application/x-protobuf"),
+}
+
+
+def bodies_of(
+    workload: Workload, form: str = "json", *, body_lines: int = BODY_LINES
+) -> Iterator[Body]:
+    """Yield the workload's bodies in one of FORMATS, to be pushed in this order."""
+    encode, content_type = FORMATS[form]
+    for frame in workload.frames():
+        entries = frame.select("stream", "timestamp_ns", "line", *METADATA)
+        for part in entries.iter_slices(body_lines):
+            data = encode(_streams_of(part, workload))
+            yield Body(
+                data, content_type, len(part), part["line"].str.len_bytes().sum()
+            )
+
+
+def _streams_of(rows: pl.DataFrame, workload: Workload) -> Streams:
+    streams: dict[int, list[Entry]] = {}
+    for stream, ns, line, *values in rows.iter_rows():
+        entry = (ns, line)
+        if values[0] is not None:
+            entry += ({k: v for k, v in zip(METADATA, values, strict=True) if v},)
+        streams.setdefault(stream, []).append(entry)
+    return [(workload.streams[number], each) for number, each in streams.items()]
+
+
+def varint(value: int) -> bytes:
+    out = bytearray()
+    while value > 0x7F:
+        out.append(value & 0x7F | 0x80)
+        value >>= 7
+    out.append(value)
+    return bytes(out)
+
+
+def _field(number: int, payload: bytes | bytearray) -> bytes:
+    return bytes((number << 3 | 2,)) + varint(len(payload)) + payload

@@ -1,0 +1,358 @@
+"""The queries of the mixed workload: what Explore, Logs Drilldown and dashboards send.
+
+    queries.py --seed 7        print them
+
+Each has its LogQL, its twin in LogsQL for VictoriaLogs, and its meaning in terms of the
+workload's events, from which `reference.py` computes the right result.
+"""
+
+import argparse
+import dataclasses
+import string
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+import polars as pl
+
+from bench.reference import TIMESTAMP, Lines, Names, Result, Samples
+from bench.workload import HOUR_NS, NS_PER_S, Workload
+
+API = "/loki/api/v1/"
+STEP_S = 300
+ANY = pl.lit(True)
+LINE, STATUS, DURATION = pl.col("line"), pl.col("status"), pl.col("duration")
+IS_REQUEST = STATUS.is_not_null()
+IS_ORDINARY = pl.col("stray").is_null()
+ANY_FORMAT = "| json | logfmt | drop __error__, __error_details__"
+
+
+@dataclass(frozen=True)
+class Query:
+    """One request, and what its result must be.
+
+    Attributes:
+        kind: "limit" stops at its limit; "scan" depends on all selected entries;
+            "index" needs only label sets.
+        selected: the entries that the stream selector and the time range select.
+        where: those of them that pass the pipeline.
+    """
+
+    name: str
+    kind: str
+    logql: str
+    logsql: str
+    reference: Lines | Samples | Names
+    selected: pl.Expr
+    where: pl.Expr
+    start_ns: int
+    end_ns: int
+    route: str = "query_range"
+
+    @property
+    def path(self) -> str:
+        return API + self.route
+
+    @property
+    def params(self) -> dict[str, str]:
+        params = {"start": str(self.start_ns), "end": str(self.end_ns)}
+        params["match[]" if self.route == "series" else "query"] = self.logql
+        match self.reference:
+            case Lines(limit=limit):
+                params |= {"limit": str(limit), "direction": "backward"}
+            case Samples() if self.route == "query":
+                params = {"query": self.logql, "time": str(self.end_ns)}
+            case Samples(step_s=step_s):
+                first_ns = self.start_ns + step_s * NS_PER_S
+                params |= {"start": str(first_ns), "step": str(step_s)}
+        return params
+
+
+@dataclass(frozen=True)
+class Expected:
+    """The right result of a query, and the bytes of the lines that it selects."""
+
+    result: Result
+    selected_bytes: int
+
+
+class _Scope:
+    """Makes queries about some streams and a time range.
+
+    In a query, `$S` is the selector, and `$status` and so on are the names that the
+    fields of the shape have in each language.
+    """
+
+    def __init__(
+        self, workload: Workload, shape: str = "", service: int | None = None
+    ) -> None:
+        self.start_ns, self.end_ns = workload.start_ns, workload.end_ns
+        self._schema = workload.schemas[shape or "flat"]
+        if not shape:
+            self._selector, self._streams = '{cluster=~".+"}', ANY
+            return
+        name, value = "namespace", workload.namespaces[shape]
+        if service is not None:
+            name, value = "service_name", workload.services_of(shape)[service].name
+        self._selector, self._streams = f'{{{name}="{value}"}}', pl.col(name) == value
+
+    def by(self, *fields: str) -> dict[str, str]:
+        return {self._schema.label(field): field for field in fields}
+
+    def query(
+        self,
+        name: str,
+        logql: str,
+        logsql: str,
+        reference: Lines | Samples | Names,
+        where: pl.Expr = ANY,
+        *,
+        kind: str = "scan",
+        route: str = "query_range",
+    ) -> Query:
+        schema = self._schema
+        labels = {field: schema.label(field) for field in schema.paths}
+        paths = {field: schema.dotted(field) for field in schema.paths}
+        labels |= {f"{field}_path": path for field, path in paths.items()}
+        in_range = TIMESTAMP.is_between(self.start_ns, self.end_ns, "left")
+        return Query(
+            name,
+            kind,
+            string.Template(logql).substitute(labels, S=self._selector),
+            string.Template(logsql).substitute(paths, S=self._selector),
+            reference,
+            self._streams & in_range,
+            where,
+            self.start_ns,
+            self.end_ns,
+            route,
+        )
+
+
+def queries_of(workload: Workload) -> list[Query]:
+    """Return all queries; the workload must begin at a midnight and last a day."""
+    kinds = (
+        _limited, _searches, _counts, _json_fields, _other_fields, _unwrapped, _index
+    )  # fmt: skip
+    return [query for kind in kinds for query in kind(workload)]
+
+
+def expected_of(
+    queries: Sequence[Query], frames: Iterable[pl.DataFrame]
+) -> dict[str, Expected]:
+    """Return the right result of each query, by name."""
+    parts = {query.name: [] for query in queries}
+    sizes = dict.fromkeys(parts, 0)
+    for frame in frames:
+        sized = frame.with_columns(line_bytes=LINE.str.len_bytes().cast(pl.Int64))
+        for query in queries:
+            rows = sized.filter(query.selected)
+            sizes[query.name] += rows["line_bytes"].sum()
+            parts[query.name].append(query.reference.reduced(rows.filter(query.where)))
+    return {
+        q.name: Expected(q.reference.expected(pl.concat(parts[q.name])), sizes[q.name])
+        for q in queries
+    }
+
+
+def _limited(workload: Workload) -> Iterator[Query]:
+    every, nested = _Scope(workload), _Scope(workload, "nested")
+    service, logfmt = _Scope(workload, "nested", 0), _Scope(workload, "logfmt")
+    summary = pl.format("{} {}", "method", "route")
+    queries = (
+        every.query("newest_of_all", "$S", "$S", Lines()),
+        service.query("newest_parsed", f"$S {ANY_FORMAT}", "$S", Lines()),
+        _Scope(workload, "plain").query(
+            "newest_with_word", '$S |= "timeout"', '$S ~"timeout"', Lines(100),
+            LINE.str.contains("timeout"),
+        ),
+        nested.query(
+            "newest_failed", '$S | json | __error__="" | $status >= 500',
+            "$S $status:>=500", Lines(100), STATUS >= 500,
+        ),
+        logfmt.query(
+            "newest_formatted",
+            '$S | logfmt | $method="POST" | line_format "{{.$method}} {{.$route}}"',
+            '$S | unpack_logfmt | filter $method:=POST | format "<$method> <$route>"',
+            Lines(100, summary), pl.col("method") == "POST",
+        ),
+    )  # fmt: skip
+    return (dataclasses.replace(query, kind="limit") for query in queries)
+
+
+def _searches(workload: Workload) -> Iterator[Query]:
+    every, frame = _Scope(workload), next(workload.frames())
+
+    def an_id(shape: str, column: str) -> str:
+        rows = frame.filter(IS_REQUEST, namespace=workload.namespaces[shape])
+        return rows[column][len(rows) // 2]
+
+    def in_any_field(field: str, condition: str) -> str:
+        names = [workload.schemas[shape].dotted(field) for shape in ("nested", "flat")]
+        return " or ".join(f"{name}:{condition}" for name in ("_msg", *names))
+
+    in_line, nested_id = an_id("logfmt", "request_id"), an_id("nested", "request_id")
+    trace_id, word = an_id("otel", "trace_id"), '"(?i)deadlock"'
+    yield every.query(
+        "id_in_lines", f'$S |= "{in_line}"',
+        f"$S ({in_any_field('request_id', in_line)})", Lines(),
+        LINE.str.contains(in_line),
+    )  # fmt: skip
+    yield every.query(
+        "id_in_metadata", f'$S | trace_id="{trace_id}"', f"$S trace_id:={trace_id}",
+        Lines(), pl.col("trace_id") == trace_id,
+    )  # fmt: skip
+    yield every.query(
+        "word_in_any_case", f"$S |~ {word}",
+        f"$S ({in_any_field('message', '~' + word)})", Lines(5_000),
+        LINE.str.contains("(?i)deadlock"),
+    )  # fmt: skip
+    yield _Scope(workload, "nested").query(
+        "id_in_nested_field", f'$S | json | $request_id="{nested_id}"',
+        f"$S $request_id:={nested_id}", Lines(), pl.col("request_id") == nested_id,
+    )  # fmt: skip
+
+
+def _counts(workload: Workload) -> Iterator[Query]:
+    every, hour = _Scope(workload), _Scope(workload)
+    hour.start_ns += 13 * HOUR_NS
+    hour.end_ns = hour.start_ns + HOUR_NS
+    yield every.query(
+        "volume_histogram",
+        "sum by (level, detected_level) (count_over_time($S | drop __error__ [5m]))",
+        "$S | stats by (_time:5m, $level) count() value",
+        Samples(STEP_S, summed_over=("level", "detected_level")),
+    )
+    yield every.query(
+        "bytes_by_namespace", "sum by (namespace) (bytes_over_time($S [5m]))", "",
+        Samples(STEP_S, {"namespace": "namespace"}, pl.col("line_bytes").sum()),
+    )  # fmt: skip
+    yield _Scope(workload, "otel").query(
+        "count_by_metadata",
+        'sum by (http_route) (count_over_time($S | severity_text="ERROR" [5m]))',
+        "$S severity_text:=ERROR | stats by (_time:5m, http_route) count() value",
+        Samples(STEP_S, {"http_route": "route"}), pl.col("level") == "error",
+    )  # fmt: skip
+    words = "(?i)error|exception"
+    logql = f'sum by (service_name) (count_over_time($S |~ "{words}" [5m]))'
+    errors = Samples(STEP_S, {"service_name": "service_name"}), LINE.str.contains(words)
+    yield every.query("errors_by_service", logql, "", *errors)
+    yield hour.query("errors_of_one_hour", logql, "", *errors)
+    yield _Scope(workload, "nested", 5).query(
+        "errors_of_one_service", logql, "", *errors
+    )
+
+
+def _json_fields(workload: Workload) -> Iterator[Query]:
+    nested, service = _Scope(workload, "nested"), _Scope(workload, "nested", 0)
+    flat = _Scope(workload, "flat")
+    yield nested.query(
+        "count_by_nested_field",
+        'sum by ($status) (count_over_time($S | json | __error__="" [5m]))',
+        "$S $level:* | stats by (_time:5m, $status) count() value",
+        Samples(STEP_S, nested.by("status")), IS_ORDINARY,
+    )  # fmt: skip
+    yield nested.query(
+        "quantile_of_nested_field",
+        "quantile_over_time(0.99, $S | json | unwrap $duration"
+        ' | __error__="" [5m]) by ($route)',
+        "$S $duration:* | stats by (_time:5m, $route) quantile(0.99, $duration) p99",
+        Samples(STEP_S, nested.by("route"), DURATION.quantile(0.99, "linear")),
+        IS_REQUEST,
+    )
+    yield nested.query(
+        "rate_by_json_path",
+        'sum by (target) (rate($S | json target="$route_path", result="$status_path"'
+        ' | result=~"5.." [5m]))',
+        "$S $status:>=500 | stats by (_time:5m, $route) rate() per_second",
+        Samples(STEP_S, {"target": "route"}, pl.len() / STEP_S), STATUS >= 500,
+    )  # fmt: skip
+    yield service.query(
+        "drilldown_by_field",
+        f'sum by ($method) (count_over_time($S {ANY_FORMAT} | $method!="" [5m]))',
+        "$S $method:* | stats by (_time:5m, $method) count() value",
+        Samples(STEP_S, service.by("method")), IS_REQUEST,
+    )  # fmt: skip
+    yield flat.query(
+        "sum_of_flat_field",
+        'sum by ($route) (sum_over_time($S | json | unwrap $size | __error__="" [5m]))',
+        "$S $size:* | stats by (_time:5m, $route) sum($size) value",
+        Samples(STEP_S, flat.by("route"), pl.col("size").sum()), IS_REQUEST,
+    )  # fmt: skip
+
+
+def _other_fields(workload: Workload) -> Iterator[Query]:
+    logfmt, access = _Scope(workload, "logfmt"), _Scope(workload, "access")
+    day_s = (workload.end_ns - workload.start_ns) // NS_PER_S
+    yield logfmt.query(
+        "count_by_logfmt_field",
+        'sum by ($status) (count_over_time($S | logfmt | $status!="" [5m]))',
+        "$S | unpack_logfmt fields ($status) | filter $status:*"
+        " | stats by (_time:5m, $status) count() value",
+        Samples(STEP_S, logfmt.by("status")), IS_REQUEST,
+    )  # fmt: skip
+    yield access.query(
+        "count_by_pattern",
+        'sum by (verb, code) (count_over_time($S |= "HTTP/"'
+        ' | pattern `<_> "<verb> <_> <_>" <code> <_>` [5m]))',
+        """$S "HTTP/" | extract '] "<verb> <_>" <code> '"""
+        " | stats by (_time:5m, verb, code) count() value",
+        Samples(STEP_S, {"verb": "method", "code": "status"}), IS_REQUEST,
+    )  # fmt: skip
+    target = r"[A-Z]+ (?P<target>/\S+) for"
+    yield _Scope(workload, "plain").query(
+        "table_by_regexp",
+        f"topk(25, sum by (target) (count_over_time($S | regexp `{target}`"
+        f' | target!="" [{day_s}s])))',
+        f"$S | extract_regexp `{target}` | filter target:*"
+        " | stats by (target) count() value",
+        Samples(day_s, {"target": "route"}), IS_REQUEST, route="query",
+    )  # fmt: skip
+
+
+def _unwrapped(workload: Workload) -> Iterator[Query]:
+    """Without a grouping in the range aggregation, each request is a series."""
+    logfmt = _Scope(workload, "logfmt")
+    inner = '$S | logfmt | $duration!="" | unwrap $duration [5m]'
+    fields = "$S | unpack_logfmt fields ($duration, $level) | filter $duration:*"
+    yield logfmt.query(
+        "sum_of_inner_series", f"sum(avg_over_time({inner}))",
+        fields + " | stats by (_time:5m) sum($duration) value",
+        Samples(STEP_S, value=DURATION.sum()), IS_REQUEST,
+    )  # fmt: skip
+    yield logfmt.query(
+        "max_of_inner_series", f"max by ($level) (max_over_time({inner}))",
+        fields + " | stats by (_time:5m, $level) max($duration) value",
+        Samples(STEP_S, logfmt.by("level"), DURATION.max()), IS_REQUEST,
+    )  # fmt: skip
+    yield logfmt.query(
+        "mean_of_inner_quantiles",
+        f"avg by ($level) (quantile_over_time(0.9, {inner}))",
+        fields + " | stats by (_time:5m, $level) avg($duration) value",
+        Samples(STEP_S, logfmt.by("level"), DURATION.mean()), IS_REQUEST,
+    )  # fmt: skip
+
+
+def _index(workload: Workload) -> Iterator[Query]:
+    every, services = _Scope(workload), Names("service_name")
+    for name, route, names in (
+        ("label_values", "label/service_name/values", services),
+        ("series", "series", Names("pod")),
+    ):
+        yield every.query(name, "$S", "", names, kind="index", route=route)
+    volume = every.query("volume", "$S", "", services, kind="index")
+    yield dataclasses.replace(
+        volume, logql='{service_name=~".+"}', route="index/volume"
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--megabytes", type=float, default=1)
+    parser.add_argument("--seed", type=int, default=1)
+    args = parser.parse_args()
+    for query in queries_of(Workload(seed=args.seed, megabytes=args.megabytes)):
+        print(f"{query.name:26}{query.kind:7}{query.logql}")
+
+
+if __name__ == "__main__":
+    main()

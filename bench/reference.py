@@ -1,0 +1,112 @@
+"""The right result of a query, computed from the events of the mixed workload.
+
+A result is a flat mapping, whatever the route: (timestamp, line) to its count,
+(labels, timestamp) to a value, or a name to 1.
+"""
+
+import collections
+import json
+import math
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field
+
+import polars as pl
+
+from bench.workload import NS_PER_S
+
+Result = Mapping[Hashable, float]
+TIMESTAMP = pl.col("timestamp_ns")
+
+
+@dataclass(frozen=True)
+class Lines:
+    """The newest `limit` lines, printed as `line`."""
+
+    limit: int = 1_000
+    line: pl.Expr = field(default_factory=lambda: pl.col("line"))
+
+    def reduced(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return rows.tail(self.limit).select(TIMESTAMP, self.line)
+
+    def expected(self, rows: pl.DataFrame) -> Result:
+        return collections.Counter(rows.tail(self.limit).iter_rows())
+
+    def parsed(self, body: bytes) -> Result:
+        streams = json.loads(body)["data"]["result"]
+        return collections.Counter(
+            (int(entry[0]), entry[1]) for each in streams for entry in each["values"]
+        )
+
+
+@dataclass(frozen=True)
+class Samples:
+    """An aggregate for each group and step; the range is as long as the step.
+
+    Attributes:
+        by: label of the result to column of the events.
+        value: aggregates the rows of a group; by default it counts them.
+        summed_over: labels that the events do not determine; their series are added.
+    """
+
+    step_s: int
+    by: Mapping[str, str] = field(default_factory=dict)
+    value: pl.Expr = field(default_factory=pl.len)
+    summed_over: tuple[str, ...] = ()
+
+    def reduced(self, rows: pl.DataFrame) -> pl.DataFrame:
+        end_s = -(-TIMESTAMP // (self.step_s * NS_PER_S)) * self.step_s
+        columns = {*self.by.values(), *self.value.meta.root_names()}
+        return rows.select(*sorted(columns), end_s=end_s)
+
+    def expected(self, rows: pl.DataFrame) -> Result:
+        groups = rows.group_by("end_s", *self.by.values()).agg(value=self.value)
+        result = {}
+        for end_s, *values, value in groups.iter_rows():
+            pairs = zip(self.by, values, strict=True)
+            labels = sorted((name, str(v)) for name, v in pairs if v is not None)
+            result[tuple(labels), end_s] = value
+        return result
+
+    def parsed(self, body: bytes) -> Result:
+        result = collections.Counter()
+        for series in json.loads(body)["data"]["result"]:
+            pairs = series["metric"].items()
+            labels = sorted(p for p in pairs if p[1] and p[0] not in self.summed_over)
+            for end_s, value in series.get("values") or [series["value"]]:
+                result[tuple(labels), round(end_s)] += float(value)
+        return result
+
+
+@dataclass(frozen=True)
+class Names:
+    """The values of one label, as label values, series or volumes list them."""
+
+    label: str
+
+    def reduced(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return rows.select(self.label).unique()
+
+    def expected(self, rows: pl.DataFrame) -> Result:
+        return dict.fromkeys(rows[self.label], 1)
+
+    def parsed(self, body: bytes) -> Result:
+        data = json.loads(body)["data"]
+        if isinstance(data, dict):
+            data = [series["metric"] for series in data["result"]]
+        return {each if isinstance(each, str) else each[self.label]: 1 for each in data}
+
+
+def difference(found: Result, expected: Result) -> str:
+    """Describe how two results differ; "" if they agree."""
+    wrong = [
+        key
+        for key in found.keys() | expected.keys()
+        if not math.isclose(found.get(key, math.nan), expected.get(key, math.nan))
+    ]
+    if not wrong:
+        return ""
+    key = min(wrong)
+    return (
+        f"{len(wrong)} values differ, {len(expected)} expected; "
+        f"{key!r:.200} is {found.get(key)}, not {expected.get(key)}"
+    )
