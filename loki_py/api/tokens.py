@@ -20,6 +20,7 @@ from loki_py.config.units import NS_PER_S
 from loki_py.encoding.text import text_of
 from loki_py.errors import AccessDenied, ConfigInvalid
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.lru import Lru
 
 ALGORITHMS = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
@@ -96,7 +97,9 @@ class JwtVerifier:
     clock: Clock
     _text: str = ""
     _keys: Sequence[_Key] = ()
-    _known: dict[bytes, tuple[Principal, int]] = field(default_factory=dict)
+    _verified: Lru[tuple[Principal, int]] = field(
+        default_factory=lambda: Lru(KNOWN_MAX)
+    )
 
     def load(self) -> None:
         """Read the key file; if it has changed, every token is checked again.
@@ -112,7 +115,7 @@ class JwtVerifier:
         except (OSError, ValueError) as error:
             raise ConfigInvalid(f"{path}: {error}") from None
         self._text, self._keys = text, keys
-        self._known.clear()
+        self._verified.clear()
 
     def verify(self, token: str) -> Principal:
         """Return whom the provider issued the token to.
@@ -120,15 +123,12 @@ class JwtVerifier:
         Raises: AccessDenied.
         """
         digest = sha256(token.encode()).digest()
-        known = self._known.get(digest)
+        known = self._verified.get(digest)
         if known is not None and self.clock.now_ns() < known[1]:
             return known[0]
-        self._known.pop(digest, None)
         claims = self._claims_of(token)
         principal = self._principal_of(claims)
-        if len(self._known) >= KNOWN_MAX:
-            self._known.pop(next(iter(self._known)))
-        self._known[digest] = principal, int(claims["exp"]) * NS_PER_S
+        self._verified.put(digest, (principal, int(claims["exp"]) * NS_PER_S))
         return principal
 
     def _claims_of(self, token: str) -> Mapping[str, Any]:

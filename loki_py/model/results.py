@@ -78,6 +78,21 @@ class Matrix:
     values: Floats
     present: Mask
 
+    @classmethod
+    def of_grid(
+        cls,
+        labels: Sequence[Labels],
+        timestamp_ns: Indices,
+        values: Floats,
+        present: Mask,
+    ) -> "Matrix":
+        """Return the matrix of float64[s, p] values that count where present."""
+        return cls(labels, timestamp_ns, values, present)
+
+    @property
+    def points_count(self) -> int:
+        return int(self.present.sum())
+
 
 @dataclass(frozen=True, slots=True)
 class Vector:

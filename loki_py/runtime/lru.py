@@ -1,56 +1,86 @@
-"""A cache of bounded size that drops the least recently used values first."""
+"""A cache of bounded size that evicts the least recently used values first."""
 
 import math
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
 IDLE_S_MAX = 180
-"""For what a dashboard of the last minutes leaves behind, and is cheap to get again."""
+"""For values that a refreshing dashboard reuses, and that are cheap to load again."""
 
 
 class Lru(Generic[T]):
     """Values by key, each with a size in the unit of `size_max`. Thread-safe.
 
     Args:
-        idle_s_max: a value that was not used for so long goes when another one comes.
+        idle_s_max: each `put` also evicts the values that were unused for this long.
+        on_evict: called, under the lock, with each value that the cache evicts or is
+            too small for; not with those that the caller replaces or drops.
+
+    Attributes:
+        size: the sum of the sizes of all values.
     """
 
-    def __init__(self, size_max: int, *, idle_s_max: float = math.inf) -> None:
-        self._idle_s_max = idle_s_max
+    def __init__(
+        self,
+        size_max: int,
+        *,
+        idle_s_max: float = math.inf,
+        on_evict: Callable[[T], object] = lambda _: None,
+    ) -> None:
         self.size = 0
         self._size_max = size_max
+        self._idle_s_max = idle_s_max
+        self._on_evict = on_evict
         self._lock = threading.RLock()
-        self._kept: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
+        self._entries: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
 
     def get(self, key: Hashable) -> T | None:
+        """Return the key's value and mark it as used; None if it is not cached."""
         with self._lock:
-            found = self._kept.get(key)
+            found = self._entries.get(key)
             if found is None:
                 return None
-            self._kept[key] = found[0], found[1], time.monotonic()
-            self._kept.move_to_end(key)
+            self._entries[key] = found[0], found[1], time.monotonic()
+            self._entries.move_to_end(key)
             return found[0]
 
     def put(self, key: Hashable, value: T, size: int = 1) -> None:
-        """Replace the key's value; one larger than the whole cache is not kept."""
+        """Replace the key's value; one larger than the whole cache is not stored."""
         with self._lock:
             self.drop(key)
             if size <= self._size_max:
-                self._kept[key] = value, size, time.monotonic()
+                self._entries[key] = value, size, time.monotonic()
                 self.size += size
+            else:
+                self._on_evict(value)
             since_s = time.monotonic() - self._idle_s_max
-            while self._kept:
-                oldest, (_, _, used_s) = next(iter(self._kept.items()))
+            while self._entries:
+                oldest, (evicted, _, used_s) = next(iter(self._entries.items()))
                 if self.size <= self._size_max and used_s >= since_s:
                     break
                 self.drop(oldest)
+                self._on_evict(evicted)
 
-    def drop(self, key: Hashable) -> None:
+    def drop(self, key: Hashable) -> T | None:
+        """Remove the key's value and return it; None if it is not cached."""
         with self._lock:
-            if key in self._kept:
-                self.size -= self._kept.pop(key)[1]
+            found = self._entries.pop(key, None)
+            if found is None:
+                return None
+            self.size -= found[1]
+            return found[0]
+
+    def values(self) -> list[T]:
+        """Return all values, least recently used first, without marking them."""
+        with self._lock:
+            return [value for value, _, _ in self._entries.values()]
+
+    def clear(self) -> None:
+        with self._lock:
+            self._entries.clear()
+            self.size = 0

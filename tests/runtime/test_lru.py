@@ -36,3 +36,16 @@ def test_idle_value_goes_when_another_comes(monkeypatch):
     cache.put("new", 3)
 
     assert [cache.get(key) for key in ("idle", "used", "new")] == [None, 2, 3]
+
+
+def test_evicted_values_are_reported_and_dropped_ones_are_returned():
+    evicted = []
+    cache = Lru(2, on_evict=evicted.append)
+    for key in "abc":
+        cache.put(key, key.upper())
+    cache.put("large", "LARGE", 3)
+    cache.get("b")
+
+    assert cache.values() == ["C", "B"]
+    assert cache.drop("c") == "C"
+    assert evicted == ["A", "LARGE"]
