@@ -5,7 +5,7 @@
 The archive `tests/stored/NAME.tar.gz` has every kind of file that a single process
 keeps: packs, index files, flush records, patterns, block files that were not flushed,
 and a write-ahead log that a kill left behind; `answers.json` in it has what the program
-said about them. A commit that changes a format adds an archive.
+said about them. `stored_formats.py` writes archives that also have the later formats.
 """
 
 import json

@@ -1,0 +1,236 @@
+"""Write a data directory that has every format, and record the program's responses.
+
+    cd tests/e2e
+    PYTHONPATH=..:../.. ../../.venv/bin/python stored_formats.py NAME PROGRAM
+
+PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this one has
+packs large enough for Bloom filters, rollups and promoted columns, both flushed and
+merged; replaced objects; delete requests in every state; rules, alerts and samples.
+"""
+
+import hashlib
+import json
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from fakes.moved_clock import MovedClock
+from harness import Api, Server, until
+from stored import ARCHIVES, NS_PER_S
+
+from bench.ports import free_port
+
+HOUR_NS = 3600 * NS_PER_S
+DAY_NS = 24 * HOUR_NS
+START_NS = 1_741_392_000 * NS_PER_S  # 2025-03-08, midnight UTC
+END_NS = START_NS + 2 * DAY_NS
+WRITTEN_NS = START_NS + DAY_NS + 12 * HOUR_NS
+"""The clock when the last part was pushed."""
+
+TENANTS = ("shop", "sized")
+LEVELS = ("info", "info", "warn", "info", "error")
+RULES = """
+name: errors
+interval: 1s
+rules:
+  - alert: ManyErrors
+    expr: sum by (app) (count_over_time({app="web"} |= "level=error" [30d])) > 10
+    labels: {severity: page}
+  - record: app:lines
+    expr: sum by (app) (count_over_time({app="jobs"} [30d]))
+"""
+
+
+def settings_of(directory, receiver_port):
+    receivers = {"main": {"url": f"http://127.0.0.1:{receiver_port}/write"}}
+    return {
+        "auth_enabled": "true",
+        "pattern_ingester.enabled": "true",
+        "compactor.compaction_interval": "0s",
+        "compactor.delete_request_cancel_period": "1h",
+        "runtime_config.file": str(directory / "overrides.yaml"),
+        "ruler.remote_write.enabled": "true",
+        "ruler.remote_write.clients": json.dumps(receivers),
+    }
+
+
+def line_of(app, i):
+    level, status = LEVELS[i % 5], (200, 200, 500)[i % 3]
+    rare = f" order=7f3a9c1e5b2d4086a1c3e5f7{i:08}" if i % 499 == 3 else ""
+    # Fields are promoted only if they take a small share of the pack, so lines must
+    # not compress too well.
+    session = hashlib.sha384(str(i % 400).encode()).hexdigest()
+    if app == "web":
+        return (
+            f"level={level} status={status} path=/cart/{i % 70} session={session} "
+            f'msg="request served{" from the cache of the edge" * 8}"{rare}'
+        )
+    if app == "api":
+        call = {"msg": f"called{' the payment provider again' * 8}{rare}"}
+        return json.dumps(
+            {"level": level, "status": status, "session": session, "call": call}
+        )
+    return f"job {i % 90} übergeben ☃ “{'x' * (i % 50)}”{rare}"
+
+
+def push(server, tenant, start_ns, lines):
+    """Push `lines` lines of each of three streams, ten a second."""
+    streams = [
+        {
+            "stream": {"app": app, "hour": str((start_ns - START_NS) // HOUR_NS)},
+            "values": [
+                [str(start_ns + i * NS_PER_S // 10), line_of(app, i)]
+                + ([{"pod": f"pod-{i % 3}"}] if app == "jobs" else [])
+                for i in range(lines)
+            ],
+        }
+        for app in ("web", "api", "jobs")
+    ]
+    body = json.dumps({"streams": streams}).encode()
+    send(server, tenant, "POST", "/loki/api/v1/push", body)
+
+
+def send(server, tenant, method, path, body=None, **params):
+    headers = {"Content-Type": "application/json"}
+    with Api(server.port, tenant) as api:
+        answer = api.request(method, path, body=body, headers=headers, params=params)
+    assert 200 <= answer.status < 300, answer
+    return answer
+
+
+def compact(server):
+    return send(server, "shop", "POST", "/compactor/run", closed="true")
+
+
+def delete(server, query, start_ns, end_ns):
+    span = {"start": start_ns // NS_PER_S, "end": end_ns // NS_PER_S}
+    send(server, "shop", "POST", "/loki/api/v1/delete", query=query, **span)
+
+
+def delete_requests(server, tenant):
+    return json.loads(send(server, tenant, "GET", "/loki/api/v1/delete").body)
+
+
+def requests():
+    """Return (path, parameters) of what is requested of every tenant."""
+    span = {"start": START_NS, "end": END_NS}
+    logs = [
+        '{app=~".+"}',
+        '{app=~".+"} |= "7f3a9c1e5b2d4086a1c3e5f700001500"',
+        '{app="web"} | logfmt | level="error" | status="500" | drop session, path',
+        '{app="api"} | json | level!="info" | call_msg=~".*order.*"',
+        '{app="jobs"} |= "☃" | pod="pod-1"',
+    ]
+    metrics = [
+        'sum by (app, detected_level) (count_over_time({app=~".+"} [1h]))',
+        'sum by (app) (bytes_over_time({app=~".+"} [1h]))',
+        'sum by (hour) (count_over_time({app="web"} |= "level=error" [1h]))',
+        'sum by (level) (count_over_time({app="web"} | logfmt [1h]))',
+        'sum by (status) (count_over_time({app="api"} | json | level="warn" [1h]))',
+    ]
+    ranged = "/loki/api/v1/query_range"
+    return [
+        *((ranged, {**span, "limit": 100_000, "query": query}) for query in logs),
+        *((ranged, {**span, "step": 3600, "query": query}) for query in metrics),
+        ("/loki/api/v1/label/hour/values", span),
+        ("/loki/api/v1/series", {**span, "match[]": '{app=~".+"}'}),
+        ("/loki/api/v1/patterns", {**span, "query": '{app="web", hour="33"}'}),
+    ]
+
+
+def responses_of(server):
+    """Return all responses without statistics; lines as their number and digest."""
+    found = {}
+    for tenant in TENANTS:
+        for path, params in requests():
+            data = send(server, tenant, "GET", path, **params).data()
+            rows = data["result"] if isinstance(data, dict) else data
+            if "limit" in params:
+                rows = [
+                    [row["stream"], len(row["values"]), digest_of(row["values"])]
+                    for row in rows
+                ]
+            rows.sort(key=lambda row: json.dumps(row, sort_keys=True))
+            found[f"{tenant} {path} {params.get('query', '')}"] = rows
+    return found
+
+
+def digest_of(values):
+    return hashlib.sha256(json.dumps(values).encode()).hexdigest()[:16]
+
+
+def rules_of(server):
+    return send(server, "shop", "GET", "/loki/api/v1/rules").text
+
+
+def alerts_of(server):
+    """Return the labels, state and start of each alert."""
+    alerts = send(server, "shop", "GET", "/prometheus/api/v1/alerts").data()["alerts"]
+    return [[each["labels"], each["state"], each["activeAt"]] for each in alerts]
+
+
+def write_flushed(server, clock):
+    """Leave a merged day, a day of flushed packs, and the delete requests."""
+    for hour in (9, 10):
+        clock.set(START_NS + (hour + 1) * HOUR_NS)
+        push(server, "shop", START_NS + hour * HOUR_NS, 3000)
+        push(server, "sized", START_NS + hour * HOUR_NS, 300)
+        send(server, "shop", "POST", "/flush")
+    minute_ns = START_NS + 9 * HOUR_NS + 60 * NS_PER_S
+    delete(server, '{app="jobs"}', minute_ns, minute_ns + 60 * NS_PER_S)
+    clock.set(WRITTEN_NS - HOUR_NS // 2)
+    server.restart()
+    push(server, "sized", START_NS + 33 * HOUR_NS, 300)
+    send(server, "shop", "POST", "/flush")
+    for _ in range(2):  # the first run finds that `sized` is beyond its limit
+        compact(server)
+    push(server, "shop", START_NS + 33 * HOUR_NS, 4000)
+    send(server, "shop", "POST", "/flush")
+    delete(server, '{app="api"}', START_NS, WRITTEN_NS - HOUR_NS)
+    cancelled = delete_requests(server, "shop")[-1]["request_id"]
+    send(server, "shop", "DELETE", "/loki/api/v1/delete", request_id=cancelled)
+    delete(server, '{app="web"} |= "path=/cart/3"', START_NS, WRITTEN_NS - HOUR_NS)
+
+
+def write_unflushed(server, clock):
+    """Leave a hot tier, a block file that is not flushed, a WAL, and the ruler's."""
+    server.settings["ingester.hot_tier_size"] = "2GB"
+    server.restart()
+    push(server, "shop", START_NS + 34 * HOUR_NS, 100)
+    send(server, "shop", "POST", "/flush")
+    push(server, "shop", START_NS + 35 * HOUR_NS, 200)
+    server.restart()
+    clock.set(WRITTEN_NS)
+    push(server, "shop", START_NS + 35 * HOUR_NS + HOUR_NS // 2, 200)
+    send(server, "shop", "POST", "/loki/api/v1/rules/web", RULES.encode())
+    until(lambda: list(server.data.glob("chunks/shop/alerts/*/*/*.json")))
+    until(lambda: list(server.data.glob("ruler-wal/shop/main/*.samples")))
+
+
+def write(name, program, directory):
+    clock = MovedClock(directory, START_NS)
+    overrides = directory / "overrides.yaml"
+    overrides.write_text("overrides: {sized: {retention_bytes: 40KB}}\n")
+    settings = settings_of(directory, free_port()) | {"ingester.hot_tier_size": "0B"}
+    with Server(settings, directory=directory, program=program) as server:
+        server.prefix = clock.prefix
+        server.start()
+        write_flushed(server, clock)
+        write_unflushed(server, clock)
+        recorded = {
+            "responses": responses_of(server),
+            "deletes": {tenant: delete_requests(server, tenant) for tenant in TENANTS},
+            "rules": rules_of(server),
+            "alerts": alerts_of(server),
+        }
+        server.kill()
+    (directory / "recorded.json").write_text(json.dumps(recorded), encoding="utf-8")
+    with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
+        for part in ("data", "overrides.yaml", "recorded.json"):
+            archive.add(directory / part, arcname=part)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as folder:
+        write(sys.argv[1], Path(sys.argv[2]), Path(folder))

@@ -1,0 +1,100 @@
+"""Every format that a release wrote opens whole, before and after a compaction."""
+
+import json
+import tarfile
+
+import cramjam
+import pyarrow.parquet as pq
+import pytest
+from fakes.http_receiver import HttpReceiver
+from fakes.moved_clock import MovedClock
+from harness import Server, until
+from stored import ARCHIVES, NS_PER_S
+from stored_formats import (
+    HOUR_NS,
+    START_NS,
+    TENANTS,
+    WRITTEN_NS,
+    alerts_of,
+    compact,
+    delete_requests,
+    push,
+    responses_of,
+    rules_of,
+    send,
+    settings_of,
+)
+
+FRAME_HEADER_BYTES = 16
+SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
+
+
+@pytest.fixture(params=["a370f99"])
+def stored(request, tmp_path):
+    with tarfile.open(ARCHIVES / f"{request.param}.tar.gz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    return tmp_path
+
+
+def test_archive_has_packs_with_every_optional_part(stored):
+    kinds = set()
+    for pack in stored.glob("data/chunks/shop/packs/*/*"):
+        footer = pq.read_metadata(pack)
+        parts = [b"loki_py.fields", b"loki_py.tallies", b"loki_py.text_filters"]
+        if footer.num_row_groups > 1 and all(footer.metadata[part] for part in parts):
+            kinds.add(json.loads(footer.metadata[parts[-1]])["in_grid"])
+
+    assert kinds == {True, False}  # the filters of a flush, and those of a merge
+
+
+def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(stored):
+    recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
+    old_packs = sorted(stored.glob("data/chunks/shop/packs/*/*"))[:2]
+    clock = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S)
+    with HttpReceiver() as receiver:
+        server = Server(settings_of(stored, receiver.port), directory=stored)
+        server.prefix = clock.prefix
+        server.settings["compactor.delete_request_cancel_period"] = "1d"
+        with server:
+            server.start()
+            assert responses_of(server) == recorded["responses"]
+            for tenant in TENANTS:
+                assert delete_requests(server, tenant) == recorded["deletes"][tenant]
+
+            push(server, "shop", START_NS + 9 * HOUR_NS, 100)  # a client's retry
+            send(server, "shop", "POST", "/flush")
+            for _ in range(8):  # past the cancel period, then the delete delay
+                clock.advance(HOUR_NS * 3 // 4)
+                done = json.loads(compact(server).body)
+                assert [day for day in done["days"] if day["problem"]] == []
+                assert done["set_aside"] == []
+            assert responses_of(server) == recorded["responses"]
+
+            server.settings["ingester.hot_tier_size"] = "0B"
+            server.restart()
+            assert responses_of(server) == recorded["responses"]
+            requests = delete_requests(server, "shop")
+    assert [request["status"] for request in requests] == ["processed", "received"]
+    assert [pack for pack in old_packs if pack.exists()] == []
+
+
+def test_rules_and_alerts_go_on_and_waiting_samples_are_sent(stored):
+    recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
+    samples = min(stored.glob("data/ruler-wal/shop/main/*.samples")).read_bytes()
+    length = int.from_bytes(samples[:4], "little")
+    request = samples[SAMPLES_HEADER_BYTES : FRAME_HEADER_BYTES + length]
+    clock = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S)
+    with HttpReceiver() as receiver:
+        server = Server(settings_of(stored, receiver.port), directory=stored)
+        server.prefix = clock.prefix
+        with server:
+            server.start()
+
+            assert rules_of(server) == recorded["rules"]
+            assert until(lambda: alerts_of(server)) == recorded["alerts"]
+            first = until(receiver.bodies)[0]
+    assert unpacked(first).startswith(unpacked(request))
+
+
+def unpacked(request):
+    return bytes(cramjam.snappy.decompress_raw(request))
