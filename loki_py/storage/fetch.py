@@ -1,0 +1,117 @@
+"""Fetch byte ranges of objects: coalesced, concurrently, ahead of their use.
+
+A request to S3 takes tens of milliseconds however small it is, so readers name their
+ranges first, and threads that do nothing but wait fetch them while others decode.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Executor
+from typing import TypeAlias, TypeVar
+
+import pyarrow as pa
+
+from loki_py.errors import TruncatedData
+
+T = TypeVar("T")
+
+ByteRange: TypeAlias = tuple[int, int]
+"""Offset and length."""
+
+ReadRange: TypeAlias = Callable[[int, int], "bytes | pa.Buffer"]
+"""Returns the bytes of one object at an offset and length. Blocking."""
+
+Buffers: TypeAlias = list[tuple[int, pa.Buffer]]
+"""Fetched ranges, ascending: each offset with the bytes there."""
+
+REQUESTS_MAX = 32
+"""Requests that one reader should have in flight."""
+
+GAP_BYTES_MAX = 256 << 10
+"""Ranges this close are one request: skipping the gap would cost more than it saves."""
+
+REQUEST_BYTES_MAX = 8 << 20
+"""Ranges are not coalesced beyond this size, so that large reads are concurrent too."""
+
+
+def coalesce(
+    ranges: Iterable[ByteRange], *, gap_bytes_max: int = GAP_BYTES_MAX
+) -> list[ByteRange]:
+    """Return few ascending ranges; each given range lies within one of them."""
+    requests: list[ByteRange] = []
+    for offset, length in sorted(ranges):
+        if requests:
+            start, size = requests[-1]
+            gap, joined = offset - start - size, max(size, offset + length - start)
+            if gap < 0 or (gap <= gap_bytes_max and joined <= REQUEST_BYTES_MAX):
+                requests[-1] = start, joined
+                continue
+        requests.append((offset, length))
+    return requests
+
+
+class Fetch:
+    """Ranges of one object, requested at once.
+
+    Args:
+        pool: threads that may wait for the store.
+        ranges: one request each; see `coalesce`.
+    """
+
+    def __init__(
+        self, pool: Executor, read: ReadRange, ranges: Sequence[ByteRange]
+    ) -> None:
+        self.size_bytes = sum(length for _, length in ranges)
+        self._ranges = ranges
+        self._requests = [pool.submit(read, *each) for each in ranges]
+
+    def result(self) -> Buffers:
+        """Wait for all ranges.
+
+        Raises: ObjectNotFound, TruncatedData, Unavailable.
+        """
+        buffers = []
+        for (offset, length), request in zip(self._ranges, self._requests, strict=True):
+            data = request.result()
+            if len(data) != length:
+                raise TruncatedData(f"range has {len(data)} bytes of {length}")
+            buffers.append((offset, pa.py_buffer(data)))
+        return buffers
+
+    def cancel(self) -> None:
+        """Drop the requests that have not started."""
+        for request in self._requests:
+            request.cancel()
+
+
+def prefetched(
+    pool: Executor,
+    reads: Iterable[tuple[T, ReadRange, Iterable[ByteRange]]],
+    *,
+    bytes_max: int,
+) -> Iterator[tuple[T, Buffers]]:
+    """Yield each item with its bytes, in order, while later ones are being fetched.
+
+    Args:
+        reads: items, each with the reader of its object and its ranges; taken lazily.
+        bytes_max: what may be fetched ahead, besides the item that is next.
+
+    Raises: ObjectNotFound, TruncatedData, Unavailable.
+    """
+    window: deque[tuple[T, Fetch]] = deque()
+    ahead_bytes = 0
+    try:
+        for item, read, ranges in reads:
+            requests = coalesce(ranges)
+            ahead_bytes += sum(length for _, length in requests)
+            while window and (ahead_bytes > bytes_max or len(window) >= REQUESTS_MAX):
+                first, fetch = window.popleft()
+                ahead_bytes -= fetch.size_bytes
+                yield first, fetch.result()
+            window.append((item, Fetch(pool, read, requests)))
+        while window:
+            first, fetch = window.popleft()
+            yield first, fetch.result()
+    finally:
+        for _, fetch in window:
+            fetch.cancel()
