@@ -7,10 +7,10 @@ from starlette.types import Receive
 
 from loki_py.encoding.compression import check_body_bytes
 from loki_py.errors import ClientGone, Overloaded
-from loki_py.model.tenant_shares import Shares
+from loki_py.runtime.scheduler import Quota
 
 
-class BytesInFlight(Shares):
+class BytesInFlight(Quota):
     """Limits the bytes of all requests in progress, and each tenant's share of them."""
 
 

@@ -16,7 +16,7 @@ from typing import IO, Any, Protocol
 import numpy as np
 
 from loki_py.errors import BodyTooLarge, Overloaded
-from loki_py.runtime.tenant_threads import TenantThreads
+from loki_py.runtime.scheduler import FairThreadPool
 from loki_py.wire.push import DecodedPush
 
 SMALL_BYTES_MAX = 2 << 20
@@ -42,7 +42,7 @@ class LargeBodies:
     """Decodes bodies here or, if they are large, in the other process."""
 
     def __init__(self) -> None:
-        self._threads = TenantThreads(1, each_max=1, name="large-bodies")
+        self._threads = FairThreadPool(1, each_max=1, name="large-bodies")
         self._process: subprocess.Popen[bytes] | None = None
         self._ending: asyncio.TimerHandle | None = None
 

@@ -18,8 +18,7 @@ import grpc
 
 from loki_py.api.otlp_grpc import OK, SERVICE, OtlpGrpc
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
-from loki_py.model.tenant_shares import Shares
-from loki_py.runtime.tenant_turns import TenantTurns
+from loki_py.runtime.scheduler import FairSemaphore, Quota
 
 READS_MAX = 32
 """Messages that are being read at once; others wait."""
@@ -42,8 +41,8 @@ class GrpcListener:
     def __init__(self, service: OtlpGrpc) -> None:
         self._service = service
         calls_max = service.server.grpc_calls_max
-        self._reads = TenantTurns(Shares(READS_MAX))
-        self._at_work = Shares(calls_max)
+        self._reads = FairSemaphore(READS_MAX)
+        self._at_work = Quota(calls_max)
         self._server: Any = grpc.aio.server(
             options=[
                 ("grpc.max_receive_message_length", service.settings.message_bytes_max),
@@ -115,7 +114,7 @@ class GrpcListener:
         not come in time, ClientGone.
         """
         try:
-            async with asyncio.timeout(READ_S_MAX), self._reads.turn(tenant):
+            async with asyncio.timeout(READ_S_MAX), self._reads.slot(tenant):
                 message = await call.read()
         except TimeoutError:
             raise Overloaded(f"no message came in {READ_S_MAX} s") from None

@@ -17,7 +17,7 @@ from loki_py.api.bodies import BytesInFlight, Holding, read_body
 from loki_py.api.context import StandingRight
 from loki_py.errors import ValidationFailed
 from loki_py.model.labels import quote
-from loki_py.runtime.turns import Asker
+from loki_py.runtime.scheduler import Job
 
 FORM_TYPE = "application/x-www-form-urlencoded"
 BODY_BYTES_MAX = 10 << 20
@@ -51,14 +51,14 @@ class LokiRequest(Request):
         caller: who sent it, once that is known.
         right: ends the answer when the caller has no right to it any more.
         holding: the memory that its answer takes.
-        asker: accounts the work of threads to its tenant.
+        job: accounts the work of threads to its tenant.
     """
 
     parameters = Parameters()
     caller = Caller()
     right: StandingRight
     holding: Holding
-    asker: Asker
+    job: Job
 
     @property
     def query_params(self) -> QueryParams:

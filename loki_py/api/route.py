@@ -30,7 +30,7 @@ from loki_py.api.sending import BROKEN_OFF_STATUS, Sent, in_slices
 from loki_py.api.sockets import is_socket
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.turns import Asker
+from loki_py.runtime.scheduler import Job
 
 GET_POST = ["GET", "POST"]
 FORMS_BYTES_MAX = 64 << 20
@@ -128,7 +128,7 @@ class LokiRoute(APIRoute):
         with (
             context.metrics.in_flight(request.method, self.gate.name),
             Holding(bounds.answers) as request.holding,
-            Asker() as request.asker,
+            Job() as request.job,
         ):
             try:
                 await self.app(scope, receive, sent.counted(send))
@@ -197,7 +197,7 @@ class LokiRoute(APIRoute):
             may_be_form=not self.takes_text,
         )
         if self.gate.has_tenant:
-            request.asker.admit(request.caller.tenant)
+            request.job.admit(request.caller.tenant)
             return await _until_disconnect(request, answered(request))
         return await answered(request)
 

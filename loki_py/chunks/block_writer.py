@@ -13,7 +13,7 @@ from loki_py.encoding.arrow_message import pieces_of
 from loki_py.encoding.checksum import Buffer
 from loki_py.encoding.framing import encode_frame, frame_bytes
 from loki_py.model.batch import EntryBatch, total_bytes_of
-from loki_py.model.pieces import next_piece
+from loki_py.model.checkpoints import checkpoint
 
 _RUNS_WITHOUT_CHECKS = pa.schema(list(blocks.RUNS_SCHEMA)[:-1])
 
@@ -48,7 +48,7 @@ def encode_block_file(
         starts = _block_starts(batch, block_bytes)
         directory.add_tenant(tenant, batch, starts)
         for start, end in zip(starts, [*starts[1:], len(batch)], strict=True):
-            next_piece()
+            checkpoint()
             for kind, payload in directory.add_block(batch.slice(start, end)):
                 yield from encode_frame(kind, payload, seed=seed)
     footer = encode_frame(FrameKind.FOOTER, directory.encode(), seed=seed)

@@ -4,6 +4,7 @@ Reading order: `labels`, `matchers`, `batch`, `views`, `words`,
 `line_facts`, `line_search`, `line_fields`, `scan`, `runs`, `shares`, `digests`,
 `cells`, `units`, `stream_numbers`, `stream_list`, `removals`, `tallies`, `components`,
 `results`; `json_types`; `tenants`,
+`checkpoints`, `pack_digests`,
 `tenant_shares`, `pieces`; `object_keys`, `chunk_refs` and `pattern_rows` for what is
 stored.
 """

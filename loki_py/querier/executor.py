@@ -16,10 +16,8 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from loki_py.logql.question import LeafQuestion
-from loki_py.model.pieces import asks
 from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.stream_list import LISTED_MIN
-from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
 from loki_py.querier.leaf_run import (
     MAP_ROWS_FIRST,
@@ -34,14 +32,14 @@ from loki_py.querier.merge import MergedUnits
 from loki_py.querier.result_cache import UNITS_LOOKED_UP_MAX, LeafResults
 from loki_py.querier.small_units import small_joined
 from loki_py.replicas.remote_units import grouped
-from loki_py.runtime.tenant_threads import (
+from loki_py.runtime.scheduler import (
     TENANTS_AT_ONCE,
     WORKER_NICENESS,
-    AskersThreads,
-    TenantThreads,
+    FairSemaphore,
+    FairThreadPool,
+    Job,
+    LoopExecutor,
 )
-from loki_py.runtime.tenant_turns import TenantTurns
-from loki_py.runtime.turns import Asker
 
 T = TypeVar("T")
 
@@ -95,14 +93,17 @@ class QueryExecutor:
         self, *, threads_count: int, concurrent_max: int, outstanding_max: int
     ) -> None:
         self._workers = threads_count or os.cpu_count() or 1
-        self._threads = TenantThreads(
+        self._threads = FairThreadPool(
             self._workers * TENANTS_AT_ONCE,
             each_max=self._workers,
             name="querier",
             niceness=WORKER_NICENESS,
         )
-        turns = Shares(concurrent_max * TENANTS_AT_ONCE, each_max=concurrent_max)
-        self._turns = TenantTurns(turns, outstanding_max=outstanding_max)
+        self._turns = FairSemaphore(
+            concurrent_max * TENANTS_AT_ONCE,
+            each_max=concurrent_max,
+            outstanding_max=outstanding_max,
+        )
 
     @property
     def waiting_count(self) -> int:
@@ -120,8 +121,8 @@ class QueryExecutor:
 
         Raises: LimitExceeded where too many queries of the tenant wait.
         """
-        async with self._turns.turn(tenant):
-            with Asker(tenant):
+        async with self._turns.slot(tenant):
+            with Job(tenant):
                 yield
 
     async def run_leaf(
@@ -181,7 +182,7 @@ class QueryExecutor:
 
     def serve_loop(self) -> None:
         """Take over what the running event loop sends to threads for a request."""
-        threads = AskersThreads(self._threads)
+        threads = LoopExecutor(self._threads)
         asyncio.get_running_loop().set_default_executor(threads)
 
     def close(self) -> None:
@@ -190,8 +191,7 @@ class QueryExecutor:
 
     def _own(self, tenant: str = "") -> Executor:
         """Return the threads of the tenant."""
-        asker = asks.get()
-        return self._threads.of(tenant or (asker.tenant if asker else ""))
+        return self._threads.of(tenant)
 
 
 async def _outcome_of(run: LeafRun) -> LeafOutcome:

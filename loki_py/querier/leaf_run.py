@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeGuard
 from loki_py.errors import DataUnreadable
 from loki_py.logql.question import LeafQuestion
 from loki_py.model.batch import EntryBatch
-from loki_py.model.pieces import next_piece
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.runs import TimeRuns
 from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.units import ScanUnit
@@ -342,7 +342,7 @@ class LeafRun:
             end = start + self._map_rows
             if len(batch) - end < self._map_rows // 2:
                 end = len(batch)
-            next_piece()
+            checkpoint()
             began_ns = time.monotonic_ns()
             part = batch if end - start == len(batch) else batch.slice(start, end)
             partials.append(self.evaluator.map(part))
@@ -408,7 +408,7 @@ class LeafRun:
                 partials = self._ready.pop(self._added)
                 del self._bounds_ns[self._added]
             for partial in partials:
-                next_piece()
+                checkpoint()
                 self.evaluator.add(partial)
             with self._lock:
                 self._added += 1

@@ -14,9 +14,9 @@ from typing import Any, TypeVar
 from loki_py.errors import LimitExceeded
 from loki_py.logql.plan import Leaf
 from loki_py.model.batch import EntryBatch
-from loki_py.model.tenant_shares import LEFT_FREE, Shares
 from loki_py.querier.leaf_run import counts_times
 from loki_py.querier.texts import size_text
+from loki_py.runtime.scheduler import HELD_PER_FREE, Quota
 
 T = TypeVar("T")
 
@@ -56,8 +56,8 @@ class QueryMemory:
     def __init__(
         self, total_bytes: int = QUERY_MEMORY_BYTES, *, wait_s_max: float = WAIT_S_MAX
     ) -> None:
-        self._each_max = total_bytes * LEFT_FREE // (LEFT_FREE + 1)
-        self._shares = Shares(total_bytes, each_max=self._each_max)
+        self._each_max = total_bytes * HELD_PER_FREE // (HELD_PER_FREE + 1)
+        self._shares = Quota(total_bytes, each_max=self._each_max)
         self._wait_s_max = wait_s_max
         self._lock = threading.Lock()
 

@@ -15,10 +15,9 @@ import mmh3
 from loki_py.config.limits import Limits
 from loki_py.errors import CorruptData
 from loki_py.logql.question import LeafQuestion
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.components import InstanceLost
-from loki_py.model.pieces import next_piece
 from loki_py.model.scan import ReadStats
-from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
 from loki_py.querier.executor import LeafOutcome
 from loki_py.querier.leaf_run import Evaluator, ReadWatch
@@ -31,7 +30,7 @@ from loki_py.replicas.partials import decoded_partials, question_asked, question
 from loki_py.replicas.remote_units import Peer
 from loki_py.replicas.source import Suspects
 from loki_py.runtime.clock import Clock
-from loki_py.runtime.tenant_turns import TenantTurns
+from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.wire.messages import PacksAsked
 
 PACKS_LOOKED_UP_MAX = 512
@@ -203,7 +202,7 @@ async def read_with_shards(
 
 def _add_all(evaluator: Evaluator, partials: Sequence[Any]) -> None:
     for partial in partials:
-        next_piece()
+        checkpoint()
         evaluator.add(partial)
 
 
@@ -213,7 +212,7 @@ class ShardCalls:
     def __init__(self, sources: Sources, leaves: ServedLeaves) -> None:
         self._sources = sources
         self._leaves = leaves
-        self._turns = TenantTurns(Shares(SERVED_MAX))
+        self._turns = FairSemaphore(SERVED_MAX)
 
     def methods(self) -> Mapping[str, Any]:
         return {"MapPacks": self.map_packs}

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.pieces import next_piece
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.scan import Columns, ReadStats
 from loki_py.model.units import ScanUnit, UnitGroup
 
@@ -23,7 +23,7 @@ class JoinedUnits(UnitGroup[ScanUnit]):
         """Return the rows of all units."""
         batches = []
         for unit in self.units:
-            next_piece()
+            checkpoint()
             batches.append(unit.read(columns, stats))
         return concat([batch for batch in batches if len(batch)] or batches[:1])
 

@@ -12,9 +12,9 @@ import numpy.typing as npt
 
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.pieces import next_piece
 from loki_py.model.results import Labels
 from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.model.tallies import Tallies
@@ -151,7 +151,7 @@ class Tally:
         counted: list[ScanUnit] = []
         others: list[ScanUnit] = []
         for unit in units:
-            next_piece()
+            checkpoint()
             sizes = unit.run_bytes
             if sizes is None:
                 others.append(unit)
@@ -311,7 +311,7 @@ def _series_of(
         yield groups, slice(None), code
         return
     for name in names:
-        next_piece()
+        checkpoint()
         if (has := table.has(name)) is not None:
             rows = has.take(stream).nonzero()[0]
             yield [((name, ""),)], rows, np.zeros_like(rows)

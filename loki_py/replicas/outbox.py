@@ -9,8 +9,7 @@ from typing import Any, TypeAlias
 from loki_py.errors import Unavailable
 from loki_py.model.scan import ReadStats
 from loki_py.replicas.partials import Partial, Told, counts_told, encode_partial
-from loki_py.runtime.tenant_turns import TenantTurns
-from loki_py.runtime.turns import Asker
+from loki_py.runtime.scheduler import FairSemaphore, Job
 from loki_py.wire.messages import MapAnswered, encode_message
 
 ANSWER_BYTES = 1 << 20
@@ -111,16 +110,16 @@ class Outbox:
 
 
 async def answers(
-    tenant: str, turns: TenantTurns, work: Callable[[Take], Awaitable[ReadStats]]
+    tenant: str, turns: FairSemaphore, work: Callable[[Take], Awaitable[ReadStats]]
 ) -> AsyncIterator[bytes]:
     """Run `work` in the tenant's turn, and yield its partial results as messages."""
     outbox = Outbox(asyncio.get_running_loop())
 
     async def run() -> ReadStats:
-        with Asker(tenant):  # so that it runs on the tenant's threads
+        with Job(tenant):  # so that it runs on the tenant's threads
             return await work(outbox.take)
 
-    async with turns.turn(tenant):
+    async with turns.slot(tenant):
         task = asyncio.create_task(run())
         task.add_done_callback(outbox.end)
         try:

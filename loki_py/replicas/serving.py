@@ -33,15 +33,17 @@ from loki_py.model.digests import KIND, digests_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns, ReadStats, Scan
 from loki_py.model.shares import Share
-from loki_py.model.tenant_shares import Shares
 from loki_py.model.units import ScanUnit
 from loki_py.replicas.outbox import Take, answers
 from loki_py.replicas.partials import counts_told, question_of
 from loki_py.replicas.sharing import are_few
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
-from loki_py.runtime.tenant_threads import TENANTS_AT_ONCE, TenantThreads
-from loki_py.runtime.tenant_turns import TenantTurns
+from loki_py.runtime.scheduler import (
+    TENANTS_AT_ONCE,
+    FairSemaphore,
+    FairThreadPool,
+)
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import ShareAsked, encode_message
 from loki_py.wire.payloads import (
@@ -167,8 +169,8 @@ class ReadCalls:
         self._clock = clock
         self._distinct = distinct
         self._leaves = leaves
-        self._reads = TenantTurns(Shares(READS_MAX))
-        self._threads = TenantThreads(
+        self._reads = FairSemaphore(READS_MAX)
+        self._threads = FairThreadPool(
             READ_THREADS * TENANTS_AT_ONCE, each_max=READ_THREADS, name="grpc-read"
         )
 
@@ -207,7 +209,7 @@ class ReadCalls:
                 stats = ReadStats()
 
         messages = encoded()
-        async with self._reads.turn(asked.tenant):
+        async with self._reads.slot(asked.tenant):
             while message := await self._run(asked.tenant, lambda: next(messages, b"")):
                 yield message
 
@@ -217,7 +219,7 @@ class ReadCalls:
         unit = await self._unit_of(session, asked, bits)
         # The cost is not counted, because the entries are only compared.
         read = partial(session.read, unit, Columns(), ReadStats())
-        async with self._reads.turn(asked.tenant):
+        async with self._reads.slot(asked.tenant):
             found = await self._run(asked.tenant, lambda: digests_of(read()))
         columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
         return encode_message(wire.DigestsAnswered(len(found)), columns)

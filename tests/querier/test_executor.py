@@ -15,7 +15,6 @@ from loki_py.logql.question import LeafQuestion, Question
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import ReadStats, Scan
-from loki_py.model.tenant_shares import FairQueue, Shares
 from loki_py.model.units import BatchUnit
 from loki_py.querier import leaf_run
 from loki_py.querier.executor import ROWS_ALONE_MAX, UNITS_ALONE, QueryExecutor
@@ -448,27 +447,6 @@ async def test_too_many_waiting_queries_of_a_tenant_are_refused(executor):
         await asyncio.gather(*waiting, return_exceptions=True)
 
     assert (executor.waiting_count, executor.running_count) == (0, 0)
-
-
-def test_a_fair_queue_takes_tenants_in_turn():
-    queue = FairQueue(Shares(99), outstanding_max=3)
-    for tenant, item in [("a", 1), ("a", 2), ("a", 3), ("b", 4), ("c", 5)]:
-        queue.push(tenant, item)
-    queue.discard("c", 5)
-    queue.discard("c", 5)
-
-    taken = [queue.pop() for _ in range(5)]
-    assert taken == [("a", 1), ("b", 4), ("a", 2), ("a", 3), None]
-
-
-def test_a_fair_queue_passes_over_who_has_its_share():
-    queue = FairQueue(Shares(9, each_max=1))
-    for tenant, item in [("a", 1), ("a", 2), ("b", 3)]:
-        queue.push(tenant, item)
-
-    assert [queue.pop() for _ in range(3)] == [("a", 1), ("b", 3), None]
-    queue.done("a")
-    assert queue.pop() == ("a", 2)
 
 
 @dataclass

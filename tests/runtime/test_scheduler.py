@@ -1,0 +1,225 @@
+"""Tenants share quotas, slots, threads and the CPU; time is a fake clock."""
+
+import asyncio
+import os
+import threading
+from contextvars import copy_context
+
+import pytest
+
+from loki_py.errors import ClientGone, LimitExceeded
+from loki_py.model.checkpoints import checkpoint
+from loki_py.runtime.scheduler import (
+    PAUSE_S_MAX,
+    PRIORITY_S,
+    USAGE_HALF_LIFE_S,
+    BackgroundJob,
+    FairQueue,
+    FairSemaphore,
+    FairThreadPool,
+    Job,
+    Quota,
+    Scheduler,
+)
+
+
+def test_the_next_tenant_always_finds_something_free():
+    quota = Quota(1_000)
+
+    held = [sum(quota.take(tenant, 1) for _ in range(1_000)) for tenant in range(4)]
+
+    assert held == [750, 187, 47, 12]
+
+
+def test_a_single_request_may_have_all_that_is_free():
+    quota = Quota(100)
+
+    assert quota.take("a", 40)
+    assert not quota.take("a", 50)
+    assert quota.take("a", 50, own=40)
+    assert not quota.take("a", 11, own=90)
+
+
+def test_what_is_given_back_is_free_for_others():
+    quota = Quota(10, each_max=4)
+
+    assert [quota.take("a", 1) for _ in range(5)] == [True] * 4 + [False]
+    quota.give("a", 4)
+    assert quota.taken == 0
+    assert quota.take("b", 4)
+
+
+def test_a_queue_serves_tenants_round_robin():
+    queue = FairQueue(Quota(99), outstanding_max=3)
+    for tenant, item in [("a", 1), ("a", 2), ("a", 3), ("b", 4), ("c", 5)]:
+        queue.push(tenant, item)
+    queue.discard("c", 5)
+    queue.discard("c", 5)
+
+    taken = [queue.pop() for _ in range(5)]
+
+    assert taken == [("a", 1), ("b", 4), ("a", 2), ("a", 3), None]
+
+
+def test_a_queue_skips_a_tenant_that_has_used_its_quota():
+    queue = FairQueue(Quota(9, each_max=1))
+    for tenant, item in [("a", 1), ("a", 2), ("b", 3)]:
+        queue.push(tenant, item)
+
+    assert [queue.pop() for _ in range(3)] == [("a", 1), ("b", 3), None]
+    queue.quota.give("a", 1)
+    assert queue.pop() == ("a", 2)
+
+
+async def test_a_tenant_waits_for_its_own_requests_only_and_few_may_wait():
+    slots = FairSemaphore(16, each_max=2, outstanding_max=2)
+    admitted, release = [], asyncio.Event()
+
+    async def request(tenant):
+        async with slots.slot(tenant):
+            admitted.append(tenant)
+            await release.wait()
+
+    tasks = [asyncio.create_task(request(tenant)) for tenant in "aaaab"]
+    await asyncio.sleep(0)
+
+    assert admitted == ["a", "a", "b"]
+    assert (slots.waiting_count, slots.running_count) == (2, 3)
+    with pytest.raises(LimitExceeded, match="too many outstanding requests"):
+        await request("a")
+    tasks[2].cancel()
+    release.set()
+    await asyncio.gather(*tasks, return_exceptions=True)
+    assert (slots.waiting_count, slots.running_count, len(admitted)) == (0, 0, 4)
+
+
+def test_no_tenant_waits_for_a_thread_of_another():
+    pool, release = FairThreadPool(8, each_max=2, name="test"), threading.Event()
+    busy = [pool.of("a").submit(release.wait) for _ in range(9)]
+
+    assert pool.of("b").submit(lambda: "done").result(60) == "done"
+    assert not any(future.done() for future in busy)
+    release.set()
+    pool.close()
+
+
+def test_a_worker_that_another_one_starts_is_no_nicer_than_that():
+    before = os.nice(0)
+    pool = FairThreadPool(8, each_max=2, name="test", niceness=3)
+    own = pool.of("t")
+
+    both = own.submit(lambda: {os.nice(0), own.submit(os.nice, 0).result(60)}).result()
+    pool.close()
+
+    assert both == {min(before + 3, 19)}
+    assert os.nice(0) == before
+
+
+class FakeTime:
+    """A scheduler whose pauses advance a clock; "busy" has used the most CPU."""
+
+    def __init__(self):
+        self.now_s = self.cpu_s = self.paused_s = 0.0
+        self.scheduler = Scheduler(lambda: self.now_s, lambda: self.cpu_s)
+        self.scheduler.changed.wait = self.wait
+        self.work("busy", 0.02)
+
+    def wait(self, seconds):
+        self.now_s += seconds
+        self.paused_s += seconds
+
+    def work(self, tenant, seconds):
+        self.cpu_s += seconds
+        self.scheduler.charge(tenant)
+
+
+@pytest.fixture
+def fake():
+    return FakeTime()
+
+
+@pytest.mark.parametrize(
+    ("young", "working", "paused_s"),
+    [
+        ("quiet", "busy", PAUSE_S_MAX),
+        ("quiet", "quiet", 0),
+        ("busy", "quiet", 0),
+        ("busy", "busy", 0),
+        ("", "busy", 0),
+    ],
+)
+def test_work_pauses_only_for_a_lighter_tenant(fake, young, working, paused_s):
+    with Job(young, fake.scheduler):
+        fake.scheduler.yield_to_lighter(working)
+
+    assert fake.paused_s == paused_s
+
+
+def test_a_pause_ends_with_the_request(fake):
+    with Job("quiet", fake.scheduler) as job:
+        fake.scheduler.changed.wait = lambda _: (
+            fake.wait(0.001),
+            fake.scheduler.finish(job),
+        )
+        fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == 0.001
+
+
+def test_a_request_loses_its_priority_with_age(fake):
+    with Job("quiet", fake.scheduler):
+        for _ in range(20):
+            fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == pytest.approx(PRIORITY_S)
+
+
+def test_nobody_pauses_for_a_tenant_that_used_as_much(fake):
+    fake.work("other", 0.02)
+
+    with Job("other", fake.scheduler):
+        fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == 0
+
+
+def test_usage_is_forgotten(fake):
+    fake.now_s += 10 * USAGE_HALF_LIFE_S
+
+    with Job("quiet", fake.scheduler):
+        fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == 0
+
+
+async def test_the_event_loop_never_pauses(fake):
+    with Job("quiet", fake.scheduler):
+        fake.scheduler.yield_to_lighter("busy")
+
+    assert fake.paused_s == 0
+
+
+def test_work_is_cancelled_when_its_request_ends(fake):
+    checkpoint()
+    with Job("quiet", fake.scheduler):
+        checkpoint()
+        of_a_thread = copy_context()
+
+    with pytest.raises(ClientGone):
+        of_a_thread.run(checkpoint)
+    checkpoint()
+
+
+@pytest.mark.parametrize(
+    ("is_urgent", "paused_s"), [(False, 10 + PRIORITY_S), (True, 0)]
+)
+def test_background_work_pauses_no_longer_than_it_works(fake, is_urgent, paused_s):
+    """With requests that never cease, and 10 s of work."""
+    background = BackgroundJob(lambda: is_urgent, fake.scheduler)
+
+    for _ in range(1_001):
+        with Job("busy", fake.scheduler):
+            background.run(checkpoint)
+        fake.now_s += 0.01
+
+    assert fake.paused_s == pytest.approx(paused_s)
