@@ -23,7 +23,16 @@ def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
 
     def passes(batch: EntryBatch) -> Mask:
         found = np.zeros(len(batch), np.bool_)
-        own = with_used_streams(batch)
+        # Only what was pushed decides, never a column that was derived from it.
+        pushed = EntryBatch(
+            batch.streams,
+            batch.stream,
+            batch.timestamp_ns,
+            batch.line,
+            batch.metadata,
+            batch.metadata_rest,
+        )
+        own = with_used_streams(pushed)
         found[surviving(pipeline, own, StreamTable(own.streams))] = True
         return found
 
@@ -32,6 +41,7 @@ def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
 
 def _is_filter(stage: ast.Stage) -> bool:
     if isinstance(stage, ast.LineFilter):
-        is_open = not stage.op.is_negative and any(not t.value for t in stage.terms)
-        return not is_open
+        # Every line contains the empty string, but only empty lines match `|> ""`.
+        searches = stage.op in {ast.LineFilterOp.CONTAINS, ast.LineFilterOp.REGEXP}
+        return not (searches and any(not term.value for term in stage.terms))
     return isinstance(stage, ast.LabelFilterStage)
