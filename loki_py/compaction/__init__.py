@@ -1,6 +1,5 @@
-"""Merge what was flushed into few large packs, a tenant's day at a time.
+"""Merge flushed packs into few large ones, and remove what is no longer needed.
 
-Reading order: `merge`, `plan`; what does I/O: `output`, `day`, `cleaning`. `jobs` is
-done in the process that `process` starts; `days` says what is due for a day, `service`
-looks after all days.
+Reading order: `merge`, `plan`; with I/O: `output`, `rewrite`, `day`, `cleaning`,
+`jobs`, `process`, `days`, `service`.
 """

@@ -7,24 +7,15 @@ are deleted later (`cleaning`).
 """
 
 import contextlib
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-import numpy as np
-
-from loki_py.chunks.pack_format import MERGED_ROW_GROUP_BYTES
-from loki_py.chunks.pack_reader import Pack, PackPart
-from loki_py.chunks.pack_writer import PackWriter
-from loki_py.chunks.promoted_fields import FieldFinder, usual_fields
-from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.compaction.merge import Key, merged
-from loki_py.compaction.output import PACK_BYTES, SpanPacks
-from loki_py.compaction.plan import Merge, Plan, Stored, StoredPack, plan_of, stored_of
+from loki_py.compaction.output import PACK_BYTES
+from loki_py.compaction.plan import Merge, Plan, Stored, plan_of, stored_of
+from loki_py.compaction.rewrite import PackDamaged, Rewriter
 from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
 from loki_py.index.files import (
     IndexFile,
@@ -32,22 +23,14 @@ from loki_py.index.files import (
     decode_index_file,
     encode_index_file,
 )
-from loki_py.logql.stages.promoted import StageParser
-from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import (
     ObjectKey,
     ObjectKind,
     prefix_of,
 )
 from loki_py.model.removals import Removals, StreamRemovals
-from loki_py.model.scan import Columns
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.packs import open_pack
-
-HELD_BYTES = 24 << 20
-"""Approximate memory for all input packs; at least a row group of each is held."""
 
 FILES_AT_ONCE_MAX = 100
 """Packs of more index files are merged in several steps, each of them published."""
@@ -250,55 +233,26 @@ class _Work:
 
     def merge(self, merge: Merge) -> list[PackEntry]:
         """Write the new packs of one merge."""
-        opened = []
-        for pack in merge.packs:
-            with self.naming(pack):
-                opened.append(open_pack(self.merger.store, pack.ref))
-        footers = [pack.footer for pack in opened]
-        fields: Counter[str] = Counter()
-        for footer in footers:
-            fields.update(dict.fromkeys(footer.fields.columns, footer.rows))
-        text_fields = {footer.fields.text_field for footer in footers}
-        rows = sum(pack.rows for pack in merge.packs)
-        finder = FieldFinder(StageParser(), usual_fields(fields, rows))
-        output = SpanPacks(
-            self.merger.folder,
-            lambda sink: PackWriter(
-                sink,
-                tenant=self.place.tenant,
-                writer=self.merger.writer,
-                metadata_names=sorted({n for f in footers for n in f.metadata_names}),
-                has_rest=any(footer.has_rest for footer in footers),
-                is_merged=True,
-                row_group_bytes=MERGED_ROW_GROUP_BYTES,
-                text_field=next(iter(text_fields)) if len(text_fields) == 1 else "",
-            ),
+        merger = self.merger
+        rewriter = Rewriter(
+            merger.store,
+            self.place.tenant,
+            merger.writer,
+            merger.folder,
             self._upload,
-            span_ns=merge.span_ns,
-            pack_bytes=self.merger.pack_bytes,
+            self.stored.streams,
+            self.removals,
+            merger.pack_bytes,
         )
-        piece_bytes = HELD_BYTES // (2 * merge.files_count)
-        runs = [
-            _PackRun(self, *each, merge, piece_bytes, finder)
-            for each in zip(merge.packs, opened, strict=True)
-        ]
         try:
-            for step in merged(runs, ahead_bytes=piece_bytes):
-                output.append(self._without_removed(step))
-            output.close()
-        finally:
-            output.abandon()
-        return output.entries
-
-    def _without_removed(self, step: EntryBatch) -> EntryBatch:
-        batch, duplicates = sort_and_deduplicate(step)
-        self.duplicates += duplicates
-        if self.removals.removals:
-            kept = batch.filter(self.removals.kept(batch))
-            self.removed += len(batch) - len(kept)
-            batch = kept
-        self.rows += len(batch)
-        return batch
+            entries = rewriter.rewrite(merge)
+        except PackDamaged as error:
+            file = next(p.file for p in merge.packs if p.ref.key == error.key)
+            raise DataDamaged(str(error), index_key=self.keys[file]) from error
+        self.rows += rewriter.rows
+        self.duplicates += rewriter.duplicates
+        self.removed += rewriter.removed
+        return entries
 
     def check(self, plan: Plan, written: Sequence[PackEntry]) -> None:
         """Check that each row of the old packs is accounted for.
@@ -320,17 +274,6 @@ class _Work:
             for key in self._written:
                 self.merger.store.delete(key)
 
-    @contextlib.contextmanager
-    def naming(self, pack: StoredPack) -> Iterator[None]:
-        """Turn errors about a pack into DataDamaged, naming it and its index file."""
-        try:
-            yield
-        except (CorruptData, ObjectNotFound) as error:
-            what = "gone" if isinstance(error, ObjectNotFound) else f"damaged: {error}"
-            raise DataDamaged(
-                f"pack {pack.ref.key} is {what}", index_key=self.keys[pack.file]
-            ) from error
-
     def outcome(
         self, plan: Plan, written: Sequence[PackEntry], key: str, index: bytes
     ) -> Outcome:
@@ -348,58 +291,9 @@ class _Work:
             sum(int(entry.chunks["bytes"].sum()) for entry in written),
         )
 
-    def _upload(self, path: Path) -> str:
+    def _upload(self, path: Path, _: int) -> str:
         key = self.merger.new_key(self.place, "packs")
         self._written.append(key)
         self.merger.store.put(key, path)
         self.merger.at_step("pack written")
         return key
-
-
-@dataclass(frozen=True, slots=True)
-class _PackRun:
-    """The rows of one pack in the time of a merge, read some row groups at a time."""
-
-    work: _Work
-    pack: StoredPack
-    opened: Pack
-    merge: Merge
-    piece_bytes: int
-    finder: FieldFinder
-
-    @property
-    def first(self) -> Key:
-        chunks = self.pack.chunks
-        return int(chunks["stream"][0]), int(chunks["from"][0])
-
-    def pieces(self) -> Iterator[EntryBatch]:
-        """Yield the rows."""
-        pack, chunks = self.opened, self.pack.chunks
-        streams: Sequence[LabelSet] = self.work.stored.streams
-        with self.work.naming(self.pack):
-            parts = pack.footer.select(
-                chunks["stream"].to_numpy(),
-                chunks["row_first"].to_numpy(),
-                chunks["rows"].to_numpy(),
-                start_ns=self.merge.start_ns,
-                end_ns=self.merge.end_ns,
-            )
-        for some in _pieces_of(parts, self.piece_bytes):
-            fields = self.finder.stored_in(pack.footer.fields)
-            with self.work.naming(self.pack):
-                batch = pack.read(some, Columns(fields=fields), streams, coded=True)
-            if len(batch):
-                yield batch if fields else self.finder.added_to(batch)
-
-
-def _pieces_of(
-    parts: Sequence[PackPart], piece_bytes: int
-) -> Iterator[Sequence[PackPart]]:
-    """Yield groups of neighbouring parts with about this many bytes of lines."""
-    if not parts:
-        return
-    ends = np.cumsum([part.line_bytes_max for part in parts])
-    cuts = np.flatnonzero(np.diff(ends // max(piece_bytes, 1))) + 1
-    edges = [0, *cuts.tolist(), len(parts)]
-    for start, end in pairwise(edges):
-        yield parts[start:end]

@@ -15,8 +15,8 @@ PACK_BYTES = 128 << 20
 """After this many compressed bytes another pack begins."""
 
 NewWriter: TypeAlias = Callable[[ByteSink], PackWriter]
-Upload: TypeAlias = Callable[[Path], str]
-"""Puts a file into the object store and returns its key."""
+Upload: TypeAlias = Callable[[Path, int], str]
+"""Stores a pack, given its file and a timestamp of its day; returns its key."""
 
 
 @dataclass(slots=True)
@@ -82,7 +82,7 @@ class SpanPacks:
         pack = self._open[span]
         summary = pack.writer.close()
         pack.file.close()
-        key = self.upload(pack.path)
+        key = self.upload(pack.path, span * self.span_ns)
         pack.path.unlink()
         del self._open[span]
         self.entries.append(

@@ -95,4 +95,5 @@ def removal_of(request: DeleteRequest) -> Removal:
         request.end_ns,
         filter="" if passes is None else request.query,
         passes=passes,
+        id=request.id,
     )

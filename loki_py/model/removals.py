@@ -36,6 +36,7 @@ class Removal:
         filter: what else they must pass, as text; "" if nothing. It stands for
             `passes` in comparisons.
         passes: tells which entries pass it; None if all do.
+        id: of the delete request.
     """
 
     matchers: tuple[Matcher, ...]
@@ -43,6 +44,7 @@ class Removal:
     end_ns: int
     filter: str = ""
     passes: RowTest | None = field(default=None, compare=False, repr=False)
+    id: str = field(default="", compare=False, repr=False)
 
     def __post_init__(self) -> None:
         assert bool(self.filter) == (self.passes is not None)

@@ -30,8 +30,14 @@ class Reason(Enum):
     """The caller wrote it for an operation that is known to have failed."""
 
 
-def remove_object(store: ObjectStore, key: str, reason: Reason) -> int:
+def remove_object(
+    store: ObjectStore, key: str, reason: Reason, *, quiet: bool = False
+) -> int:
     """Delete an object and log why; return its size, or 0 if it was gone already.
+
+    Args:
+        quiet: log at the debug level, for state that holds no entries and is
+            replaced all the time.
 
     Raises: Unavailable.
     """
@@ -40,5 +46,6 @@ def remove_object(store: ObjectStore, key: str, reason: Reason) -> int:
     except ObjectNotFound:
         return 0
     store.delete(key)
-    log.info("object removed", key=key, reason=reason.value, bytes=size_bytes)
+    report = log.debug if quiet else log.info
+    report("object removed", key=key, reason=reason.value, bytes=size_bytes)
     return size_bytes

@@ -378,12 +378,12 @@ async def test_kept_footers_are_bounded(bucket, reader, monkeypatch, bound):
 
 
 async def test_chunk_tables_are_bounded(bucket, reader, monkeypatch):
-    monkeypatch.setattr(reader_module, "INDEX_BYTES_MAX", 1)
+    monkeypatch.setattr("loki_py.querier.store_index.INDEX_BYTES_MAX", 1)
     bucket.flush(entries(1))
     await reader.select("t", scan())
     await reader.select("u", scan())
 
-    assert list(reader._tenants) == ["u"]
+    assert list(reader.index._tenants) == ["u"]
     assert len((await reader.select("t", scan())).units) == 1
 
 
