@@ -27,6 +27,7 @@ from loki_py.querier.merge import distinct_units
 from loki_py.querier.query_shards import QueryShards, ShardCalls
 from loki_py.querier.replicated_feed import ReplicatedFeed
 from loki_py.querier.served_leaves import ServedLeaves
+from loki_py.replicas.copies import ReplicatedCopies
 from loki_py.replicas.remote_units import Peer
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.desc import InstanceDesc
@@ -47,6 +48,7 @@ class Cluster:
         sink: all ingesters, for pushes.
         source: all ingesters, for queries.
         feed: all ingesters, for tails.
+        copies: all ingesters, for the compactor.
         rings: by name, for their pages.
         membership: of our ingester, None where there is none.
     """
@@ -87,6 +89,7 @@ class Cluster:
         self.feed = ReplicatedFeed(
             self._ring, client_of, replication_factor=factor, zone_aware=zones
         )
+        self.copies = ReplicatedCopies(self._ring, client_of)
         self.membership = self._member(parts.ingester) if parts.ingester else None
         self.checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
         if self.membership is not None:

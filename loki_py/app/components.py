@@ -80,7 +80,7 @@ def _compactor_brings(parts: Parts) -> Brought:
         CompactorMetrics(parts.registry),
         owns=(lambda _: True) if ring is None else ring.owns,
         removing_of=partial(_removing_of, due),
-        on_replaced=parts.ingester.let_go if parts.ingester else None,
+        on_replaced=parts.local_copies.drop_replaced,
         on_removed=removed,
     )
     members: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}

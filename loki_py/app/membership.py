@@ -90,6 +90,7 @@ class IngesterMembership:
         self.ingester.close_to_pushes()
         await self.ingester.flush(self.successors)
         await asyncio.sleep(self.index_s)
+        await self.ingester.shrink_hot_tier(0)  # no delete request reaches it later
         await self.ring.release(self.lifecycler.desc.instance_id)
         self._holds_nothing = True
         _log.info("left for good; everything is in object storage")

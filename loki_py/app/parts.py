@@ -14,7 +14,7 @@ from starlette.types import ASGIApp
 
 from loki_py.api.context import ApiContext
 from loki_py.app.machine import memory_bytes, with_bounded_heads
-from loki_py.app.member_settings import is_clustered
+from loki_py.app.member_settings import index_lag_ns, is_clustered
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import Config
@@ -26,6 +26,8 @@ from loki_py.errors import ConfigInvalid
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.kv.news import TenantNews
+from loki_py.model.components import LocalCopies
+from loki_py.patterns.scrub import PatternScrubber
 from loki_py.patterns.service import PatternService
 from loki_py.patterns.store import PatternStore, UnstoredCounts
 from loki_py.querier.executor import QueryExecutor
@@ -154,6 +156,8 @@ class Parts:
             wal_folder=Path(config.wal_directory),
             block_folder=Path(config.block_directory),
             flush_folder=Path(config.common.path_prefix) / "flush",
+            index_lag_ns=index_lag_ns(config) if is_clustered(config) else 0,
+            erase_delay_ns=config.compactor.grace_ns,
         )
         return Ingester(
             settings,
@@ -163,6 +167,15 @@ class Parts:
             metrics=IngesterMetrics(self.registry),
             patterns=self._patterns if config.pattern_ingester.enabled else None,
         )
+
+    @property
+    def local_copies(self) -> LocalCopies:
+        """What all ingesters hold outside the object store."""
+        return self.cluster.copies if self.cluster else self.own_ingester
+
+    @cached_property
+    def pattern_scrubber(self) -> PatternScrubber:
+        return PatternScrubber(self.store.store)
 
     @cached_property
     def pattern_store(self) -> PatternStore:

@@ -67,8 +67,8 @@ class BlockFile:
         self.file_bytes = len(buffer)
         medium.check(0, min(blocks.PREAMBLE_BYTES, len(buffer)))
         medium.check(max(len(buffer) - blocks.TRAILER_BYTES, 0), blocks.TRAILER_BYTES)
+        self.header, seed = blocks.decode_header(buffer)  # first: it has the version
         end = self._footer_offset = blocks.decode_trailer(buffer)
-        self.header, seed = blocks.decode_header(buffer)
         medium.check(end, len(buffer) - end)
         tenants, series, directory, runs = blocks.decode_footer(
             payload_of(decode_frame(buffer, end, seed=seed), FrameKind.FOOTER),

@@ -195,7 +195,7 @@ def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:
         present[refused] = False
     streams = np.flatnonzero(present)
     refs = push.ref_of_stream[streams]
-    elapsed = (now_ns - table.refilled_ns[refs]) / NS_PER_S
+    elapsed = np.maximum(now_ns - table.refilled_ns[refs], 0) / NS_PER_S
     filled: Tokens = table.tokens[refs] + elapsed * limits.stream_rate_bytes
     filled = np.minimum(filled, float(limits.stream_burst_bytes))
     passes = _spend(table.tokens, refs, filled, wanted[streams])

@@ -5,7 +5,7 @@ Owns one folder:
     <generation>.blocks     the entries of one generation (docs/formats/blocks.md)
     <ulid>.flushed          a tenant's entries of these generations are in these
                             packs (docs/formats/flushed.md)
-    *.damaged               files that could not be read at a start, kept for people
+    *.damaged               files that could not be read; see `damaged_files`
 
 A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed
 but kept because reading it needs no decompression; *dropped*. Parts that were flushed
@@ -16,6 +16,7 @@ Methods that change anything are called on the event loop; those that say
 "Blocking" on worker threads. Reading is safe from every thread.
 """
 
+import asyncio
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -58,6 +59,10 @@ class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
     duplicates: int
 
 
+class _Versioned(msgspec.Struct):
+    version: int = VERSION
+
+
 def encode_record(record: FlushRecord) -> bytes:
     """Return the bytes of the record's file."""
     body = msgspec.json.encode(record)
@@ -73,13 +78,14 @@ def decode_record(data: bytes) -> FlushRecord:
     if checksum != b"%08x" % crc32c(body):
         raise BadChecksum(f"flush record of {len(data)} bytes changed")
     try:
+        version = decoder_of(_Versioned).decode(body).version
+        if version != VERSION:
+            raise UnknownVersion(
+                f"flush record has version {version}; known is {VERSION}"
+            )
         record = decoder_of(FlushRecord).decode(body)
     except msgspec.ValidationError as error:
         raise CorruptData(f"flush record is not of its format: {error}") from error
-    if record.version != VERSION:
-        raise UnknownVersion(
-            f"flush record has version {record.version}; known is {VERSION}"
-        )
     return record
 
 
@@ -154,6 +160,7 @@ class BlockStore:
         self.missing: tuple[str, ...] = ()
         self._folder = folder
         self._dropped: dict[str, FlushRecord] = {}
+        self._unused: set[Path] = set()  # of files that are forgotten, until deleted
         self._mapped_bytes = 0
 
     def open_all(self) -> None:
@@ -161,13 +168,15 @@ class BlockStore:
 
         Blocking. Interrupted writes are removed. A file whose footer is damaged
         is renamed, not deleted: people may want to look at it.
+
+        Raises: UnknownVersion, naming a file of a newer release; it is not changed.
         """
         self._folder.mkdir(parents=True, exist_ok=True)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
             try:
-                self.files[int(path.stem)] = _open_file(path)
+                self.files[int(path.stem)] = open_file(path)
             except CorruptData as error:
                 self._set_aside(path, error)
         self._note_missing()
@@ -208,6 +217,8 @@ class BlockStore:
 
     @staticmethod
     def _set_aside(path: Path, error: CorruptData) -> None:
+        if isinstance(error, UnknownVersion):
+            raise UnknownVersion(f"{path}: {error}") from error
         log.warning("file set aside", path=str(path), reason=str(error))
         path.rename(path.with_name(path.name + DAMAGED_SUFFIX))
 
@@ -229,7 +240,7 @@ class BlockStore:
                 self.add_record(record)
                 continue
             dropped += [(record.tenant, part) for part, _ in self.drop(record)]
-        self.remove(*self.take_unused())
+        self._delete(self._forget_unused())
         return dropped
 
     def next_generation(self) -> int:
@@ -244,7 +255,7 @@ class BlockStore:
         """
         path = self._folder / f"{generation:010d}{BLOCKS_SUFFIX}"
         write_durably(path, buffers)
-        return _open_file(path)
+        return open_file(path)
 
     def write_record(self, record: FlushRecord) -> None:
         """Make a flush record durable. Blocking. Raises: OSError."""
@@ -288,7 +299,7 @@ class BlockStore:
         return any(self.files[each].is_damaged for each in record.generations)
 
     def drop(self, record: FlushRecord) -> list[tuple[TenantPart, LocalFile]]:
-        """Forget the hot parts of a flush; return them. See `take_unused`."""
+        """Forget the hot parts of a flush; return them. See `delete_unused`."""
         dropped = []
         for generation in record.generations:
             file = self.files.get(generation)
@@ -298,15 +309,28 @@ class BlockStore:
         self._dropped[record.ulid] = self.records.pop(record.ulid)
         return dropped
 
-    def take_unused(self) -> tuple[list[LocalFile], list[str]]:
-        """Forget the files without parts and return them, to be removed.
+    @property
+    def has_unused(self) -> bool:
+        """Whether a file that is no longer in `files` is still on disk."""
+        return bool(self._unused)
 
-        Also return the records of dropped flushes whose files are all gone. If a record
-        were removed earlier, a restart would take the remaining parts for unflushed.
+    async def delete_unused(self) -> None:
+        """Delete the files without parts; one call at a time.
+
+        Raises: OSError; the next call tries again.
         """
-        empty = [file for file in self.files.values() if not file.parts]
-        for file in empty:
-            del self.files[file.generation]
+        ulids = self._forget_unused()
+        if self._unused or ulids:
+            await asyncio.to_thread(self._delete, ulids)
+
+    def _forget_unused(self) -> list[str]:
+        """Forget the files without parts; return the dropped flushes without files.
+
+        If a record were deleted before its files, a restart would take the remaining
+        parts for unflushed.
+        """
+        for file in [file for file in self.files.values() if not file.parts]:
+            self._unused.add(self.files.pop(file.generation).path)
         unused = [
             ulid
             for ulid, record in self._dropped.items()
@@ -314,17 +338,19 @@ class BlockStore:
         ]
         for ulid in unused:
             del self._dropped[ulid]
-        return empty, unused
+        return unused
 
-    def remove(self, files: Iterable[LocalFile], ulids: Iterable[str]) -> None:
-        """Delete files, then the records that name them. Blocking.
+    def _delete(self, ulids: Iterable[str]) -> None:
+        """Delete the unused files, then these records. Blocking.
 
         A crash in between leaves a record without its files, which says only
         that what is left of that flush is not to be used.
         """
-        for file in files:
-            file.path.unlink(missing_ok=True)
+        paths = list(self._unused)
+        for path in paths:
+            path.unlink(missing_ok=True)
         sync_folder(self._folder)
+        self._unused.difference_update(paths)
         for ulid in ulids:
             self._record_path(ulid).unlink(missing_ok=True)
 
@@ -332,8 +358,8 @@ class BlockStore:
         """Return the files that hold flushed parts only."""
         return [
             local
-            for local in self.files.values()
-            if all(part.flushed for part in local.parts.values())
+            for local in list(self.files.values())
+            if all(part.flushed for part in list(local.parts.values()))
         ]
 
     def note_read(self, count: int) -> None:
@@ -348,7 +374,16 @@ class BlockStore:
         return self._folder / f"{ulid}{FLUSHED_SUFFIX}"
 
 
-def _open_file(path: Path) -> LocalFile:
+def has_entries(file: BlockFile, tenant: str, start_ns: int, end_ns: int) -> bool:
+    """Return whether a file may hold entries in [start, end), dropped ones included."""
+    if tenant not in file.tenants:
+        return False
+    extent = file.extent(tenant)
+    return extent.min_ns < end_ns and start_ns <= extent.max_ns
+
+
+def open_file(path: Path) -> LocalFile:
+    """Map a block file and read its footer. Blocking. Raises: CorruptData, OSError."""
     mapped = MappedFile(path)
     file = BlockFile(mapped.buffer(), mapped)
     return LocalFile(

@@ -134,6 +134,7 @@ class Cutter:
         self._freed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
+        self._segment_cut = 0
         self.trouble = ""
 
     def start(self) -> None:
@@ -150,15 +151,19 @@ class Cutter:
         if self._state.sealed:
             log.warning("entries stay in the WAL", reason=self.trouble)
 
-    def seal(self) -> None:
-        """Seal the open generation, unless it is empty, and begin another."""
+    def seal(self) -> int:
+        """Seal the open generation, unless it is empty; return the next number."""
         generation = self._state.open
-        if not generation.created_ns:
-            return
-        generation.segment_last = self._wal.rotate()
-        self._state.sealed.append(generation)
-        self._state.open = Generation(generation.number + 1)
-        self._sealed.set()
+        if generation.created_ns:
+            generation.segment_last = self._wal.rotate()
+            self._state.sealed.append(generation)
+            self._state.open = Generation(generation.number + 1)
+            self._sealed.set()
+        return self._state.open.number
+
+    async def delete_cut_segments(self) -> None:
+        """Delete the WAL segments whose entries are in block files. Raises: OSError."""
+        await asyncio.to_thread(self._wal.delete_through, self._segment_cut)
 
     async def room(self) -> None:
         """Return once fewer than SEALED_MAX generations wait to be cut.
@@ -212,7 +217,6 @@ class Cutter:
         return True
 
     async def _cut(self, generation: Generation) -> None:
-        assert generation.segment_last is not None
         snapshots = snapshots_of(generation, self._state.tables)
         result = CutResult()
         background = Background(is_urgent=lambda: len(self._state.sealed) > 1)
@@ -222,7 +226,7 @@ class Cutter:
         self._settle(generation, local, result)
         self._freed.set()
         self._freed = asyncio.Event()
-        await asyncio.to_thread(self._wal.delete_through, generation.segment_last)
+        await self.delete_cut_segments()
 
     def seal_replayed(self, generation: Generation, segment_last: int) -> Generation:
         """Seal what a replay filled, as while serving; return the next generation.
@@ -245,6 +249,7 @@ class Cutter:
         """Replace the generation's heads by the block file."""
         register(local, self._blocks, self._state)
         self._state.sealed.remove(generation)
+        self._segment_cut = local.file.header.segment_max
         for tenant, head in generation.heads.items():
             self._state.tables[tenant].holders[head.refs()] -= 1
         self._metrics.cuts.inc()

@@ -2,7 +2,8 @@
 
 Blocking; runs on a worker thread. Owns only one temporary file per pack. It writes the
 pack, then the index, then the local flush record: after a crash in between, entries
-exist twice at worst, and reading drops duplicates.
+exist twice at worst, and reading drops duplicates. Packs and index file lie under the
+day of the flush's newest entry, so that finding them does not depend on our clock.
 
 The rows of a pack are sorted by stream (fingerprint, text) and time. It is made one
 slice at a time, small enough to sort in memory: some neighbouring streams in that
@@ -32,12 +33,7 @@ from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.logql.stages.promoted import StageParser
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.labels import LabelSet
-from loki_py.model.object_keys import (
-    index_day_prefix,
-    index_key,
-    made_ns_of,
-    pack_key,
-)
+from loki_py.model.object_keys import index_key, pack_key
 from loki_py.model.pieces import next_piece
 from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
 from loki_py.runtime.clock import Clock, new_ulid
@@ -295,12 +291,19 @@ class Flusher:
         Raises: OSError, Unavailable if the store refuses. Nothing is visible then.
         """
         now_ns = clock.now_ns()
+        newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
         merge = _Merge(tenant, files, without)
         packs: list[PackEntry] = []
         while merge.ahead is not None:
-            packs.append(self._write_pack(merge, now_ns=now_ns))
+            key = pack_key(
+                tenant,
+                now_ns=newest_ns,
+                ulid=new_ulid(now_ns),
+                writer=self._instance_id,
+            )
+            packs.append(self._write_pack(merge, key))
         ulid = new_ulid(now_ns)
-        key = index_key(tenant, now_ns=now_ns, ulid=ulid, writer=self._instance_id)
+        key = index_key(tenant, now_ns=newest_ns, ulid=ulid, writer=self._instance_id)
         index = encode_index_file(packs, tenant=tenant, writer=self._instance_id)
         self._store.put(key, index)
         record = FlushRecord(
@@ -314,25 +317,8 @@ class Flusher:
         chunks_count = sum(len(pack.chunks) for pack in packs)
         return FlushOutcome(record, key, index, chunks_count, merge.damage)
 
-    def is_replaced(self, record: FlushRecord) -> bool:
-        """Return whether the flush's index file was replaced, and is gone.
-
-        If a day has no index file at all, more probably the index was lost.
-
-        Raises: Unavailable.
-        """
-        made_ns = made_ns_of(record.ulid)
-        key = index_key(
-            record.tenant, now_ns=made_ns, ulid=record.ulid, writer=self._instance_id
-        )
-        day = set(self._store.list(index_day_prefix(record.tenant, written_ns=made_ns)))
-        return bool(day) and key not in day
-
-    def _write_pack(self, merge: _Merge, *, now_ns: int) -> PackEntry:
+    def _write_pack(self, merge: _Merge, key: str) -> PackEntry:
         """Write and upload the next pack, by way of a local file if there is room."""
-        key = pack_key(
-            merge.tenant, now_ns=now_ns, ulid=new_ulid(now_ns), writer=self._instance_id
-        )
         path = self._folder / key.rpartition("/")[2]
         try:
             summary = self._on_disk(path, merge)

@@ -58,7 +58,8 @@ class Generation:
         """Return whether it is large or old enough to be sealed."""
         if not self.created_ns:
             return False
-        return self.bytes >= bytes_max or now_ns - self.created_ns >= age_ns_max
+        age_ns = abs(now_ns - self.created_ns)  # the clock may have been set back
+        return self.bytes >= bytes_max or age_ns >= age_ns_max
 
 
 @dataclass(slots=True)

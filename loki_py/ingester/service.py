@@ -26,6 +26,8 @@ from loki_py.ingester.block_units import unit_size_of, units_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
 from loki_py.ingester.cutter import Cutter, register
+from loki_py.ingester.damaged_files import DamagedFiles
+from loki_py.ingester.eviction import Eviction
 from loki_py.ingester.flush_scheduler import (
     FlushScheduler,
     OnFlushed,
@@ -34,6 +36,7 @@ from loki_py.ingester.flusher import Flusher
 from loki_py.ingester.generation import Generation, IngesterState
 from loki_py.ingester.handover import Successors
 from loki_py.ingester.head import runs_of
+from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.recovery import Replay
 from loki_py.ingester.selection import skipped_of_head, units_of_head, wanted_of
@@ -73,6 +76,8 @@ class IngesterSettings:
         instance_id: part of object keys and file headers.
         config: the `ingester` section.
         wal_folder, block_folder, flush_folder: folders of its own.
+        index_lag_ns: how long queriers may take to notice a flush.
+        erase_delay_ns: how long a damaged file stays if it may hold deleted lines.
     """
 
     instance_id: str
@@ -80,6 +85,8 @@ class IngesterSettings:
     wal_folder: Path
     block_folder: Path
     flush_folder: Path
+    index_lag_ns: int = 0
+    erase_delay_ns: int = 0
 
 
 class Ingester:
@@ -124,22 +131,41 @@ class Ingester:
         )
         self._flusher = Flusher(store, settings.instance_id, settings.flush_folder)
         self._listeners: list[OnFlushed] = []
-        self._flushes = FlushScheduler(
-            self._state,
-            self._blocks,
-            self._flusher,
-            config,
-            clock=clock,
-            metrics=metrics,
-            on_flushed=self._tell_flushed,
-        )
+        self._connect_flushes()
         self._known_refs: dict[str, npt.NDArray[np.bool_]] = {}
         self._known_segment = -1
         self._disk_trouble = ""
         self._ticks: asyncio.Task[None] | None = None
-        self._serving = False
+        self._serving = self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
         self.streams_share = 1.0  # of all streams; less if there are other ingesters
+
+    def _connect_flushes(self) -> None:
+        """Construct the parts that flush block files and delete them."""
+        settings, clock = self._settings, self._clock
+        state, blocks, config = self._state, self._blocks, self._config
+        self._hot_tier = hot_tier = HotTier(
+            state, blocks, config, clock, index_lag_ns=settings.index_lag_ns
+        )
+        self._flushes = FlushScheduler(
+            state,
+            blocks,
+            self._flusher,
+            config,
+            hot_tier=hot_tier,
+            clock=clock,
+            metrics=self._metrics,
+            on_flushed=self._tell_flushed,
+        )
+        self._damaged = DamagedFiles(
+            block_folder=settings.block_folder,
+            wal_folder=settings.wal_folder,
+            clock=clock,
+            delay_ns=settings.erase_delay_ns,
+        )
+        self._eviction = Eviction(
+            self._cutter, blocks, self._flushes, hot_tier, self._damaged, self._patterns
+        )
 
     @property
     def flushes_by_default(self) -> bool:
@@ -172,13 +198,13 @@ class Ingester:
         self._cutter.start()
         self._flushes.start()
         self._ticks = asyncio.create_task(self._tick_forever(), name="ingester-ticks")
-        self._serving = True
+        self._serving = self._is_running = True
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.wal_replay_seconds.set(seconds)
 
     async def stop(self) -> None:
         """Take no more pushes, cut what is in memory, close the WAL."""
-        self._serving = False
+        self._serving = self._is_running = False
         await end_task(self._ticks)
         self._cutter.seal()
         await self._cutter.stop()
@@ -203,6 +229,7 @@ class Ingester:
         limits = rules.limits.model_copy(update={"stream_rate_bytes": 0})
         rules = replace(rules, limits=limits, window_ns=0)
         answer = await self._take(tenant, batch, rules, is_news=False)
+        self._eviction.forget_tokens(tenant)
         self._metrics.received.note(batch, answer.rejected)
         return answer
 
@@ -280,9 +307,37 @@ class Ingester:
         if self._patterns is not None:
             await self._patterns.persist()
 
-    async def let_go(self, tenant: str, replaced: Collection[str]) -> None:
-        """Drop what we still hold of flushes whose packs were replaced by others."""
-        await self._flushes.let_go(tenant, replaced)
+    async def evict(
+        self, tenant: str, *, start_ns: int, end_ns: int, token: str
+    ) -> bool:
+        """Flush entries and delete their local copies; see `LocalCopies.evict`."""
+        return self._is_running and await self._eviction.evict(
+            tenant, start_ns=start_ns, end_ns=end_ns, token=token
+        )
+
+    async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
+        """Delete copies of old flushed entries; see `LocalCopies.drop_copies`."""
+        return self._is_running and await self._eviction.drop_copies(
+            tenant, end_ns=end_ns
+        )
+
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        """Drop copies of merged packs; see `LocalCopies.drop_replaced`."""
+        if self._is_running:
+            await self._eviction.drop_replaced(tenant, packs)
+
+    def hot_tier_bytes(self) -> int:
+        """Return the size of the block files that are only copies; any thread."""
+        return self._hot_tier.size_bytes()
+
+    async def shrink_hot_tier(self, bytes_max: int) -> int:
+        """Delete the oldest copies beyond this size; return the bytes freed.
+
+        Raises: OSError.
+        """
+        before = self.hot_tier_bytes()
+        await self._hot_tier.trim(bytes_max)
+        return max(before - self.hot_tier_bytes(), 0)
 
     def _rules(self, tenant: str) -> AdmissionRules:
         limits = self._overrides.limits_of(tenant)
@@ -350,7 +405,15 @@ class Ingester:
     async def _tick_forever(self) -> None:
         while True:
             self._tick()
+            if self._damaged:
+                await self._erase_damaged()
             await asyncio.sleep(TICK_SECONDS)
+
+    async def _erase_damaged(self) -> None:
+        try:
+            await asyncio.to_thread(self._damaged.erase_due)
+        except OSError as error:
+            log.warning("damaged file not emptied", reason=str(error))
 
     def _tick(self) -> None:
         if self._is_due(self._clock.now_ns()):
@@ -387,6 +450,7 @@ class Ingester:
         """
         self._flusher.start()
         self._blocks.open_all()
+        self._damaged.start()
         segment_max = 0
         for local in list(self._blocks.files.values()):
             register(local, self._blocks, self._state)

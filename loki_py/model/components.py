@@ -260,8 +260,45 @@ class PatternCounter(PatternSource, Protocol):
         """
         ...
 
+    async def evict(self, tenant: str) -> None:
+        """Write a tenant's counts to object storage; keep none of its patterns here.
 
-class ServedIngester(IngesterClient, EntryFeed, PatternSource, Protocol):
+        Raises: OSError, Unavailable.
+        """
+        ...
+
+
+class LocalCopies(Protocol):
+    """The entries that one ingester, or all of them, hold outside the object store.
+
+    A failure is logged, and the result is False.
+    """
+
+    async def evict(
+        self, tenant: str, *, start_ns: int, end_ns: int, token: str
+    ) -> bool:
+        """Flush the tenant's entries in [start, end) and delete their local copies.
+
+        Returns True once all that were acknowledged before the first call with this
+        token are in packs, and in no head, WAL segment, block file or local pattern.
+        Call again with the same token if it returns False: an ingester is down, or
+        queriers may not know its flush yet.
+        """
+        ...
+
+    async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
+        """Delete local copies of flushed entries older than `end_ns`.
+
+        Returns whether none is left. Entries that are not flushed yet stay.
+        """
+        ...
+
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        """Drop local copies of packs that were merged, so that queries read one."""
+        ...
+
+
+class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
     """All that one ingester does for others."""
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:

@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from loki_py.errors import CorruptData
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Matcher, selects
-from loki_py.model.removals import Removals
+from loki_py.model.removals import Removals, StreamRemovals
 from loki_py.model.runs import StreamRuns
 
 SPAN_NS = 10_000_000_000
@@ -118,9 +118,43 @@ def kept_rows(rows: PatternRows, removals: Removals) -> PatternRows:
     """
     if not len(rows) or not removals:
         return rows
+    over, runs = _as_runs(rows, removals)
+    return rows.filter(pa.array(~over.gone(runs)))
+
+
+def untouched_rows(rows: PatternRows, removals: Removals) -> PatternRows:
+    """Return the rows of which no line can be deleted or expired.
+
+    Their dictionaries keep no text of the other rows.
+    """
+    if not len(rows):
+        return rows
+    over, runs = _as_runs(rows, removals)
+    return compacted(rows.filter(pa.array(~over.touched(runs))))
+
+
+def compacted(rows: PatternRows) -> PatternRows:
+    """Return the rows with dictionaries of only the texts that they use."""
+    columns = [
+        column.cast(pa.string()).combine_chunks().dictionary_encode()
+        if column.type == TEXTS
+        else column
+        for column in rows.columns
+    ]
+    return pa.Table.from_arrays(columns, schema=SCHEMA)
+
+
+def texts_count(rows: PatternRows) -> int:
+    """Return how many texts the dictionaries hold, whether a row uses them or not."""
+    columns = [column for column in rows.columns if column.type == TEXTS]
+    return sum(len(column.combine_chunks().dictionary) for column in columns)
+
+
+def _as_runs(
+    rows: PatternRows, removals: Removals
+) -> tuple[StreamRemovals, StreamRuns]:
     texts = rows["stream"].cast(pa.string()).combine_chunks().dictionary_encode()
     streams = [labels_of_canonical(text) for text in texts.dictionary.to_pylist()]
     stream = texts.indices.to_numpy().astype(np.uint32)
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
-    runs = StreamRuns(stream, times_ns, times_ns + SPAN_NS - 1)
-    return rows.filter(pa.array(~removals.over(streams).gone(runs)))
+    return removals.over(streams), StreamRuns(stream, times_ns, times_ns + SPAN_NS - 1)

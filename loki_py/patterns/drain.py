@@ -115,7 +115,7 @@ class Cluster:
         texts: the tokens; WILDCARD where lines differ.
         after: the text between each token and the next.
         samples: number of lines by time interval.
-        seen_ns: when the last line arrived, by the wall clock.
+        seen_ns: when the last line arrived, by the monotonic clock.
     """
 
     texts: list[str]

@@ -186,16 +186,15 @@ def _patterns_of(total: "pa.Table") -> list[Pattern]:
     return patterns[:PATTERNS_MAX]
 
 
-_ANYTHING = "\0"
+_ANYTHING = "\ue000"
 """Replaces wildcards: no filter's text contains it, but `.` matches it."""
 
 
 def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
-    We have only the patterns, not the lines. So a line filter deletes a pattern if it
-    matches whatever the wildcards stand for. Other filters need labels, which patterns
-    do not have, and delete none.
+    We have only the patterns, not the lines. So a filter hides a pattern if the fixed
+    text passes it. The doubtful ones go when the request is processed; see `scrub`.
 
     Raises: CorruptData if the labels of a stream are invalid.
     """
@@ -207,14 +206,12 @@ def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
 
 
 def _deleted(rows: PatternRows, removal: Removal) -> npt.NDArray[np.bool_]:
-    """Return bool by row, whether its lines pass the removal's line filters."""
+    """Return bool by row, whether its lines pass the removal's filter."""
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
     found: npt.NDArray[np.bool_] = times_ns < removal.end_ns
     found &= times_ns + SPAN_NS > removal.start_ns
     stages = parse_log_query(removal.filter, allows_any=True).stages
     filters = [stage for stage in stages if isinstance(stage, ast.LineFilter)]
-    if len(filters) < len(stages):
-        return np.zeros(len(rows), np.bool_)
     streams, stream = _coded(rows, "stream")
     found &= np.array(
         [selects(removal.matchers, labels_of_canonical(text)) for text in streams]

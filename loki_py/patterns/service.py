@@ -161,12 +161,23 @@ class PatternService:
             files = await self._on_thread(self._take_counts)
             # Under the keys that they will have in the object store.
             await self._keep(dict(files))
-            for first in range(0, len(files), WRITES_MAX):
-                writes = [self._write(*pair) for pair in files[first:][:WRITES_MAX]]
-                for failure in await asyncio.gather(*writes, return_exceptions=True):
-                    if failure is not None:
-                        raise failure
+            await self._write_all(files)
             await self._keep({})
+
+    async def evict(self, tenant: str) -> None:
+        """Store a tenant's counts, and forget its patterns; see `PatternCounter`."""
+        async with self._persisting:
+            files = await self._on_thread(self._take_counts, tenant)
+            await self._write_all([pair for pair in files if pair[1].tenant == tenant])
+            others = await self._on_thread(self._unstored_files)
+            await asyncio.to_thread(self._unstored.keep, others)
+
+    async def _write_all(self, files: Sequence[tuple[str, PatternFile]]) -> None:
+        for first in range(0, len(files), WRITES_MAX):
+            writes = [self._write(*pair) for pair in files[first:][:WRITES_MAX]]
+            for failure in await asyncio.gather(*writes, return_exceptions=True):
+                if failure is not None:
+                    raise failure
 
     async def keep(self) -> None:
         """Write the counts that are not stored yet to the local disk."""
@@ -226,10 +237,15 @@ class PatternService:
         except (OSError, Unavailable) as error:
             _log.error("patterns are not stored", error=repr(error))
 
-    def _take_counts(self) -> list[tuple[str, PatternFile]]:
-        """Move all counts to the files that wait for the object store; return these."""
+    def _take_counts(self, only: str | None = None) -> list[tuple[str, PatternFile]]:
+        """Move counts to the files that wait for the object store; return all of these.
+
+        Args:
+            only: a tenant to evict; None takes the counts of all.
+        """
         now_ns = self._clock.now_ns()
-        for tenant, rows in self._table.take().items():
+        taken = self._table.take() if only is None else self._table.take_tenant(only)
+        for tenant, rows in taken.items():
             self._waiting |= files_of(tenant, self._writer, rows, now_ns=now_ns)
         rows_count = sum(len(file.rows) for file in self._waiting.values())
         while rows_count > ROWS_WAITING_MAX:
@@ -279,7 +295,7 @@ class PatternService:
         now_ns = self._clock.monotonic_ns()
         if now_ns - self._forgot_ns > FORGET_EVERY_NS:
             self._forgot_ns = now_ns
-            self._table.forget(before_ns=self._clock.now_ns() - KEPT_NS)
+            self._table.forget(before_ns=now_ns - KEPT_NS)
 
     def _count(
         self, tenant: str, sample: EntryBatch, skip: frozenset[int], weight: float
@@ -301,7 +317,7 @@ class PatternService:
                 [lines[row] for row in chosen],
                 [times[row] for row in chosen],
                 weight=weight,
-                now_ns=self._clock.now_ns(),
+                now_ns=self._clock.monotonic_ns(),
             )
 
     def _taken(self, task: "asyncio.Future[None]") -> None:

@@ -25,11 +25,13 @@ from loki_py.model.pattern_rows import (
     SCHEMA,
     PatternRows,
     check_rows,
+    compacted,
     selected_rows,
 )
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
 
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokipat1"
@@ -131,7 +133,7 @@ def files_of(
         key = pattern_key(
             tenant, about_ns=day * DAY_NS, ulid=new_ulid(now_ns), writer=writer
         )
-        of_day = rows.filter(pa.array(days == day))
+        of_day = compacted(rows.filter(pa.array(days == day)))
         files.append((key, PatternFile(tenant, writer, of_day)))
     return files
 
@@ -259,9 +261,11 @@ class UnstoredCounts:
         for key in list(self._disk.list("")):
             try:
                 found[key] = decode_pattern_file(self._disk.get(key))
+            except UnknownVersion as error:
+                _log.error("counts are not read", key=key, error=str(error))
             except CorruptData as error:
                 _log.error("counts are lost", key=key, error=str(error))
-                self._disk.delete(key)
+                remove_object(self._disk, key, Reason.FAILED_WRITE)
         self._kept = set(found)
         return found
 
@@ -276,5 +280,5 @@ class UnstoredCounts:
             self._disk.put(key, encode_pattern_file(files[key]))
             self._kept.add(key)
         for key in self._kept - files.keys():
-            self._disk.delete(key)
+            remove_object(self._disk, key, Reason.REPLACED, quiet=True)
             self._kept.discard(key)

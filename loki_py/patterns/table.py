@@ -57,7 +57,7 @@ class PatternTable:
         Args:
             key: tenant, stream and level.
             weight: how many lines each of these represents.
-            now_ns: the wall clock.
+            now_ns: the monotonic clock.
         """
         tree = self._trees.setdefault(key, Drain())
         self._trees.move_to_end(key)
@@ -71,9 +71,7 @@ class PatternTable:
             self._count(cluster, time_ns // SPAN_NS, weight)
         self._clusters += len(tree) - before
         while self._clusters > CLUSTERS_MAX and len(self._trees) > 1:
-            _, silent = self._trees.popitem(last=False)
-            self._clusters -= len(silent)
-            self.samples_count -= sum(len(cluster.samples) for cluster in silent)
+            self._uncount(self._trees.popitem(last=False)[1])
 
     def _count(self, cluster: Cluster, span: int, weight: float) -> None:
         samples = cluster.samples
@@ -117,11 +115,11 @@ class PatternTable:
                     built.add(labels, level, text, chosen)
         return built.rows()
 
-    def counted(self) -> dict[str, PatternRows]:
-        """Return all counts by tenant."""
+    def counted(self, only: str | None = None) -> dict[str, PatternRows]:
+        """Return all counts by tenant, or those of one tenant."""
         built: dict[str, RowsBuilder] = {}
         for (tenant, labels, level), tree in self._trees.items():
-            for cluster in tree:
+            for cluster in tree if only in {None, tenant} else ():
                 if cluster.samples:
                     text = text_of(cluster.texts, cluster.after)
                     rows = built.setdefault(tenant, RowsBuilder())
@@ -136,3 +134,14 @@ class PatternTable:
                 cluster.samples = {}
         self.samples_count = 0
         return counted
+
+    def take_tenant(self, tenant: str) -> dict[str, PatternRows]:
+        """Return the counts of one tenant, and forget its patterns too."""
+        counted = self.counted(tenant)
+        for key in [key for key in self._trees if key[0] == tenant]:
+            self._uncount(self._trees.pop(key))
+        return counted
+
+    def _uncount(self, tree: Drain) -> None:
+        self._clusters -= len(tree)
+        self.samples_count -= sum(len(cluster.samples) for cluster in tree)

@@ -3,5 +3,6 @@
 Reading order: `source` asks the ingesters of a ring; `sharing` decides which replica
 answers for which entries; `remote_units` reads units of another process; `partials`
 encodes the results that were evaluated there; `serving` and `outbox` are
-the ingester's side. `transport` carries the messages.
+the ingester's side. `copies` reaches all ingesters for the compactor. `transport`
+carries the messages.
 """

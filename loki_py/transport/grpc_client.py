@@ -5,7 +5,7 @@ Every call has a deadline. Errors are those of `grpc_calls`.
 
 import asyncio
 import weakref
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -46,7 +46,13 @@ from loki_py.wire.payloads import (
     encode_entries,
 )
 
-LONG_CALLS_S_MAX = {"Flush": 3_600.0, "Map": MAP_S_MAX, "MapPacks": MAP_S_MAX}
+LONG_CALLS_S_MAX = {
+    "Flush": 3_600.0,
+    "Evict": 120.0,
+    "DropCopies": 120.0,
+    "Map": MAP_S_MAX,
+    "MapPacks": MAP_S_MAX,
+}
 """The deadlines of methods that may take longer than the configured one."""
 
 RELEASE_S = 0.2
@@ -173,6 +179,24 @@ class GrpcIngester:
 
     async def flush(self) -> None:
         await self.fetch("Flush", wire.FlushAsked())
+
+    async def evict(
+        self, tenant: str, *, start_ns: int, end_ns: int, token: str
+    ) -> bool:
+        request = wire.EvictRequest(tenant, start_ns, end_ns, token)
+        return await self._are_gone("Evict", request)
+
+    async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
+        request = wire.DropCopiesRequest(tenant, end_ns)
+        return await self._are_gone("DropCopies", request)
+
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        await self.fetch("DropReplaced", wire.DropReplacedRequest(tenant, list(packs)))
+
+    async def _are_gone(self, method: str, request: Any) -> bool:
+        (data,) = await self.fetch(method, request)
+        with failures_of(self.instance_id):
+            return decode_message(data, wire.CopiesResponse)[0].are_gone
 
     async def fetch(self, method: str, asked: Any, payload: bytes = b"") -> list[bytes]:
         """Return all messages of an answer; each must come by the usual deadline."""

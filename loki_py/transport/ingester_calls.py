@@ -61,6 +61,9 @@ class IngesterCalls(ReadCalls):
             "Patterns": self.patterns,
             "Tail": self.tail,
             "Flush": self.flush,
+            "Evict": self.evict,
+            "DropCopies": self.drop_copies,
+            "DropReplaced": self.drop_replaced,
         }
 
     async def push(self, asked: wire.PushAsked, payload: memoryview) -> bytes:
@@ -123,6 +126,28 @@ class IngesterCalls(ReadCalls):
 
     async def flush(self, _asked: wire.FlushAsked, _: memoryview) -> bytes:
         await self._ingester.flush()
+        return encode_message(wire.Done())
+
+    async def evict(self, request: wire.EvictRequest, _: memoryview) -> bytes:
+        work = self._ingester.evict(
+            request.tenant,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+            token=request.token,
+        )
+        # A flush that outlasts the deadline goes on, so that a later call succeeds.
+        return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
+
+    async def drop_copies(
+        self, request: wire.DropCopiesRequest, _: memoryview
+    ) -> bytes:
+        work = self._ingester.drop_copies(request.tenant, end_ns=request.end_ns)
+        return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
+
+    async def drop_replaced(
+        self, request: wire.DropReplacedRequest, _: memoryview
+    ) -> bytes:
+        await self._ingester.drop_replaced(request.tenant, request.packs)
         return encode_message(wire.Done())
 
 

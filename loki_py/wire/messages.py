@@ -338,6 +338,35 @@ class FlushAsked(msgspec.Struct):
     """Ask to write everything held to object storage."""
 
 
+class EvictRequest(msgspec.Struct):
+    """The arguments of `LocalCopies.evict`."""
+
+    tenant: str
+    start_ns: int
+    end_ns: int
+    token: str
+
+
+class DropCopiesRequest(msgspec.Struct):
+    """The arguments of `LocalCopies.drop_copies`."""
+
+    tenant: str
+    end_ns: int
+
+
+class DropReplacedRequest(msgspec.Struct):
+    """The arguments of `LocalCopies.drop_replaced`."""
+
+    tenant: str
+    packs: list[str]
+
+
+class CopiesResponse(msgspec.Struct):
+    """Whether the local copies that a request named are gone."""
+
+    are_gone: bool
+
+
 class Done(msgspec.Struct):
     """An answer without content."""
 
@@ -405,6 +434,9 @@ REQUESTS: Mapping[str, type[Any]] = {
     "Patterns": SeriesAsked,
     "Tail": TailAsked,
     "Flush": FlushAsked,
+    "Evict": EvictRequest,
+    "DropCopies": DropCopiesRequest,
+    "DropReplaced": DropReplacedRequest,
 }
 """The methods that processes call on each other, with the header of each request."""
 

@@ -7,14 +7,14 @@ from test_ingester_service import ALL, SECOND, THREE, A, B, Cell, expected, rows
 
 from loki_py.errors import DataUnreadable
 from loki_py.index.files import decode_index_file
-from loki_py.ingester import flush_scheduler
+from loki_py.ingester import hot_tier
 from loki_py.ingester.flush_scheduler import FlushReason
 from loki_py.model.matchers import Matcher, MatchType
 
 
 async def test_small_flushed_files_are_bounded_by_their_number(tmp_path, monkeypatch):
     """They would never fill the hot tier by their bytes."""
-    monkeypatch.setattr(flush_scheduler, "HOT_FILES_MIN", 5)
+    monkeypatch.setattr(hot_tier, "HOT_FILES_MIN", 5)
     cell = Cell(tmp_path, hot_tier_bytes_max=1 << 20)
     async with cell.ingester() as ingester:
         for second in range(12):
@@ -41,7 +41,7 @@ async def test_what_was_dropped_is_not_flushed_again_after_a_restart(tmp_path):
         await ingester.push("t", cell.batch(*THREE))
     for second in range(3):
         async with cell.ingester() as ingester:
-            await ingester._flushes._flush("t", FlushReason.FULL)
+            await ingester._flushes.flush("t", FlushReason.FULL)
             await ingester._flushes._keep_bounds()
             assert entries_flushed(cell) == 3 + second
             assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1

@@ -44,6 +44,7 @@ class Cell:
         self.clock = ManualClock()
         self.config = dataclasses_like(Config().ingester, **changes)
         self.disk = None
+        self.settings = {}
         self.flushed = []
 
     @contextlib.asynccontextmanager
@@ -55,6 +56,7 @@ class Cell:
                 self.folder / "wal",
                 self.folder / "blocks",
                 self.folder / "flush",
+                **self.settings,
             ),
             store=self.store,
             overrides=StaticOverrides(Limits()),

@@ -96,6 +96,7 @@ def test_lines_that_are_all_gone_do_not_count():
         ('{app="api"} |= "user=bob"', None),
         ('{app="api"} != "user"', {"user=<_> id=<_>", "password=<_> id=<_>"}),
         ('{app="api"} |= "password=" | logfmt | id="7"', None),
+        ('{app="api"} | logfmt | password!=""', {"user=<_> id=<_>", "all plain"}),
         ('{app="web"} |= "password="', None),
     ],
 )

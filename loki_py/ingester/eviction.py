@@ -1,0 +1,123 @@
+"""Remove entries from an ingester's memory and disk, so that only packs have them.
+
+Nothing is filtered here. Heads are cut, the block files that hold the entries are
+flushed for all their tenants, and then deleted; the compactor rewrites the packs.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+
+from loki_py.errors import LokiError
+from loki_py.ingester.blockstore import BlockStore, LocalFile, has_entries
+from loki_py.ingester.cutter import Cutter
+from loki_py.ingester.damaged_files import DamagedFiles
+from loki_py.ingester.flush_scheduler import FlushReason, FlushScheduler
+from loki_py.ingester.hot_tier import HotTier
+from loki_py.model.components import PatternCounter
+from loki_py.model.removals import FIRST_NS
+from loki_py.runtime.logs import logger_of
+
+FENCES_MAX = 10_000
+"""Tokens that are remembered. A forgotten one starts again, which only takes longer."""
+
+log = logger_of("ingester")
+
+
+@dataclass(slots=True)
+class _Fence:
+    """The progress of one token.
+
+    Attributes:
+        generation: the first generation that began after the token's first call.
+    """
+
+    generation: int
+    patterns_evicted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Eviction:
+    """The `LocalCopies` of one ingester; used on its event loop."""
+
+    cutter: Cutter
+    blocks: BlockStore
+    flushes: FlushScheduler
+    hot_tier: HotTier
+    damaged: DamagedFiles
+    patterns: PatternCounter | None
+    _fences: dict[tuple[str, str], _Fence] = field(default_factory=dict)
+
+    async def evict(
+        self, tenant: str, *, start_ns: int, end_ns: int, token: str
+    ) -> bool:
+        """See `LocalCopies.evict`."""
+        fence = self._fence_of(tenant, token)
+
+        def is_affected(local: LocalFile) -> bool:
+            is_before = local.generation < fence.generation
+            return is_before and has_entries(local.file, tenant, start_ns, end_ns)
+
+        try:
+            await self.cutter.drained()
+            await self.cutter.delete_cut_segments()
+            are_deleted = await self._delete_files(is_affected)
+            if self.patterns is not None and not fence.patterns_evicted:
+                await self.patterns.evict(tenant)
+                fence.patterns_evicted = True
+            are_marked = await asyncio.to_thread(
+                self.damaged.mark, tenant, start_ns=start_ns, end_ns=end_ns
+            )
+        except (LokiError, OSError) as error:
+            log.warning("entries not evicted", tenant=tenant, reason=str(error))
+            return False
+        return are_deleted and are_marked and self._fences.get((tenant, token)) is fence
+
+    async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
+        """See `LocalCopies.drop_copies`."""
+
+        def is_affected(local: LocalFile) -> bool:
+            part = local.parts.get(tenant)
+            is_flushed = part is None or bool(part.flushed)
+            return is_flushed and has_entries(local.file, tenant, FIRST_NS, end_ns)
+
+        try:
+            return await self._delete_files(is_affected)
+        except (LokiError, OSError) as error:
+            log.warning("copies not dropped", tenant=tenant, reason=str(error))
+            return False
+
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        """See `LocalCopies.drop_replaced`."""
+        self.hot_tier.mark_replaced(tenant, frozenset(packs))
+        try:
+            await self.hot_tier.trim()
+        except OSError as error:
+            log.warning("copies not dropped", tenant=tenant, reason=str(error))
+
+    def forget_tokens(self, tenant: str) -> None:
+        """Start the tenant's evictions again, because older entries have arrived."""
+        for key in [key for key in self._fences if key[0] == tenant]:
+            del self._fences[key]
+
+    def _fence_of(self, tenant: str, token: str) -> _Fence:
+        fence = self._fences.get((tenant, token))
+        if fence is None:
+            if len(self._fences) >= FENCES_MAX:
+                del self._fences[next(iter(self._fences))]
+            fence = self._fences[tenant, token] = _Fence(self.cutter.seal())
+        return fence
+
+    async def _delete_files(self, is_affected: Callable[[LocalFile], bool]) -> bool:
+        """Flush and delete block files; return False if queriers still need one."""
+        files = list(filter(is_affected, self.blocks.files.values()))
+        if not (files or self.blocks.has_unused):
+            return True
+        self.hot_tier.mark_evicted(files)
+        await self.hot_tier.trim()  # what is flushed already goes even if a flush fails
+        for tenant in sorted({tenant for local in files for tenant in local.parts}):
+            parts = [local.parts[tenant] for local in files if tenant in local.parts]
+            if not all(part.flushed for part in parts):
+                await self.flushes.flush(tenant, FlushReason.FORCED)
+        await self.hot_tier.trim()
+        return not any(local.generation in self.blocks.files for local in files)

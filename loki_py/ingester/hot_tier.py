@@ -1,0 +1,119 @@
+"""The hot tier: how long block files stay on local disk after their flush.
+
+A flush is dropped as a whole, and only once every querier can know its index file.
+That time is measured with the monotonic clock, so that setting the clock hides nothing.
+Used on the event loop.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterable
+
+from loki_py.config.schema import IngesterConfig
+from loki_py.config.units import DAY_NS
+from loki_py.ingester.blockstore import BlockStore, FlushRecord, LocalFile
+from loki_py.ingester.generation import IngesterState
+from loki_py.runtime.clock import Clock
+
+HOT_FILE_BYTES = 16 << 20
+"""The limit on the number of hot files: the size of the hot tier divided by this."""
+
+HOT_FILES_MIN = 128
+"""This many hot files are allowed however small the hot tier is: a quiet store cuts a
+file every five minutes. Each costs every query some microseconds, and a start 1 ms."""
+
+HOT_AGE_NS_MAX = DAY_NS
+"""Older flushes are dropped, or an idle store would keep expired lines for ever."""
+
+
+class HotTier:
+    """Drops flushed parts of block files, and deletes files that have no other parts.
+
+    Args:
+        index_lag_ns: how long queriers may take to notice a flush.
+    """
+
+    def __init__(
+        self,
+        state: IngesterState,
+        blocks: BlockStore,
+        config: IngesterConfig,
+        clock: Clock,
+        *,
+        index_lag_ns: int,
+    ) -> None:
+        self._state = state
+        self._blocks = blocks
+        self._config = config
+        self._clock = clock
+        self._index_lag_ns = index_lag_ns
+        self._seen_ns: dict[str, int] = {}  # monotonic, by the ulid of the flush
+        self._replaced: set[str] = set()  # ulids
+        self._evicted: set[int] = set()  # generations
+        self._deleting = asyncio.Lock()
+
+    def size_bytes(self) -> int:
+        """Return the size of the files that hold only flushed entries; any thread."""
+        return sum(local.file.file_bytes for local in self._blocks.hot_files())
+
+    def mark_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        """Have `trim` drop flushes whose packs were merged, or queries read both."""
+        self._replaced.update(
+            record.ulid
+            for record in self._blocks.records.values()
+            if record.tenant == tenant and any(pack in packs for pack in record.packs)
+        )
+
+    def mark_evicted(self, files: Iterable[LocalFile]) -> None:
+        """Have `trim` drop the flushes of all tenants in these files."""
+        self._evicted.update(local.generation for local in files)
+
+    def note_flush(self, record: FlushRecord) -> None:
+        """Start the time for which a flush stays at least."""
+        self._seen_ns[record.ulid] = self._clock.monotonic_ns()
+
+    async def trim(self, bytes_max: int | None = None) -> None:
+        """Drop flushes that are marked, damaged or old, and the oldest over the limits.
+
+        Args:
+            bytes_max: replaces the configured size and `chunk_retain_period`.
+
+        Raises: OSError if a file cannot be deleted; the next call tries again.
+        """
+        async with self._deleting:
+            self._drop_due(bytes_max)
+            await self._blocks.delete_unused()
+        self._replaced.intersection_update(self._blocks.records)
+        self._evicted.intersection_update(self._blocks.files)
+
+    def _drop_due(self, bytes_max: int | None) -> None:
+        config, records = self._config, self._blocks.records
+        now_ns = self._clock.monotonic_ns()
+        self._seen_ns = {ulid: self._seen_ns.get(ulid, now_ns) for ulid in records}
+        count_max = max(HOT_FILES_MIN, config.hot_tier_bytes_max // HOT_FILE_BYTES)
+        retain_ns = 0
+        if bytes_max is None:
+            bytes_max, retain_ns = config.hot_tier_bytes_max, config.chunk_retain_ns
+        size_bytes, count = self.size_bytes(), len(self._blocks.hot_files())
+        for record in sorted(records.values(), key=lambda each: each.generations[-1]):
+            age_ns = now_ns - self._seen_ns[record.ulid]
+            is_over = size_bytes > bytes_max or count > count_max
+            is_due = age_ns >= retain_ns and (is_over or self._is_stale(record))
+            is_evicted = not self._evicted.isdisjoint(record.generations)
+            if age_ns >= self._index_lag_ns and (is_due or is_evicted):
+                for local in self._drop(record):
+                    size_bytes -= local.file.file_bytes
+                    count -= 1
+
+    def _is_stale(self, record: FlushRecord) -> bool:
+        return (
+            record.ulid in self._replaced
+            or self._blocks.has_damage(record)
+            or abs(self._clock.now_ns() - record.flushed_ns) > HOT_AGE_NS_MAX
+        )
+
+    def _drop(self, record: FlushRecord) -> list[LocalFile]:
+        """Forget the hot parts of a flush; return the files that hold nothing else."""
+        dropped = self._blocks.drop(record)
+        for part, _ in dropped:
+            self._state.tables[record.tenant].holders[part.refs] -= 1
+        return [local for _, local in dropped if not local.parts]

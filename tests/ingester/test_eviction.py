@@ -1,0 +1,227 @@
+"""Local copies leave the ingester on request, and nothing is lost with them."""
+
+import struct
+from pathlib import Path
+
+import pytest
+from test_failing_flushes import AwayStore
+from test_hot_files import entries_flushed
+from test_ingester_service import SECOND, THREE, Cell, expected, rows_of
+
+from loki_py.chunks import blocks
+from loki_py.config.units import DAY_NS
+from loki_py.encoding.checksum import crc32c
+from loki_py.errors import UnknownVersion
+from loki_py.model.object_keys import parts_of_key
+
+SECRET = (0, 0, "card=4111111111111111")
+ALWAYS = {"start_ns": 0, "end_ns": 1 << 62}
+
+
+def files_with_secret(cell):
+    files = [path for path in cell.folder.rglob("*") if path.is_file()]
+    return [path.name for path in files if SECRET[2].encode() in path.read_bytes()]
+
+
+@pytest.mark.parametrize("where", ["head", "block file", "hot tier", "dropped part"])
+async def test_one_call_leaves_the_text_in_packs_only(tmp_path, where):
+    """The tenant that shares the file is flushed too, whatever is to be retained."""
+    cell = Cell(tmp_path, chunk_retain_ns=0 if where == "dropped part" else DAY_NS)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        await ingester.push("other", cell.batch(*THREE))
+        if where == "block file":
+            ingester._cutter.seal()
+        elif where != "head":
+            await ingester.flush()
+        if where == "dropped part":
+            await ingester.drop_replaced("t", list(cell.store.list("t/packs/")))
+            assert await rows_of(ingester) == []
+        assert files_with_secret(cell)
+
+        assert await ingester.evict("t", **ALWAYS, token="a")
+
+        assert files_with_secret(cell) == []
+        assert await rows_of(ingester) == []
+        assert entries_flushed(cell) == 1 + len(THREE)
+
+
+async def test_files_of_other_times_and_tenants_stay(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(*THREE))
+        end_ns = cell.clock.time_ns + SECOND
+
+        assert await ingester.evict("t", start_ns=0, end_ns=end_ns, token="a")
+        assert await ingester.evict("other", **ALWAYS, token="a")
+
+        assert await rows_of(ingester) == expected(cell, *THREE)
+        assert cell.flushed == []
+
+
+async def test_eviction_waits_for_queriers_and_converges_under_pushes(tmp_path):
+    cell = Cell(tmp_path)
+    cell.settings = {"index_lag_ns": 35 * SECOND}
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        for seconds in (34, 1):
+            assert not await ingester.evict("t", **ALWAYS, token="a")
+            assert SECRET[2] in [line for _, _, line in await rows_of(ingester)]
+            await ingester.push("t", cell.batch((0, 0, "later")))
+            cell.clock.advance(seconds * SECOND)
+
+        assert await ingester.evict("t", **ALWAYS, token="a")
+
+        assert [line for _, _, line in await rows_of(ingester)] == ["later"] * 2
+        assert files_with_secret(cell) == []
+
+
+async def test_entries_that_are_handed_over_later_are_evicted_too(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        assert await ingester.evict("t", **ALWAYS, token="a")
+        await ingester.take_over("t", cell.batch(SECRET))
+
+        assert await ingester.evict("t", **ALWAYS, token="a")
+        assert files_with_secret(cell) == []
+
+
+async def test_nothing_goes_while_the_bucket_refuses(tmp_path):
+    cell = Cell(tmp_path)
+    bucket, cell.store = cell.store, AwayStore()
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+
+        assert not await ingester.evict("t", **ALWAYS, token="a")
+        assert await rows_of(ingester) == expected(cell, SECRET)
+    cell.store = bucket
+    async with cell.ingester() as ingester:
+        assert await ingester.evict("t", **ALWAYS, token="a")
+        assert entries_flushed(cell) == 1
+
+
+async def test_file_that_cannot_be_deleted_is_not_reported_gone(tmp_path, monkeypatch):
+    cell, unlink = Cell(tmp_path), Path.unlink
+
+    def refusing(path, **options):
+        if path.suffix == ".blocks":
+            raise PermissionError(path)
+        unlink(path, **options)
+
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        with monkeypatch.context() as patched:
+            patched.setattr(Path, "unlink", refusing)
+            assert not await ingester.evict("t", **ALWAYS, token="a")
+            assert not await ingester.evict("t", **ALWAYS, token="a")
+
+        assert await ingester.evict("t", **ALWAYS, token="a")
+        assert files_with_secret(cell) == []
+
+
+async def block_file_with_secret(cell):
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+    (path,) = cell.folder.glob("blocks/*.blocks")
+    return path
+
+
+async def test_damaged_files_are_emptied_after_the_delay(tmp_path):
+    """A restart does not forget that, and queries still say what is missing."""
+    cell = Cell(tmp_path)
+    cell.settings = {"erase_delay_ns": 60 * SECOND}
+    path = await block_file_with_secret(cell)
+    path.write_bytes(path.read_bytes()[:-9])
+    (tmp_path / "wal/quarantine").mkdir()
+    (tmp_path / "wal/quarantine/1-2.bytes").write_text(SECRET[2])
+    async with cell.ingester() as ingester:
+        assert await ingester.evict("t", **ALWAYS, token="a")
+    async with cell.ingester() as ingester:
+        await ingester._erase_damaged()
+        assert len(files_with_secret(cell)) == 2
+        cell.clock.advance(60 * SECOND)
+        await ingester._erase_damaged()
+
+        assert files_with_secret(cell) == []
+    async with cell.ingester() as ingester:
+        assert len(ingester._blocks.missing) == 1
+
+
+async def test_intact_file_that_was_set_aside_is_never_emptied(tmp_path):
+    cell = Cell(tmp_path)
+    path = await block_file_with_secret(cell)
+    aside = path.rename(path.with_suffix(".blocks.damaged"))
+    async with cell.ingester() as ingester:
+        assert not await ingester.evict("t", **ALWAYS, token="a")
+        assert await ingester.evict("other", **ALWAYS, token="a")
+
+    assert files_with_secret(cell) == [aside.name]
+
+
+async def test_block_file_of_a_newer_release_is_named_and_left_alone(tmp_path):
+    cell = Cell(tmp_path)
+    path = await block_file_with_secret(cell)
+    preamble = blocks.MAGIC + struct.pack("<I", blocks.VERSION + 1)
+    preamble += struct.pack("<I", crc32c(preamble))
+    path.write_bytes(preamble + b"any other layout" * 20)
+
+    with pytest.raises(UnknownVersion, match=path.name):
+        async with cell.ingester():
+            pass
+    assert list(path.parent.iterdir()) == [path]
+
+
+async def test_dropped_copies_stay_gone_and_a_backfill_stays(tmp_path):
+    cell = Cell(tmp_path)
+    end_ns = cell.clock.time_ns + 10 * SECOND
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        await ingester.flush()
+        await ingester.push("t", cell.batch(*THREE))
+    async with cell.ingester() as ingester:
+        assert await ingester.drop_copies("t", end_ns=end_ns)
+    async with cell.ingester() as ingester:
+        assert await rows_of(ingester) == expected(cell, *THREE)
+    assert files_with_secret(cell) == []
+
+
+async def test_hot_tier_shrinks_from_its_oldest_file(tmp_path):
+    cell = Cell(tmp_path, chunk_retain_ns=DAY_NS)
+    async with cell.ingester() as ingester:
+        for row in THREE:
+            await ingester.push("t", cell.batch(row))
+            await ingester.flush()
+        before = ingester.hot_tier_bytes()
+        assert before == sum(p.stat().st_size for p in tmp_path.glob("*/*.blocks"))
+
+        freed = await ingester.shrink_hot_tier(before - 1)
+
+        assert freed == before - ingester.hot_tier_bytes() > 0
+        assert await rows_of(ingester) == expected(cell, *THREE[1:])
+
+
+async def test_idle_store_keeps_no_copy_for_more_than_a_day(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        await ingester.flush()
+        cell.clock.advance(DAY_NS + SECOND)
+        await ingester._flushes.flush_due()
+
+        assert files_with_secret(cell) == []
+
+
+@pytest.mark.parametrize("days_off", [-5, 400])
+async def test_flush_lies_under_the_day_of_its_newest_entry(tmp_path, days_off):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch((0, -3 * 86_400, "old"), (1, 0, "new")))
+    cell.clock.time_ns += days_off * DAY_NS
+    async with cell.ingester() as ingester:
+        await ingester.flush()
+
+    keys = [parts_of_key(key) for key in cell.store.list("")]
+    assert [(key.kind, key.day) for key in keys] == [
+        ("index", "2023-11-14"),
+        ("packs", "2023-11-14"),
+    ]
