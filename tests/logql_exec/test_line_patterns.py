@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from naive.parsers import pattern_covers, pattern_labels
 
 from loki_py.logql.patterns import parse_line_pattern, parse_pattern
-from loki_py.logql.stages.captures import captured, covered
+from loki_py.logql.stages.fields import pattern_fields
 
 LITERALS = [" ", "a", "ab", "é", '" [', "aab", "a long literal", "b="]
 PIECES = st.sampled_from([*LITERALS, "b", "=", "x" * 9, "a" * 30, "\n"])
@@ -44,7 +44,8 @@ def test_captures_are_those_of_each_line(lines, pattern):
 
     for column in columns_of(lines):
         for wanted in (names, {max(names)}):
-            found = captured(parts, column, wanted)
+            fields = pattern_fields(column, parts, sorted(wanted))
+            found = {name: fields.column(name) for name in wanted}
             got = [
                 {n: values[i] for n, values in found.items() if values[i] is not None}
                 for i in range(len(lines))
@@ -60,4 +61,4 @@ def test_pattern_covers_the_lines_that_it_covers_alone(lines, pattern):
 
     for column in columns_of(lines):
         want = [pattern_covers(line, pattern) for line in lines]
-        assert covered(parts, column).tolist() == want
+        assert (~pattern_fields(column, parts, ()).failed).tolist() == want

@@ -82,16 +82,12 @@ def test_anchored_column_search_agrees_with_re2(pattern):
 def test_named_groups_agree_with_re2(pattern, names):
     """What capture groups hold is what RE2 puts there, one of them or several."""
     grouped = f"(?P<whole>{pattern})(?P<rest>.*)"
-    groups = compiled(grouped).groupindex
-    columns = Regex(grouped).groups_of(pl.Series(TEXTS), {n: groups[n] for n in names})
-    if columns is None:
-        return
+    columns = Regex(grouped).groups_of(pl.Series(TEXTS), names)
 
     matches = [compiled(grouped).search(text) for text in TEXTS]
 
-    for name in names:
-        want = [match and match.group(name) for match in matches]
-        assert columns[name].to_list() == want
+    for name, column in zip(names, columns, strict=True):
+        assert column.to_list() == [(m and m.group(name)) or "" for m in matches]
 
 
 @pytest.mark.parametrize(

@@ -3,19 +3,9 @@
 import re2
 from fakes.templates import made_by
 from naive.escapes import without_escapes
-from naive.parsers import (
-    JSON_OPEN,
-    ParseStopped,
-    json_extracted,
-    json_labels,
-    label_name,
-    logfmt_extracted,
-    logfmt_labels,
-    members_of,
-    pattern_covers,
-    pattern_labels,
-    regexp_labels,
-)
+from naive.json_lines import ParseStopped, json_extracted, json_labels, packed_labels
+from naive.logfmt_lines import logfmt_extracted, logfmt_labels
+from naive.parsers import pattern_covers, pattern_labels, regexp_labels
 from naive.values import duration_ns, has_address, matches, number, size_bytes
 
 from loki_py.logql import ast
@@ -82,13 +72,14 @@ def term_hits(line, kind, term):
 
 
 def parse(row, stage, stages):
+    has_expressions = bool(getattr(stage, "extractions", ()))
     new, stopped = {}, None
     try:
         for name, value in labels_found(row, stage):
             final = row.name_for(name)
-            if final != name and value is None:
-                continue  # nothing found is no reason for another name
-            if final not in row.parsed:
+            if value is None and (final != name or keeps_earlier(row, stage, name)):
+                continue
+            if has_expressions or final not in row.parsed:
                 new.setdefault(final, value or "")
     except ParseStopped as error:
         stopped = error
@@ -96,13 +87,18 @@ def parse(row, stage, stages):
         row.set(name, value)
     # A filter anywhere in the query already judges what is extracted here.
     for name, test in first_filters(stages).items():
-        if name in new and not label_passes(row, test):
+        if name in new and not has_expressions and not label_passes(row, test):
             return False
     if stopped is not None:
         kind = "LogfmtParserErr" if stage_is(stage, "Logfmt") else "JSONParserErr"
         row.fail(kind, stopped.details)
         row.preserved = True
     return True
+
+
+def keeps_earlier(row, stage, name):
+    """A missing JSON path leaves an earlier label; a missing logfmt key empties it."""
+    return stage_is(stage, "Json") and name in row.parsed
 
 
 def stage_is(stage, word):
@@ -112,13 +108,16 @@ def stage_is(stage, word):
 def labels_found(row, stage):
     match stage:
         case ast.JsonParser() if stage.extractions:
-            return json_extracted(row.line, stage.extractions)
+            return json_extracted(row.line, {e.name: e.path for e in stage.extractions})
         case ast.JsonParser():
             return json_labels(row.line)
         case ast.LogfmtParser() if stage.extractions:
-            return logfmt_extracted(row.line, stage)
+            keys = {one.name: one.key for one in stage.extractions}
+            return logfmt_extracted(row.line, keys, strict=stage.strict)
         case ast.LogfmtParser():
-            return logfmt_labels(row.line, stage)
+            return logfmt_labels(
+                row.line, strict=stage.strict, keep_empty=stage.keep_empty
+            )
         case ast.RegexpParser():
             return regexp_labels(row.line, stage.pattern)
         case ast.PatternParser():
@@ -129,23 +128,10 @@ def labels_found(row, stage):
 
 def unpacked(row):
     """Return the text members; the line becomes `_entry`, without it nothing is."""
-    if not row.line:
-        return []
-    if not row.line.startswith("{"):
-        raise ParseStopped("expecting json object(6), but it is not")
-    try:
-        members = list(members_of(row.line))
-    except ParseStopped:
-        raise ParseStopped(JSON_OPEN) from None
-    texts = {
-        key if key == "_entry" else label_name(key.strip()): value
-        for key, value in members
-        if type(value) is str
-    }
-    if "_entry" not in texts:
-        return []
-    row.line = texts.pop("_entry")
-    return [(name, value) for name, value in texts.items() if name]
+    entry, labels = packed_labels(row.line)
+    if entry is not None:
+        row.line = entry
+    return labels.items()
 
 
 def first_filters(stages):

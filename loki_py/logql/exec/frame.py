@@ -10,10 +10,10 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.logql.exec.cells import Cells
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.template import bounds
 from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps, has_empty
-from loki_py.model.line_facts import LineFacts
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Rows: TypeAlias = npt.NDArray[np.int64]
@@ -28,13 +28,14 @@ _LITTLE_BYTES = 1 << 16
 class Frame:
     """n rows with labels in three categories: stream, metadata, parsed.
 
-    What is known of the lines (`facts`) is forgotten when they change.
-
     Label columns are String with null for "has no such label". A parsed label
     hides a metadata label of its name, and both hide a stream label. Errors
     are labels of their own kind.
 
     Attributes:
+        line: the current lines; None if nothing reads them.
+        columns, sparse: the parsed labels. Those in `sparse` have names that occur
+            nowhere else in the frame; one moves to `columns` when it is used by name.
         made: the bytes that templates made of all rows, by label; those of lines
             under LINE.
         labels_bytes: what parsed labels take, or more: columns may share memory, or
@@ -42,17 +43,17 @@ class Frame:
     """
 
     __slots__ = (
-        "_line",
+        "columns",
         "error",
         "error_details",
-        "facts",
         "labels_bytes",
+        "line",
         "made",
         "metadata",
-        "parsed",
         "preserved",
         "removed",
         "row",
+        "sparse",
         "stream",
         "table",
         "timestamp_ns",
@@ -71,10 +72,10 @@ class Frame:
         self.row = row
         self.stream = stream
         self.timestamp_ns = timestamp_ns
-        self._line = line
-        self.facts: LineFacts | None = None
+        self.line = line
         self.metadata: dict[str, pl.Series] = {}
-        self.parsed: dict[str, pl.Series] = {}
+        self.columns: dict[str, pl.Series] = {}
+        self.sparse: list[Cells] = []
         self.removed: dict[str, Mask] = {}
         self.error: pl.Series | None = None
         self.error_details: pl.Series | None = None
@@ -86,20 +87,26 @@ class Frame:
         return len(self.timestamp_ns)
 
     @property
-    def line(self) -> pl.Series | None:
-        """The current lines; None where nobody reads them."""
-        return self._line
-
-    @line.setter
-    def line(self, lines: pl.Series) -> None:
-        self._line = lines
-        self.facts = None
-
-    @property
     def lines(self) -> pl.Series:
         """The current lines; the plan asked for them."""
-        assert self._line is not None
-        return self._line
+        assert self.line is not None
+        return self.line
+
+    @property
+    def parsed(self) -> dict[str, pl.Series]:
+        """All parsed labels as columns, which costs names x rows."""
+        for cells in self.sparse:
+            self.columns |= {name: cells.column(name) for name in cells.names}
+        self.sparse = []
+        return self.columns
+
+    def parsed_value(self, name: str) -> pl.Series | None:
+        """Return the parsed label per row, null where missing; None if nowhere."""
+        for index, cells in enumerate(self.sparse):
+            if name in cells.numbers:
+                self.columns[name] = cells.column(name)
+                self.sparse[index] = cells.without({name})
+        return self.columns.get(name)
 
     def value(self, name: str) -> pl.Series | None:
         """Return the label's value per row, null where missing; None if nowhere.
@@ -110,7 +117,7 @@ class Frame:
 
     def labelled(self, name: str) -> pl.Series | None:
         """Return the same as `value`, but for labels only, not for errors."""
-        found = self.parsed.get(name)
+        found = self.parsed_value(name)
         below = self.metadata.get(name)
         if below is not None:
             found = (
@@ -135,7 +142,7 @@ class Frame:
     def visible_stream_value(self, name: str) -> pl.Series | None:
         """Return the stream label per row, null where another category hides it."""
         values = self.stream_value(name)
-        for columns in (self.parsed, self.metadata):
+        for columns in (self.columns, self.metadata):
             if values is not None and name in columns:
                 values = with_nulls(values, columns[name].is_not_null().to_numpy())
         return values
@@ -147,8 +154,12 @@ class Frame:
 
     def names(self) -> list[str]:
         """Return every label name that some row may have, errors aside."""
-        names = [*self.table.names(), *self.metadata, *self.parsed]
-        return list(dict.fromkeys(names))
+        sparse = [name for cells in self.sparse for name in cells.names]
+        return self.dense_names() + sparse
+
+    def dense_names(self) -> list[str]:
+        """Return the same without the names in `sparse`."""
+        return list(dict.fromkeys([*self.table.names(), *self.metadata, *self.columns]))
 
     def set_parsed(
         self, name: str, values: pl.Series, where: Mask | None = None
@@ -156,22 +167,31 @@ class Frame:
         """Set a parsed label on all rows, or on those of `where`; null sets nothing."""
         if where is not None:
             values = with_nulls(values, ~where)
-        old = self.parsed.get(name)
+        old = self.parsed_value(name)
         below = self.metadata.get(name)
         if below is not None:
             self.metadata[name] = with_nulls(below, present_in(values))
         if old is not None:
             values = values.zip_with(values.is_not_null(), old)
-        self.parsed[name] = values
-        self.labels_bytes += int(values.estimated_size())
+        self.columns[name] = values
+        self._add_labels_bytes(int(values.estimated_size()))
+
+    def add_sparse(self, cells: Cells) -> None:
+        """Add parsed labels whose names are not among `names()`."""
+        self.sparse.append(cells)
+        self._add_labels_bytes(cells.size_bytes)
+
+    def _add_labels_bytes(self, size_bytes: int) -> None:
+        self.labels_bytes += size_bytes
         if self.labels_bytes > bounds.LABELS_BYTES_MAX:
             bounds.check_labels(self.count_labels(), lines=len(self))
 
     def count_labels(self) -> int:
         """Return how many bytes parsed labels take; an upper bound if that is small."""
         if self.labels_bytes > _LITTLE_BYTES:
-            sizes = (values.str.len_bytes().sum() for values in self.parsed.values())
-            self.labels_bytes = sum(map(int, sizes))
+            sizes = (values.str.len_bytes().sum() for values in self.columns.values())
+            sparse_bytes = sum(cells.size_bytes for cells in self.sparse)
+            self.labels_bytes = sum(map(int, sizes)) + sparse_bytes
         return self.labels_bytes
 
     def remove(self, name: str, where: Mask | None = None) -> None:
@@ -181,7 +201,8 @@ class Frame:
             self.error = with_nulls(self.error, mask)
         if name == ERROR_DETAILS and self.error_details is not None:
             self.error_details = with_nulls(self.error_details, mask)
-        for columns in (self.parsed, self.metadata):
+        self.parsed_value(name)
+        for columns in (self.columns, self.metadata):
             if name in columns:
                 columns[name] = with_nulls(columns[name], mask)
         if self.table.column(name) is not None:
@@ -205,8 +226,8 @@ class Frame:
     def copy(self) -> "Frame":
         """Return an equal frame that can be changed independently."""
         twin = copy(self)
-        for name in ("metadata", "parsed", "removed", "made"):
-            setattr(twin, name, dict(getattr(self, name)))
+        for name in ("metadata", "columns", "sparse", "removed", "made"):
+            setattr(twin, name, copy(getattr(self, name)))
         return twin
 
     def set_error(self, where: Mask, error: str, details: pl.Series) -> None:
@@ -231,11 +252,10 @@ class Frame:
         self.row = self.row[keep]
         self.stream = self.stream[keep]
         self.timestamp_ns = self.timestamp_ns[keep]
-        if self._line is not None:
-            self._line = self._line.filter(mask)
-        if self.facts is not None:
-            self.facts = self.facts.of_some()
-        for columns in (self.metadata, self.parsed):
+        if self.line is not None:
+            self.line = self.line.filter(mask)
+        self.sparse = [cells.filter(keep) for cells in self.sparse]
+        for columns in (self.metadata, self.columns):
             for name, values in columns.items():
                 columns[name] = values.filter(mask)
         self.removed = {name: old[keep] for name, old in self.removed.items()}
@@ -288,8 +308,6 @@ def frame_of(
         timestamp_ns=batch.timestamp_ns if rows is None else batch.timestamp_ns[rows],
         line=lines,
     )
-    if batch.facts is not None and lines is not None:
-        frame.facts = batch.facts if rows is None else batch.facts.of_some()
     at = None if rows is None else pl.Series(rows.astype(np.uint32))
     for name, column in _metadata_columns(batch, metadata_wanted):
         values = pl.Series(column)

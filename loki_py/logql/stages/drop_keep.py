@@ -56,6 +56,12 @@ def reads(stage: ast.Drop | ast.Keep) -> frozenset[str]:
     return frozenset(target.name for target in stage.targets if target.matcher)
 
 
+def dropped_errors(stage: ast.Drop) -> frozenset[str]:
+    """Return the error labels that the stage removes from every line."""
+    names = frozenset(target.name for target in stage.targets if not target.matcher)
+    return names & {ERROR, ERROR_DETAILS}
+
+
 def kept_names(stage: ast.Keep) -> frozenset[str]:
     """Return the only labels that a line can have after the stage."""
     return frozenset({target.name for target in stage.targets}) | {ERROR, ERROR_DETAILS}

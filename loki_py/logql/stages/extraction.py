@@ -1,139 +1,90 @@
-"""From what a parser finds in lines to parsed labels of a frame."""
+"""Turn the fields that a parser found into parsed labels of a frame.
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+A field becomes the label `<name>_extracted` in the rows where its name is *taken* by a
+stream label or by structured metadata. A label that an earlier parser set stays.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
 
 import numpy as np
 import polars as pl
 
+from loki_py.logql.exec.cells import Cells
 from loki_py.logql.exec.frame import (
     DUPLICATE_SUFFIX,
+    ERROR,
+    ERROR_DETAILS,
     Frame,
     Mask,
-    metadata_sources,
     present_in,
     with_nulls,
 )
 from loki_py.logql.stages.stage import Wants
 
-Cells = dict[str, list[str | None]]
-"""Name to one value per row."""
 
-
-class Found:
-    """What a line parser finds in the rows of a frame, one row at a time."""
-
-    def __init__(self, frame: Frame, wants: Wants) -> None:
-        self.cells: Cells = {}
-        self._count = len(frame)
-        self._frame = frame
-        self._required = wants.hints.required
-        self._wanted = None
-        if wants.labels is not None:
-            self._wanted = metadata_sources(wants.labels | wants.hints.filters.keys())
-        self._at = 0
-        self._left = 0
-        self._taken = _taken_names(frame) if self._required else None
-        self._twins: dict[str, str] = {}
-
-    def begin(self, row: int) -> None:
-        self._at = row
-        self._left = len(self._required) if self._required else -1
-
-    def put(self, name: str, value: str) -> bool:
-        """Take a label of the row; return whether nothing more is needed of it."""
-        required = self._required
-        if required is not None:
-            final = name
-            if self._taken is not None and self._taken(self._at, name):
-                final = name + DUPLICATE_SUFFIX
-            if final not in required:
-                return False
-        elif self._wanted is not None and name not in self._wanted:
-            return False
-        column = self.cells.get(name)
-        if column is None:
-            column = self._new_column(name)
-        if column[self._at] is None and not (self._twins and self._is_late(name)):
-            column[self._at] = value
-            self._left -= 1
-        return self._left == 0
-
-    def _new_column(self, name: str) -> list[str | None]:
-        stem = name.removesuffix(DUPLICATE_SUFFIX)
-        for twin in (stem, name + DUPLICATE_SUFFIX):
-            if twin != name and twin in self.cells:
-                self._twins |= {name: twin, twin: name}
-        column: list[str | None] = [None] * self._count
-        self.cells[name] = column
-        return column
-
-    def _is_late(self, name: str) -> bool:
-        """Return whether the row has the label under its other possible name."""
-        twin = self._twins.get(name)
-        if twin is None or self.cells[twin][self._at] is None:
-            return False
-        if self._taken is None:
-            self._taken = _taken_names(self._frame)
-        return self._taken(self._at, min(name, twin, key=len))
-
-
-def _taken_names(frame: Frame) -> Callable[[int, str], bool]:
-    streams = frame.table.streams
-    stream = frame.stream.tolist()
-    metadata = {n: c.is_not_null().to_list() for n, c in frame.metadata.items()}
-
-    def taken(row: int, name: str) -> bool:
-        if name in streams[stream[row]].as_dict:
-            return True
-        column = metadata.get(name)
-        return column is not None and column[row]
-
-    return taken
-
-
-def finish(
-    frame: Frame,
-    columns: Mapping[str, pl.Series],
-    wants: Wants,
-    *,
-    failed: Mapping[int, str] | None = None,
-    error: str = "",
-) -> None:
-    """Set what a parser found, drop what a label filter will refuse, set errors.
-
-    The filters see the rows as they were while they were parsed, before an
-    error further on in the line.
+def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None:
+    """Set the labels of fields, and drop the rows that `wants.hints.filters` reject.
 
     Args:
-        columns: raw label name to values; null if the row has none.
-        failed: row to details of its error.
-        error: the kind of error of those rows.
+        columns: each field's values, null where a row has none.
     """
+    passed = _set_columns(frame, columns, wants)
+    if passed is not None:
+        frame.filter(passed)
+
+
+def set_cells(frame: Frame, cells: Cells, wants: Wants) -> Mask | None:
+    """Set the labels of fields; return the rows that pass the filters, None for all."""
+    cells = _without_late_duplicates(frame, cells)
+    dense = cells.names
+    if wants.labels is None:
+        used = {*frame.names(), *wants.hints.filters, ERROR, ERROR_DETAILS}
+        dense = [
+            name for name in dense if name in used or name.endswith(DUPLICATE_SUFFIX)
+        ]
+        if len(dense) < len(cells.names):
+            frame.add_sparse(cells.without({*dense}))
+    return _set_columns(frame, {name: cells.column(name) for name in dense}, wants)
+
+
+def _without_late_duplicates(frame: Frame, cells: Cells) -> Cells:
+    """Where the fields `a` and `a_extracted` become one label, keep the first."""
+    for name in cells.names:
+        stem = name.removesuffix(DUPLICATE_SUFFIX)
+        if stem == name or (meet := taken_mask(frame, stem)) is None:
+            continue
+        if (taken := taken_mask(frame, name)) is not None:
+            meet = meet & ~taken
+        both = np.union1d(cells.positions_of(stem), cells.positions_of(name))
+        row = cells.row[both]
+        keep = np.ones(len(cells), np.bool_)
+        keep[both[1:][(row[1:] == row[:-1]) & meet[row[1:]]]] = False
+        cells = cells.where(keep)
+    return cells
+
+
+def _set_columns(
+    frame: Frame, columns: Mapping[str, pl.Series], wants: Wants
+) -> Mask | None:
     found_here: dict[str, Mask] = {}
     for name, values in columns.items():
-        for final, part in _by_final_name(frame, name, values):
-            if _is_wanted(final, wants):
-                found_here[final] = _set_new(frame, final, part)
-    keep: Mask | None = None
+        for label, part in by_label(frame, name, values):
+            if _is_wanted(label, wants):
+                found = _set_new(frame, label, part)
+                found_here[label] = found | found_here.get(label, False)
+    passed: Mask | None = None
     for name, test in wants.hints.filters.items():
-        found = found_here.get(name)
-        if found is not None and found.any():
-            passed = ~found | test(frame, found)
-            keep = passed if keep is None else keep & passed
-    if failed:
-        _set_failures(frame, failed, error, wants)
-    if keep is not None:
-        frame.filter(keep)
+        rows = found_here.get(name)
+        if rows is not None and rows.any():
+            passes = ~rows | test(frame, rows)
+            passed = passes if passed is None else passed & passes
+    return passed
 
 
-def series_of(cells: Cells) -> dict[str, pl.Series]:
-    return {name: pl.Series(v, dtype=pl.String) for name, v in cells.items()}
-
-
-def _by_final_name(
+def by_label(
     frame: Frame, name: str, values: pl.Series
 ) -> Iterator[tuple[str, pl.Series]]:
-    """Yield the values by final name: `<name>_extracted` if the row has `<name>`."""
+    """Yield the labels that a field becomes, each with the values of its rows."""
     taken = taken_mask(frame, name)
     if taken is None:
         yield name, values
@@ -143,12 +94,12 @@ def _by_final_name(
 
 
 def is_wanted_stem(name: str, wants: Wants) -> bool:
-    """Return whether a raw name may become a label that is wanted."""
+    """Return whether a field may become a label that is wanted."""
     return _is_wanted(name, wants) or _is_wanted(name + DUPLICATE_SUFFIX, wants)
 
 
 def is_of_use(frame: Frame, name: str, exposed: Collection[str]) -> bool:
-    """Return whether a raw name may become one of the names, in these rows."""
+    """Return whether a field may become one of the labels, in these rows."""
     taken = taken_mask(frame, name)
     if taken is None:
         return name in exposed
@@ -157,35 +108,15 @@ def is_of_use(frame: Frame, name: str, exposed: Collection[str]) -> bool:
     return name in exposed and not taken.all()
 
 
-_SPELLED_OTHERWISE = '[^a-zA-Z0-9="]+'
-"""What of a key may become `_` in a label name."""
-
-
-def may_meet(frame: Frame, exposed: Collection[str]) -> bool:
-    """Return whether two raw names may become one label in a row.
-
-    A field that is called `<name>_extracted` meets `<name>` if that is taken.
-    Which of them is first in the line then has to be known.
-    """
-    return any(
-        name.endswith(DUPLICATE_SUFFIX)
-        and taken_mask(frame, name.removesuffix(DUPLICATE_SUFFIX)) is not None
-        and bool(
-            frame.lines.str.contains(_SPELLED_OTHERWISE.join(name.split("_"))).any()
-        )
-        for name in exposed
-    )
-
-
 def _is_wanted(name: str, wants: Wants) -> bool:
     return wants.label(name) or name in wants.hints.filters
 
 
 def _set_new(frame: Frame, name: str, values: pl.Series) -> Mask:
     """Set a parsed label where no earlier parser did; return where it was set."""
-    old = frame.parsed.get(name)
+    old = frame.parsed_value(name)
     if old is not None:
-        values = with_nulls(values, old.is_not_null().to_numpy())
+        values = with_nulls(values, present_in(old))
     found = present_in(values)
     if found.any():
         frame.set_parsed(name, values)
@@ -197,48 +128,17 @@ def taken_mask(frame: Frame, name: str) -> Mask | None:
     taken = frame.stream_has(name)
     metadata = frame.metadata.get(name)
     if metadata is not None:
-        has = metadata.is_not_null().to_numpy()
+        has = present_in(metadata)
         taken = has if taken is None else taken | has
     return None if taken is None or not taken.any() else taken
 
 
-def without_taken(
-    frame: Frame,
-    name: str,
-    values: pl.Series,
-    has_value: Callable[[pl.Series], Mask],
-) -> pl.Series:
-    """Return what an expression found, null if that sets no label.
-
-    An expression that finds nothing sets "", but not if the name is taken.
-
-    Args:
-        has_value: of lines whose value is "", which have one that is empty.
-    """
-    taken = taken_mask(frame, name)
-    if taken is None:
-        return values
-    missing = taken & (values == "").fill_null(value=False).to_numpy()
-    if missing.any():
-        empty = frame.lines.filter(pl.Series(missing))
-        missing[missing] = ~has_value(empty)
-    return with_nulls(values, missing)
-
-
-def _set_failures(
-    frame: Frame, failed: Mapping[int, str], error: str, wants: Wants
-) -> None:
-    where = np.zeros(len(frame), dtype=np.bool_)
-    where[list(failed)] = True
-    details: list[str | None] = [None] * len(frame)
-    for row, text in failed.items():
-        details[row] = text or None
-    frame.set_error(where, error, pl.Series(details, dtype=pl.String))
-    if wants.hints.preserve_error:
-        old = frame.preserved
-        frame.preserved = where if old is None else old | where
-
-
-def row_numbers(mask: Mask) -> list[int]:
-    positions: list[int] = np.flatnonzero(mask).tolist()
-    return positions
+def rows_with_all(frame: Frame, names: Collection[str] | None) -> Mask | None:
+    """Return the rows that have all these parsed labels; None if no row has."""
+    rows: Mask | None = None
+    for name in names or ():
+        values = frame.parsed_value(name)
+        if values is None:
+            return None
+        rows = present_in(values) if rows is None else rows & present_in(values)
+    return rows if rows is not None and rows.any() else None

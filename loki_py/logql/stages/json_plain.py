@@ -8,10 +8,9 @@ without escapes. There, `"name":` is nothing but a key. The first one counts.
 import re
 from collections.abc import Sequence
 
-import numpy as np
 import polars as pl
 
-from loki_py.logql.exec.frame import Frame, Mask
+from loki_py.logql.exec.frame import Mask
 from loki_py.logql.stages.line_bytes import LineBytes, bytes_below, bytes_equal, find
 from loki_py.model.words import Words
 
@@ -21,38 +20,9 @@ _PLAIN = rf"(?s)^\{{{_MEMBER}(?:, ?{_MEMBER})*\}}$"
 _OTHER = r"[!-/:-@\[-`{-~]"
 """What becomes `_` in a label name."""
 
-PLAIN_JSON = "plain JSON"
-"""What is kept of stored lines (`model/line_facts.py`)."""
-
 _PLAIN_NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_]*")
 
 _SPACE, _QUOTE, _COMMA, _BACKSLASH, _NULL = b' ",\\n'
-
-
-def plain_rows(frame: Frame, up_to: Sequence[str] = ()) -> Mask:
-    """Return which of the frame's lines are plain.
-
-    Args:
-        up_to: the only fields that matter; what follows them may be anything.
-    """
-    facts = frame.facts
-    known = None if facts is None else facts.hold(PLAIN_JSON)
-    if known:
-        return np.ones(len(frame), np.bool_)
-    if facts is not None and facts.can_learn and known is None:
-        plain = are_plain(frame.lines)
-        facts.note(PLAIN_JSON, plain)
-        if plain.all() or not up_to:
-            return plain
-    if not up_to:
-        return are_plain(frame.lines)
-    starts = (
-        rf"(?s)^\{{(?:{_MEMBER}, ?)*?{_key(name)} ?{_SCALAR}[,}}]" for name in up_to
-    )
-    found: Mask = np.logical_and.reduce(
-        [frame.lines.str.contains(start).to_numpy() for start in starts]
-    )
-    return found
 
 
 def are_plain(lines: pl.Series) -> Mask:

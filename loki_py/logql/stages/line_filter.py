@@ -10,7 +10,7 @@ from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask
 from loki_py.logql.patterns import parse_line_pattern
 from loki_py.logql.stages.addresses import addresses_in
-from loki_py.logql.stages.captures import covered
+from loki_py.logql.stages.fields import pattern_fields
 from loki_py.logql.stages.regex import Regex, contains
 from loki_py.logql.stages.stage import Apply, Wants
 
@@ -52,23 +52,8 @@ def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
         case ast.LineFilterOp.REGEXP | ast.LineFilterOp.NOT_REGEXP:
             return Regex(value).found_in
         case ast.LineFilterOp.PATTERN | ast.LineFilterOp.NOT_PATTERN:
-            return _pattern_test(value)
-
-
-def _pattern_test(pattern: str) -> Test:
-    """Return the test of `|>`; lines that lack a literal are sorted out first."""
-    parts = parse_line_pattern(pattern)
-    literals = [part for part in parts if isinstance(part, str)]
-
-    def test(lines: pl.Series) -> Mask:
-        found = np.ones(len(lines), dtype=np.bool_)
-        for literal in literals:
-            found &= contains(lines, literal)
-        rows = np.flatnonzero(found)
-        found[rows] = covered(parts, lines.gather(pl.Series(rows)))
-        return found
-
-    return test
+            parts = parse_line_pattern(value)
+            return lambda lines: ~pattern_fields(lines, parts, ()).failed
 
 
 def literals_of(stages: Sequence[ast.Stage]) -> tuple[str, ...]:

@@ -20,7 +20,13 @@ from loki_py.logql.exec.frame import (
 )
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.stages.captures import pattern, regexp
-from loki_py.logql.stages.drop_keep import decolorize, drop, keep, kept_names
+from loki_py.logql.stages.drop_keep import (
+    decolorize,
+    drop,
+    dropped_errors,
+    keep,
+    kept_names,
+)
 from loki_py.logql.stages.drop_keep import reads as drop_keep_reads
 from loki_py.logql.stages.formats import (
     label_format,
@@ -28,16 +34,14 @@ from loki_py.logql.stages.formats import (
     line_format,
     line_reads,
 )
-from loki_py.logql.stages.json_fields import json
 from loki_py.logql.stages.label_filter import early_test_of, label_filter, names_of
 from loki_py.logql.stages.label_filter import reads as label_filter_reads
 from loki_py.logql.stages.label_filter import test_of as filter_test
 from loki_py.logql.stages.line_filter import line_filter, literals_of, test_of
-from loki_py.logql.stages.logfmt_fields import logfmt
+from loki_py.logql.stages.parsers import json, logfmt, unpack
 from loki_py.logql.stages.promoted import PromotedFields
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, common, union
-from loki_py.logql.stages.unpack import unpack
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, LabelNeedles
@@ -54,12 +58,22 @@ class StageKind:
         labels: the label names that it reads.
         line: whether it reads the line.
         passes: the only labels that are left behind it; None for all.
+        drops: labels that it removes from every row.
     """
 
     build: Build
     labels: Callable[[Any], Names] = lambda _: frozenset()
     line: bool = True
     passes: Callable[[Any], Names] = lambda _: None
+    drops: Callable[[Any], frozenset[str]] = lambda _: frozenset()
+
+    def wants_before(self, stage: ast.Stage, after: Wants) -> Wants:
+        """Return what the stage and all after it read."""
+        labels = common(after.labels, self.passes(stage))
+        if labels is not None:
+            labels -= self.drops(stage)
+        labels = union(labels, self.labels(stage))
+        return replace(after, labels=labels, line=after.line or self.line)
 
 
 STAGES: dict[type, StageKind] = {
@@ -72,7 +86,7 @@ STAGES: dict[type, StageKind] = {
     ast.LabelFilterStage: StageKind(label_filter, label_filter_reads, line=False),
     ast.LineFormat: StageKind(line_format, line_reads),
     ast.LabelFormat: StageKind(label_format, label_reads),
-    ast.Drop: StageKind(drop, drop_keep_reads, line=False),
+    ast.Drop: StageKind(drop, drop_keep_reads, line=False, drops=dropped_errors),
     ast.Keep: StageKind(keep, drop_keep_reads, line=False, passes=kept_names),
     ast.Decolorize: StageKind(decolorize),
 }
@@ -80,9 +94,6 @@ STAGES: dict[type, StageKind] = {
 
 
 _EXTRACTING = ast.JsonParser | ast.LogfmtParser | ast.UnpackParser
-_CHANGING = ast.LabelFormat | ast.Drop | ast.Keep
-"""Stages that change or remove labels that a parser found."""
-
 _PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
 _BY_LINE = (
     ast.LineFormat
@@ -122,13 +133,7 @@ class Pipeline:
             applied.append(kind.build(stage, wants))
             if stage is stages[0]:
                 self.promoted = PromotedFields.of(stage, wants)
-            wants = replace(
-                wants,
-                labels=union(
-                    common(wants.labels, kind.passes(stage)), kind.labels(stage)
-                ),
-                line=wants.line or kind.line,
-            )
+            wants = kind.wants_before(stage, wants)
         self._stages = applied[::-1]
         parses = any(isinstance(stage, _EXTRACTING) for stage in stages)
         self.extracts_all = parses and wants.labels is None
@@ -268,7 +273,7 @@ def _early_filters(stages: Sequence[ast.Stage], *, only_sure: bool) -> dict[str,
     """
     filters: dict[str, Test] = {}
     for stage in stages:
-        if only_sure and isinstance(stage, _CHANGING):
+        if only_sure and _changes_labels(stage):
             break
         if not isinstance(stage, ast.LabelFilterStage):
             continue
@@ -279,6 +284,13 @@ def _early_filters(stages: Sequence[ast.Stage], *, only_sure: bool) -> dict[str,
             (name,) = names_of(stage.filter)
             filters.setdefault(name, test)
     return filters
+
+
+def _changes_labels(stage: ast.Stage) -> bool:
+    """Return whether a stage may change or remove labels that a parser found."""
+    if isinstance(stage, ast.JsonParser | ast.LogfmtParser):
+        return bool(stage.extractions)
+    return isinstance(stage, ast.LabelFormat | ast.Drop | ast.Keep)
 
 
 def _required(stage: ast.Stage) -> Names:

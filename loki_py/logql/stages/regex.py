@@ -5,7 +5,8 @@ syntax means the same in both, and in RE2 itself everywhere else.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Sequence
+from contextlib import suppress
 
 import numpy as np
 import polars as pl
@@ -30,6 +31,15 @@ _TOKEN = re.compile(
     """,
     re.VERBOSE,
 )
+_GROUP = re.compile(
+    r"""
+    \\Q.*?(?:\\E|\Z) | \\. | \[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]\\])*\]
+  | (?P<open>\((?:\?P?<(?P<name>[^>]*)>|(?!\?)))
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+"""What starts a capturing group, and the places where a parenthesis is literal."""
+
 _PERL = {
     "d": "0-9",
     "w": "0-9A-Za-z_",
@@ -90,25 +100,28 @@ class Regex:
         matched = pc.match_substring_regex(values.to_arrow(), self.pattern)
         return np.asarray(matched.fill_null(False))
 
-    def groups_of(
-        self, values: pl.Series, groups: Mapping[str, int]
-    ) -> dict[str, pl.Series] | None:
-        """Return named groups of each value's first match, null where unmatched.
+    def groups_of(self, values: pl.Series, names: Sequence[str]) -> list[pl.Series]:
+        """Return these groups of each value's first match; "" where unmatched."""
+        if self._rust is not None:
+            pattern = _capturing_only(self._rust, names)
+            with suppress(pl.exceptions.ComputeError):
+                found = values.str.extract_groups(pattern)
+                return [found.struct.field(name).fill_null("") for name in names]
+        pattern = _capturing_only(self.pattern, names)
+        groups = pc.extract_regex(values.to_arrow(), pattern)
+        return [pl.Series(groups.field(name)).fill_null("") for name in names]
 
-        None where the pattern must run in RE2 itself, line by line.
-        """
-        if self._rust is None:
-            return None
-        if not groups:
-            return {}
-        try:
-            if len(groups) == 1:
-                ((name, index),) = groups.items()
-                return {name: values.str.extract(self._rust, index)}
-            found = values.str.extract_groups(self._rust)
-        except pl.exceptions.ComputeError:
-            return None
-        return {name: found.struct.field(name) for name in groups}
+
+def _capturing_only(pattern: str, names: Sequence[str]) -> str:
+    """Return the pattern in which no other groups capture."""
+
+    def rewritten(token: re.Match[str]) -> str:
+        if token["open"] is None:
+            # `\C` matches one byte, and so could cut a character in two.
+            return "(?s:.)" if token.group() == r"\C" else token.group()
+        return f"(?P<{token['name']}>" if token["name"] in names else "(?:"
+
+    return _GROUP.sub(rewritten, pattern)
 
 
 def anchored(pattern: str) -> Regex:

@@ -1,0 +1,349 @@
+/* `| json` and `| unpack` (logql/stages/fields.py).
+ *
+ * JSON is read as leniently as Loki reads it: numbers are taken as they are written, what
+ * follows the closing brace is ignored, and the fields before an error remain. The end of
+ * a nested object or array is found first, by counting brackets of its own kind. */
+#include "fields.h"
+
+enum { DEPTH_MAX = 100 }; /* objects that are nested deeper are skipped */
+
+/* The bytes of a value, with its quotes or brackets: the first one says what it is. */
+typedef struct span value;
+
+static inline bool is_space(u8 byte) {
+    return byte <= ' ' && (byte == ' ' || byte == '\n' || byte == '\r' || byte == '\t');
+}
+
+/* Skip white space; return whether anything is left. */
+static inline bool has_more(struct span *rest) {
+    while (rest->at < rest->end && is_space(*rest->at))
+        rest->at++;
+    return rest->at < rest->end;
+}
+
+/* Skip white space, and then `symbol` if it is there. */
+static inline bool accept(struct span *rest, u8 symbol) {
+    if (!has_more(rest) || *rest->at != symbol)
+        return false;
+    rest->at++;
+    return true;
+}
+
+/* A bit for each of the next 32 bytes that is `byte`. */
+static inline u32 bits_at(const u8 *at, u8 byte) {
+    return bits_of(equal(at, all(byte))) | bits_of(equal(at + STEP, all(byte))) << STEP;
+}
+
+/* Set the bits from each opening quote up to its closing quote. */
+static inline u32 between(u32 quotes) {
+    for (u32 shift = 1; shift < 32; shift *= 2)
+        quotes ^= quotes << shift;
+    return quotes;
+}
+
+/* The end of the object or array that starts at `at`; NULL if it is not closed. */
+static const u8 *block_end(const u8 *at, const u8 *end) {
+    u8 open = *at, close = open + 2; /* so ASCII has ] and } */
+    u32 level = 0, in_string = 0;    /* no bits, or all */
+    while (at < end) {
+        u32 quoted = between(bits_at(at, '"')) ^ in_string;
+        u32 escapes = bits_at(at, '\\') & quoted;
+        u32 before_escape = (escapes - 1) & ~escapes;
+        u32 brackets = (bits_at(at, open) | bits_at(at, close)) & ~quoted & before_escape;
+        for (; brackets; brackets &= brackets - 1) {
+            const u8 *bracket = at + __builtin_ctz(brackets);
+            level += *bracket == open ? 1 : -1;
+            if (!level)
+                return bracket < end ? bracket + 1 : NULL;
+        }
+        if (escapes) {
+            at += __builtin_ctz(escapes) + 2;
+            in_string = -1u;
+        } else {
+            at += 2 * STEP;
+            in_string = -(quoted >> 31);
+        }
+    }
+    return NULL;
+}
+
+/* The end of a number, `true`, `false` or `null`. */
+static inline const u8 *token_end(const u8 *at, const u8 *end) {
+    while (at < end) {
+        v128_t bytes = wasm_v128_load(at);
+        v128_t closing = wasm_i8x16_eq(bytes | all(0x20), all('}'));
+        u32 found = bits_of(wasm_u8x16_le(bytes, all(' ')) | equal(at, all(',')) | closing);
+        at += found ? __builtin_ctz(found) : STEP;
+        if (found && (*at > ' ' || is_space(*at)))
+            break;
+        at += found != 0; /* another control character belongs to the token */
+    }
+    return earlier(at, end);
+}
+
+static inline bool is_word(struct span token, const char *word, u32 size) {
+    bool is_same = size_of(token) == size;
+    for (u32 i = 0; is_same && i < size; i++)
+        is_same = token.at[i] == word[i];
+    return is_same;
+}
+
+/* Read the next value. An unknown one is consumed too, so that a caller may skip it. */
+__attribute__((always_inline)) static inline enum error read_value(struct span *rest, value *found) {
+    if (!has_more(rest))
+        return MALFORMED;
+    const u8 *at = rest->at, *end;
+    if (*at == '"') {
+        end = closing_quote(at + 1, rest->end);
+        if (end++ == rest->end)
+            return OPEN_STRING;
+    } else if (*at == '{' || *at == '[') {
+        end = block_end(at, rest->end);
+        if (!end)
+            return *at == '{' ? OPEN_OBJECT : OPEN_ARRAY;
+    } else {
+        rest->at = token_end(at, rest->end);
+        *found = (value){at, rest->at};
+        bool is_known = is_digit(*at) || *at == '-' || is_word(*found, "true", 4)
+            || is_word(*found, "false", 5) || is_word(*found, "null", 4);
+        return is_known ? OK : UNKNOWN_VALUE;
+    }
+    *found = (value){at, rest->at = end};
+    return OK;
+}
+
+/* Copy a string's content without its escapes; return the end, or NULL for a bad escape. */
+static inline u8 *unescape(u8 *to, struct span text) {
+    while (text.at) {
+        const u8 *escape = find_either(text.at, text.end, '\\', '\\');
+        to = copy(to, text.at, escape - text.at);
+        if (escape == text.end)
+            return to;
+        text.at = copy_escape(escape, &to);
+    }
+    return NULL;
+}
+
+static inline struct span content_of(value string) {
+    return (struct span){string.at + 1, string.end - 1};
+}
+
+/* Write the next value without escapes. With a bad escape it is empty. */
+static inline u8 *write_unescaped(struct span text) {
+    u8 *end = unescape(value_start(), text);
+    return end ? without_replacements(end) : value_start();
+}
+
+/* Read a key without its quotes. */
+static inline enum error read_key(struct span *rest, struct span *key) {
+    if (!accept(rest, '"'))
+        return OPEN_OBJECT;
+    *key = (struct span){rest->at, closing_quote(rest->at, rest->end)};
+    if (key->end == rest->end)
+        return MALFORMED;
+    rest->at = key->end + 1;
+    return OK;
+}
+
+static inline bool unescape_key(u8 *to, struct span *key) {
+    *key = (struct span){to, unescape(to, *key)};
+    return key->end;
+}
+
+/* ---- The members of an object. */
+
+struct member {
+    struct span key; /* as it is written */
+    u8 *path_end;    /* `job.path` with the key appended */
+    value value;
+};
+
+/* Read `"key": value` in the object that `job.path` names up to `path_end`. */
+__attribute__((always_inline)) static inline enum error
+read_member(struct span *rest, u8 *path_end, struct member *member) {
+    enum error error = read_key(rest, &member->key);
+    if (error)
+        return error;
+    struct span key = member->key;
+    if (!is_plain(key)) {
+        if (!unescape_key(key_scratch(path_end), &key))
+            return BAD_ESCAPE;
+        key = narrowed(key_scratch(path_end), key);
+    }
+    member->path_end = append_key(path_end, key);
+    return accept(rest, ':') ? read_value(rest, &member->value) : MALFORMED;
+}
+
+/* Call `visit` for each member, until one fails or the row is complete. Which error is
+ * reported where a line ends is Loki's choice. */
+__attribute__((always_inline)) static inline enum error
+for_each_member(struct span rest, u8 *path_end, u32 depth,
+                enum error visit(const struct member *, u32 depth)) {
+    if (!accept(&rest, '{'))
+        return OPEN_OBJECT;
+    if (!has_more(&rest))
+        return MALFORMED;
+    while (*rest.at != '}') {
+        struct member member;
+        enum error error = read_member(&rest, path_end, &member);
+        if (error || (error = visit(&member, depth)) || is_row_complete())
+            return error;
+        if (!has_more(&rest))
+            return OPEN_ARRAY;
+        if (*rest.at == '}')
+            break;
+        if (*rest.at++ != ',')
+            return OPEN_OBJECT;
+        if (!has_more(&rest))
+            return OPEN_ARRAY;
+    }
+    return OK;
+}
+
+/* ---- `| json`: every scalar, under the keys that lead to it. */
+
+/* If there are steps, only objects whose name begins one of them are read. */
+static bool is_worth_reading(const u8 *path_end) {
+    u32 size = path_end - job.path;
+    for (const struct step *step = job.steps; step->kind != END; step++)
+        if (step->size >= size && same_bytes(job.step_text + step->number, job.path, size))
+            return true;
+    return job.steps->kind == END;
+}
+
+static enum error flatten(struct span object, u8 *path_end, u32 depth);
+
+__attribute__((always_inline)) static inline enum error
+flatten_member(const struct member *member, u32 depth) {
+    u8 kind = *member->value.at;
+    if (kind == '{') {
+        bool is_read = depth < DEPTH_MAX && is_worth_reading(member->path_end);
+        return is_read ? flatten(member->value, member->path_end, depth + 1) : OK;
+    }
+    u32 name = kind == '[' || kind == 'n' ? NONE : wanted_name(member->path_end);
+    if (name != NONE)
+        add_named_cell(name, kind == '"' ? write_unescaped(content_of(member->value))
+                                         : copy_value(member->value));
+    return OK;
+}
+
+static enum error flatten(struct span object, u8 *path_end, u32 depth) {
+    return for_each_member(object, path_end, depth, flatten_member);
+}
+
+static enum error flatten_line(struct span line) { return flatten(line, job.path, 0); }
+
+KERNEL(json_fields, struct extraction)(struct extraction *given) {
+    for_each_line(given, flatten_line);
+}
+
+/* ---- `| unpack`: the strings of an object that has the line as `_entry`. */
+
+enum { ENTRY }; /* the number of the name under which the line is returned */
+
+static bool is_entry(struct span key) {
+    return unescape_key(value_start(), &key) && is_word(key, "_entry", 6);
+}
+
+static inline enum error unpack_member(const struct member *member, u32 depth) {
+    (void)depth;
+    if (*member->value.at != '"')
+        return OK;
+    if (is_entry(member->key)) {
+        u8 *end = unescape(value_start(), content_of(member->value));
+        if (!end)
+            return BAD_ESCAPE;
+        add_named_cell(ENTRY, end);
+        return OK;
+    }
+    u32 name = wanted_name(member->path_end);
+    if (name != NONE)
+        add_named_cell(name, write_unescaped(content_of(member->value)));
+    return OK;
+}
+
+static enum error unpack_line(struct span line) {
+    if (!size_of(line))
+        return OK;
+    enum error error = *line.at == '{' ? for_each_member(line, job.path, 0, unpack_member) : NOT_OBJECT;
+    if (error || !is_in_row(ENTRY))
+        discard_row();
+    return error;
+}
+
+KERNEL(packed_fields, struct extraction)(struct extraction *given) {
+    for_each_line(given, unpack_line);
+}
+
+/* ---- `| json name="path"`: the value at each path. Errors beside a path do not count. */
+
+/* Skip a value and the comma after it. */
+static bool skip_item(struct span *rest) {
+    value skipped;
+    enum error error = read_value(rest, &skipped);
+    return (error == OK || error == UNKNOWN_VALUE) && accept(rest, ',');
+}
+
+static bool go_to_element(struct span *rest, u32 index) {
+    if (!accept(rest, '['))
+        return false;
+    for (; index; index--)
+        if (!skip_item(rest))
+            return false;
+    return has_more(rest) && *rest->at != ']';
+}
+
+static bool go_to_member(struct span *rest, const u8 *wanted, u32 size) {
+    if (!accept(rest, '{'))
+        return false;
+    do {
+        struct span key;
+        if (read_key(rest, &key) || !accept(rest, ':'))
+            return false;
+        if (size_of(key) >= size && (is_plain(key) || unescape_key(job.path, &key))
+            && size_of(key) == size && same_bytes(key.at, wanted, size))
+            return true;
+    } while (skip_item(rest));
+    return false;
+}
+
+/* Objects are copied as they are; arrays lose their escapes, as in Loki. */
+static u8 *write_any(value found) {
+    switch (*found.at) {
+    case '"': return write_unescaped(content_of(found));
+    case '[': return write_unescaped(found);
+    case 'n': return value_start();
+    default: return copy_value(found);
+    }
+}
+
+/* The steps are those of `given_count` paths, each with an END. */
+static enum error read_paths(struct span line) {
+    if (!size_of(line))
+        return OK;
+    if (*line.at != '{' && *line.at != '[' && *line.at != '"')
+        return NOT_JSON;
+    enum error first_error = OK;
+    const struct step *step = job.steps;
+    for (u32 path = 0; path < job.given_count; path++, step++) {
+        struct span rest = line;
+        bool is_found = true;
+        for (; step->kind != END; step++)
+            is_found = is_found
+                && (step->kind == NUMBER ? go_to_element(&rest, step->number)
+                                         : go_to_member(&rest, job.step_text + step->number, step->size));
+        if (!is_found)
+            continue;
+        value found;
+        enum error error = read_value(&rest, &found);
+        if (!error)
+            add_cell(path, write_any(found));
+        else if (!first_error)
+            first_error = error;
+    }
+    return first_error;
+}
+
+KERNEL(json_paths, struct extraction)(struct extraction *given) {
+    for_each_line(given, read_paths);
+}

@@ -1,0 +1,126 @@
+/* `| logfmt` (logql/stages/fields.py).
+ *
+ *     line := (space* pair)*        pair := key | key=bare | key="quoted"
+ *
+ * Keys and bare values have no space, `=` or `"`; every control character is a space. A
+ * malformed pair is skipped, or ends a strict reading. */
+#include "fields.h"
+
+struct pair {
+    struct span key, value;
+    bool is_decoded; /* whether the value lies at `value_start()`, not in the line */
+};
+
+/* The first space, or `=` or `"` unless `only_space`; or `end`. */
+static inline const u8 *word_end(const u8 *at, const u8 *end, bool only_space) {
+    for (; at < end; at += STEP) {
+        v128_t stops = wasm_u8x16_le(wasm_v128_load(at), all(' '));
+        if (!only_space)
+            stops |= equal(at, all('=')) | equal(at, all('"'));
+        if (bits_of(stops))
+            return earlier(at + __builtin_ctz(bits_of(stops)), end);
+    }
+    return end;
+}
+
+/* The escapes are those of JSON and `\'`. Half a surrogate pair becomes U+FFFD. */
+static const u8 *copy_logfmt_escape(const u8 *at, u8 **to) {
+    if (at[1] == '\'') {
+        *(*to)++ = '\'';
+        return at + 2;
+    }
+    const u8 *after = copy_escape(at, to);
+    if (after || at[1] != 'u' || hex_number(at + 2) < 0)
+        return after;
+    *to = write_utf8(*to, 0xFFFD);
+    return at + 6;
+}
+
+/* Write the value without its escapes; return whether they are valid. */
+static bool decode(struct pair *pair) {
+    u8 *to = value_start();
+    for (const u8 *at = pair->value.at; at;) {
+        const u8 *escape = find_either(at, pair->value.end, '\\', '\\');
+        to = copy(to, at, escape - at);
+        if (escape == pair->value.end) {
+            pair->value = (struct span){value_start(), to};
+            return pair->is_decoded = true;
+        }
+        at = copy_logfmt_escape(escape, &to);
+    }
+    return false;
+}
+
+static inline enum error read_quoted(struct span *rest, struct pair *pair) {
+    const u8 *start = rest->at + 1, *stop = find_either(start, rest->end, '"', '\\');
+    bool has_escapes = stop < rest->end && *stop == '\\';
+    rest->at = has_escapes ? closing_quote(stop, rest->end) : stop;
+    if (rest->at == rest->end)
+        return OPEN_QUOTE;
+    pair->value = (struct span){start, rest->at++};
+    return !has_escapes || decode(pair) ? OK : BAD_QUOTED;
+}
+
+static inline enum error unexpected(u8 byte) {
+    return byte == '=' ? UNEXPECTED_EQUALS : UNEXPECTED_QUOTE;
+}
+
+/* Read the pair that `rest` starts with. After an error, `rest` starts at its position. */
+static inline enum error read_pair(struct span *rest, struct pair *pair) {
+    *pair = (struct pair){.key = {rest->at, word_end(rest->at, rest->end, false)}};
+    rest->at = pair->key.end;
+    u8 stop = rest->at < rest->end ? *rest->at : ' ';
+    if (stop == '"' || !size_of(pair->key))
+        return unexpected(stop);
+    if (!is_plain(pair->key)) {
+        if (find_replacement(pair->key.at, pair->key.end) != pair->key.end)
+            return BAD_KEY;
+        pair->key = narrowed(key_scratch(job.path), pair->key);
+    }
+    if (stop != '=' || ++rest->at == rest->end)
+        return OK;
+    if (*rest->at == '"')
+        return read_quoted(rest, pair);
+    pair->value = (struct span){rest->at, word_end(rest->at, rest->end, false)};
+    rest->at = pair->value.end;
+    return rest->at == rest->end || *rest->at <= ' ' ? OK : unexpected(*rest->at);
+}
+
+/* With named keys (`last_wins`), Loki empties a value that has U+FFFD. */
+static inline void add_pair(const struct pair *pair) {
+    if (!size_of(pair->value) && !job.keeps_empty)
+        return;
+    u32 name = wanted_name(append_key(job.path, pair->key));
+    if (name == NONE)
+        return;
+    u8 *end = pair->is_decoded ? (u8 *)pair->value.end : copy_value(pair->value);
+    u8 *clean_end = without_replacements(end);
+    add_named_cell(name, job.last_wins && clean_end != end ? value_start() : clean_end);
+}
+
+static enum error read_line(struct span line) {
+    struct span rest = line;
+    while (rest.at < rest.end) {
+        if (*rest.at <= ' ') {
+            rest.at++;
+            continue;
+        }
+        struct pair pair;
+        enum error error = read_pair(&rest, &pair);
+        if (!error) {
+            add_pair(&pair);
+            if (is_row_complete())
+                break;
+        } else if (job.is_strict) {
+            job.error_at[row] = rest.at - line.at + 1;
+            return error;
+        } else if (error != BAD_QUOTED) {
+            rest.at = word_end(rest.at, rest.end, true);
+        }
+    }
+    return OK;
+}
+
+KERNEL(logfmt_fields, struct extraction)(struct extraction *given) {
+    for_each_line(given, read_line);
+}

@@ -1,0 +1,49 @@
+/* `| pattern` and the line filter `|>` (logql/stages/fields.py). The steps are literals,
+ * and captures with the number of their name or NONE. No two captures are adjacent. */
+#include "fields.h"
+
+/* Where a literal first occurs, or `rest.end`. */
+static inline const u8 *find_literal(struct span rest, const struct step *step) {
+    const u8 *literal = job.step_text + step->number;
+    u32 size = step->size;
+    v128_t first = all(literal[0]), last = all(literal[size - 1]);
+    for (const u8 *at = rest.at; at + size <= rest.end; at += STEP) {
+        u32 found = bits_of(equal(at, first) & equal(at + size - 1, last));
+        for (; found; found &= found - 1) {
+            const u8 *start = at + __builtin_ctz(found);
+            if (start + size <= rest.end && same_bytes(start, literal, size))
+                return start;
+        }
+    }
+    return rest.end;
+}
+
+/* A first literal must begin the line. A capture extends to the literal after it; if that
+ * is missing, it takes the rest and is the last one. The pattern matches the line if all
+ * literals are found, no capture is empty and nothing is left. */
+static enum error read_captures(struct span rest) {
+    const struct step *step = job.steps;
+    if (!size_of(rest))
+        return step->kind == END ? OK : NO_MATCH;
+    if (step->kind == STRING) {
+        if (size_of(rest) < step->size || !same_bytes(rest.at, job.step_text + step->number, step->size))
+            return NO_MATCH;
+        rest.at += step++->size;
+    }
+    bool matches = true;
+    for (; step->kind != END; step += 2) {
+        const struct step *literal = step + 1;
+        struct span capture = {rest.at, literal->kind == END ? rest.end : find_literal(rest, literal)};
+        if (step->number != NONE)
+            add_cell(step->number, copy_value(capture));
+        matches &= size_of(capture) > 0;
+        if (capture.end == rest.end || is_row_complete())
+            return matches && literal->kind == END ? OK : NO_MATCH;
+        rest.at = capture.end + literal->size;
+    }
+    return matches && !size_of(rest) ? OK : NO_MATCH;
+}
+
+KERNEL(pattern_fields, struct extraction)(struct extraction *given) {
+    for_each_line(given, read_captures);
+}

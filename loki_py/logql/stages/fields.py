@@ -1,0 +1,320 @@
+"""Extract fields from a column of lines, with the kernels `fields_*.c`.
+
+The kernels read every line, valid or not, and do not hold the GIL. Lines are a Polars
+or Arrow column of strings without nulls.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Any, NamedTuple, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+import pyarrow as pa
+
+from loki_py.kernels.sandbox import Output, run
+from loki_py.logql.exec.cells import Cells, Mask
+from loki_py.logql.patterns import Capture, PatternPart
+from loki_py.logql.template.bounds import check_labels
+from loki_py.model.batch import bytes_of, joined_arrays, offsets_of
+from loki_py.model.views import is_viewed, lengths_of
+
+Lines: TypeAlias = "pl.Series | pa.Array"
+Path: TypeAlias = tuple[str | int, ...]
+"""Keys of objects, and positions in arrays."""
+
+ENTRY = ""
+"""The name under which `packed_fields` returns the packed line. No label has it."""
+
+SLICE_BYTES = 2 << 20
+"""About so many bytes of lines go into one call, so that they stay in the CPU cache."""
+
+_ROW_BYTES = 64
+"""What a row counts in a slice besides its line, for the size of its results."""
+_NAMES_FIRST = 1 << 10
+"""The size of the table of names in a first try; it grows if a slice needs more."""
+_NAME_BYTES = 64
+"""Room for each name in the table, on average."""
+_CELL_BYTES = 24
+_HASH_SEED = hash(__name__) % 2**32
+"""Differs between processes, so that nobody can prepare keys that collide."""
+
+_END, _STRING, _NUMBER = range(3)
+_NONE = 2**32 - 1
+
+_ERROR_DETAILS = pl.Series(
+    [
+        None,  # no error
+        None,  # NOT_JSON
+        "expecting json object(6), but it is not",
+        "Value looks like object, but can't find closing '}' symbol",
+        "Value is array, but can't find closing ']' symbol",
+        "Value is string, but can't find closing '\"' symbol",
+        "Malformed JSON error",
+        "Unknown value type",
+        "Encountered an invalid escape sequence in a string",
+        "unexpected '='",
+        "unexpected '\"'",
+        "unterminated quoted value",
+        "invalid quoted value",
+        "invalid key",
+        None,  # NO_MATCH
+    ]
+)
+"""Loki's messages, in the order of `enum error` in `fields.h`."""
+
+NOT_JSON = 1
+"""The error of `json_paths` for a line that does not even start like JSON."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fields:
+    """What a parser found in n lines.
+
+    Attributes:
+        cells: the values, in the order of the text.
+        error: uint8[n], the kind of each line's error; 0 for none.
+        error_at: uint32[n], the position of each error, if the parser reports one.
+    """
+
+    cells: Cells
+    error: npt.NDArray[np.uint8]
+    error_at: npt.NDArray[np.uint32] | None = None
+
+    @property
+    def names(self) -> Sequence[str]:
+        return self.cells.names
+
+    @property
+    def failed(self) -> Mask:
+        """Which lines have an error; their fields before the error are kept."""
+        failed: Mask = self.error != 0
+        return failed
+
+    def column(self, name: str) -> pl.Series:
+        """Return the field's value in each line, null where it is missing."""
+        return self.cells.column(name)
+
+    def spread(self, rows: Mask) -> "Fields":
+        """Return the fields of more lines, of which these are the chosen `rows`."""
+        error, error_at = np.zeros(len(rows), np.uint8), np.zeros(len(rows), np.uint32)
+        error[rows] = self.error
+        if self.error_at is None:
+            return Fields(self.cells.spread(rows), error)
+        error_at[rows] = self.error_at
+        return Fields(self.cells.spread(rows), error, error_at)
+
+    def error_details(self) -> pl.Series:
+        """Return Loki's message for each line, null if there is none."""
+        details = _ERROR_DETAILS.gather(pl.Series(self.error).cast(pl.UInt32))
+        if self.error_at is None:
+            return details
+        position = pl.Series(self.error_at).cast(pl.String)
+        return "logfmt syntax error at pos " + position + " : " + details
+
+
+class _Options(NamedTuple):
+    """The options of `struct extraction`, in its order."""
+
+    adds_names: bool = False
+    stops_early: bool = False
+    last_wins: bool = False
+    is_strict: bool = False
+    keeps_empty: bool = False
+
+
+def json_fields(
+    lines: Lines,
+    names: Sequence[str] | None = None,
+    *,
+    stops_early: bool = False,
+    objects_of: Sequence[str] = (),
+) -> Fields:
+    """Return the scalars of JSON objects; nested keys are joined with `_`.
+
+    Of two values with the same name, the first counts.
+
+    Args:
+        names: the distinct label names to extract; None for all.
+        stops_early: leave a line when it has all `names`, and miss later errors.
+        objects_of: if given, a nested object is read only if its name is a prefix of
+            one of these. Errors in other objects are missed.
+    """
+    options = _Options(adds_names=names is None, stops_early=stops_early)
+    return _extract("json_fields", lines, names or (), options, [*objects_of])
+
+
+def json_paths(lines: Lines, paths: dict[str, Path]) -> Fields:
+    """Return the value at each path, under the path's name.
+
+    Strings are decoded, null is "", and anything else is its JSON.
+    """
+    steps = [step for path in paths.values() for step in (*path, None)]
+    return _extract("json_paths", lines, [*paths], _Options(), steps)
+
+
+def packed_fields(lines: Lines, names: Sequence[str] | None = None) -> Fields:
+    """Return the strings of valid objects that have `_entry`, and that as ENTRY."""
+    options = _Options(adds_names=names is None, last_wins=True)
+    return _extract("packed_fields", lines, [ENTRY, *(names or ())], options)
+
+
+def logfmt_fields(
+    lines: Lines,
+    names: Sequence[str] | None = None,
+    *,
+    strict: bool = False,
+    keep_empty: bool = False,
+) -> Fields:
+    """Return the first value of each key, under its label name.
+
+    Args:
+        names: the distinct label names to extract; None for all.
+        strict: a malformed pair is an error and ends its line; else it is skipped.
+        keep_empty: also return empty values, and keys without a value.
+    """
+    options = _Options(
+        adds_names=names is None,
+        stops_early=names is not None and not strict,
+        is_strict=strict,
+        keeps_empty=keep_empty,
+    )
+    return _extract("logfmt_fields", lines, names or (), options)
+
+
+def logfmt_keys(lines: Lines, names: Sequence[str], *, strict: bool) -> Fields:
+    """Return the last value of each key, even an empty one, as `| logfmt key` does."""
+    options = _Options(last_wins=True, is_strict=strict, keeps_empty=True)
+    return _extract("logfmt_fields", lines, names, options)
+
+
+def pattern_fields(
+    lines: Lines, parts: Sequence[PatternPart], names: Sequence[str]
+) -> Fields:
+    """Return the captures that have these names.
+
+    Without names, `failed` says which lines the pattern does not match as a whole.
+    """
+    numbers: dict[str | None, int] = {name: i for i, name in enumerate(names)}
+    steps = [
+        numbers.get(part.name, _NONE) if isinstance(part, Capture) else part
+        for part in parts
+    ]
+    options = _Options(stops_early=bool(names))
+    return _extract("pattern_fields", lines, names, options, steps)
+
+
+def _extract(
+    kernel: str,
+    lines: Lines,
+    names: Sequence[str],
+    options: _Options,
+    steps: Sequence[str | int | None] = (),
+) -> Fields:
+    """Run a kernel on one slice of the lines after the other.
+
+    Raises: TemplatesTooLarge if names and values need more memory than labels may.
+    """
+    extraction = _Extraction(kernel, names, options, steps)
+    for lines_slice in _slices_of(lines):
+        extraction.add(lines_slice)
+    return extraction.fields()
+
+
+def _slices_of(lines: Lines) -> Iterator["pa.LargeStringArray"]:
+    """Yield the lines in at least one slice, whose bytes are contiguous."""
+    if isinstance(lines, pl.Series):
+        lines = lines.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    sizes = lengths_of(lines) if is_viewed(lines) else np.diff(offsets_of(lines))
+    ends = np.cumsum(sizes + _ROW_BYTES)
+    total = int(ends[-1]) if len(ends) else 0
+    cuts = ends.searchsorted(np.arange(SLICE_BYTES, total, SLICE_BYTES)).tolist()
+    for start, end in pairwise([0, *sorted({*cuts} - {0}), len(lines)]):
+        yield lines[start:end].cast(pa.large_string())
+
+
+def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32], bytes]:
+    """Return steps as `struct step`s and their text; None is END, which is appended."""
+    encoded, text = [], bytearray()
+    for step in (*steps, None):
+        if isinstance(step, str):
+            string = step.encode(errors="surrogatepass")
+            encoded.append((_STRING, len(text), len(string)))
+            text += string
+        else:
+            encoded.append(
+                (_END, 0, 0) if step is None else (_NUMBER, min(step, _NONE), 0)
+            )
+    return np.array(encoded, np.uint32), bytes(text)
+
+
+class _Extraction:
+    """Collects a kernel's results over several slices, with one numbering of names."""
+
+    def __init__(
+        self,
+        kernel: str,
+        names: Sequence[str],
+        options: _Options,
+        steps: Sequence[str | int | None],
+    ) -> None:
+        self._kernel = kernel
+        self._options = options
+        self._steps = _encoded(steps)
+        self._names = "".join(f"{name}\0" for name in names).encode()
+        self._names_count = len(names)
+        self._names_max = _NAMES_FIRST
+        # Only the values of paths can overlap.
+        self._copies = len(names) if kernel == "json_paths" else 1
+        self._rows = 0
+        self._columns: list[list[npt.NDArray[Any]]] = []
+        self._buffers: list[pa.Buffer] = []
+
+    def add(self, lines: "pa.LargeStringArray") -> None:
+        while True:
+            names, row, name, views, values, error, error_at, totals = self._run(lines)
+            cells, value_bytes, names_count, name_bytes, is_full = totals.tolist()
+            if not is_full:
+                break
+            self._names_max *= 4
+        self._names, self._names_count = names[:name_bytes].tobytes(), names_count
+        found = row[:cells], name[:cells], views.reshape(-1, 4)[:cells], error, error_at
+        self._columns.append([each.copy() for each in found])
+        self._buffers.append(pa.py_buffer(values[:value_bytes].copy()))
+        self._rows += len(lines)
+
+    def _run(self, lines: "pa.LargeStringArray") -> list[npt.NDArray[Any]]:
+        text, rows, names_max = bytes_of(lines), len(lines), self._names_max
+        name_bytes, value_bytes = names_max * _NAME_BYTES, len(text) * self._copies
+        cells = rows * self._names_count
+        if self._options.adds_names:
+            cells = len(text) // 2 + rows  # the shortest pair is a letter and a space
+        held = sum(buffer.size for buffer in self._buffers)
+        check_labels(
+            held + name_bytes + value_bytes + _CELL_BYTES * cells,
+            lines=self._rows + rows,
+        )
+        return run(
+            self._kernel,
+            *(text, offsets_of(lines), rows, self._rows),
+            *(self._names, self._names_count, *self._steps, *self._options),
+            *(names_max, name_bytes, _HASH_SEED, len(self._buffers)),
+            Output(np.uint32, 2 * names_max),
+            Output(np.uint32, 3 * names_max),
+            Output(np.uint8, len(text)),
+            Output(np.uint8, name_bytes),
+            *(Output(np.uint32, cells), Output(np.uint32, cells)),
+            *(Output(np.uint32, 4 * cells), Output(np.uint8, value_bytes)),
+            Output(np.uint8, rows),
+            Output(np.uint32, rows if self._options.is_strict else 0),
+            Output(np.uint32, 5),
+        )[3:]
+
+    def fields(self) -> Fields:
+        columns = map(joined_arrays, zip(*self._columns, strict=True))
+        row, name, views, error, error_at = columns
+        names = self._names.decode().split("\0")[:-1]
+        cells = Cells(self._rows, names, name, row, views, self._buffers)
+        return Fields(cells, error, error_at if self._options.is_strict else None)

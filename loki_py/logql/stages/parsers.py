@@ -1,0 +1,250 @@
+"""`| json`, `| logfmt` and `| unpack`: each extracts what later stages need.
+
+Loki's parsers leave a line as soon as it has all labels that the query requires
+(`Hints.required`), so an error after that point is not reported here either.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import TypeAlias
+
+import numpy as np
+import polars as pl
+
+from loki_py.logql import ast
+from loki_py.logql.exec.frame import (
+    ERROR,
+    ERROR_DETAILS,
+    Frame,
+    Mask,
+    metadata_sources,
+    present_in,
+    with_nulls,
+)
+from loki_py.logql.stages.extraction import (
+    by_label,
+    is_of_use,
+    is_wanted_stem,
+    rows_with_all,
+    set_cells,
+    taken_mask,
+)
+from loki_py.logql.stages.fields import (
+    ENTRY,
+    NOT_JSON,
+    Fields,
+    json_fields,
+    json_paths,
+    logfmt_fields,
+    logfmt_keys,
+    packed_fields,
+)
+from loki_py.logql.stages.stage import Apply, Names, Wants
+
+JSON_ERROR = "JSONParserErr"
+LOGFMT_ERROR = "LogfmtParserErr"
+
+_ERRORS = frozenset({ERROR, ERROR_DETAILS})
+
+_Extract: TypeAlias = Callable[[Frame, pl.Series, Sequence[str] | None], Fields]
+"""(frame, some of its lines, the names to extract or None for all) to their fields."""
+
+
+def json(stage: ast.JsonParser, wants: Wants) -> Apply:
+    """Set a label for each scalar of a JSON object, or for each expression."""
+    required = wants.hints.required
+    if required == frozenset():
+        return lambda _: None
+    if stage.extractions:
+        return _json_expressions(stage, wants)
+    objects_of = sorted(required or ())
+
+    def extract(frame: Frame, lines: pl.Series, names: Sequence[str] | None) -> Fields:
+        stops_early = names is not None and (
+            not _reads_errors(wants)
+            or (
+                {*names} == required
+                and all(taken_mask(frame, n) is None for n in names)
+            )
+        )
+        return json_fields(lines, names, stops_early=stops_early, objects_of=objects_of)
+
+    return _parser(extract, wants, error=JSON_ERROR)
+
+
+def logfmt(stage: ast.LogfmtParser, wants: Wants) -> Apply:
+    """Set a label for each pair of a line, or for each named key."""
+    if wants.hints.required == frozenset():
+        return lambda _: None
+    if stage.extractions:
+        return _logfmt_expressions(stage, wants)
+
+    def extract(_: Frame, lines: pl.Series, names: Sequence[str] | None) -> Fields:
+        strict, keep_empty = stage.strict, stage.keep_empty
+        return logfmt_fields(lines, names, strict=strict, keep_empty=keep_empty)
+
+    return _parser(extract, wants, error=LOGFMT_ERROR if stage.strict else None)
+
+
+def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
+    """Replace the line by its `_entry` and set the other strings as labels."""
+    if wants.hints.required == frozenset():
+        return lambda _: None
+    exposed = _labels_to_extract(wants, can_fail=False)
+
+    def apply(frame: Frame) -> None:
+        fields = packed_fields(frame.lines, _useful_fields(frame, exposed))
+        entries = fields.column(ENTRY)
+        frame.line = entries.zip_with(entries.is_not_null(), frame.lines)
+        passed = set_cells(frame, fields.cells.without({ENTRY}), wants)
+        if _reads_errors(wants):
+            _set_errors(frame, fields, wants, JSON_ERROR, ignored=None)
+        if passed is not None:
+            frame.filter(passed)
+
+    return apply
+
+
+def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
+    """Return the labels whose fields can replace valid lines; None if none can."""
+    is_json = isinstance(stage, ast.JsonParser)
+    if stage != (ast.JsonParser() if is_json else ast.LogfmtParser()):
+        return None
+    return _labels_to_extract(wants, can_fail=False)
+
+
+def _reads_errors(wants: Wants) -> bool:
+    return wants.hints.preserve_error or any(map(wants.label, _ERRORS))
+
+
+def _labels_to_extract(wants: Wants, *, can_fail: bool) -> Names:
+    if wants.labels is None:
+        return None
+    labels = wants.labels.union(wants.hints.filters)
+    if can_fail and _reads_errors(wants):
+        labels |= wants.hints.required or frozenset()
+    return labels - _ERRORS
+
+
+def _useful_fields(frame: Frame, labels: Names) -> list[str] | None:
+    """Return the fields that may become the labels in these rows; None for all."""
+    if labels is None:
+        return None
+    return [n for n in sorted(metadata_sources(labels)) if is_of_use(frame, n, labels)]
+
+
+def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
+    """Return a stage that parses the lines that earlier parsers left incomplete.
+
+    Args:
+        error: the kind of its errors; None if it has none.
+    """
+    labels = _labels_to_extract(wants, can_fail=error is not None)
+    error = error if _reads_errors(wants) else None
+    required = wants.hints.required
+    wants = replace(wants, labels=labels)
+
+    def apply(frame: Frame) -> None:
+        names = _useful_fields(frame, labels)
+        if names == [] and error is None:
+            return
+        done = rows_with_all(frame, required if error else _settable(labels, names))
+        if done is None:
+            fields = extract(frame, frame.lines, names)
+        elif done.all():
+            return
+        else:
+            lines = frame.lines.filter(pl.Series(~done))
+            fields = extract(frame, lines, names).spread(~done)
+        # Filters see the rows as they were before an error later in the line.
+        passed = set_cells(frame, fields.cells, wants)
+        if error is not None:
+            ignored = rows_with_all(frame, required) if fields.error.any() else None
+            _set_errors(frame, fields, wants, error, ignored=ignored)
+        if passed is not None:
+            frame.filter(passed)
+
+    return apply
+
+
+def _settable(labels: Names, fields: Sequence[str] | None) -> list[str] | None:
+    """Return those labels that the fields may become."""
+    if labels is None or fields is None:
+        return None
+    return [
+        n for n in labels if not metadata_sources(frozenset([n])).isdisjoint(fields)
+    ]
+
+
+def _set_errors(
+    frame: Frame, fields: Fields, wants: Wants, error: str, *, ignored: Mask | None
+) -> None:
+    failed = fields.failed if ignored is None else fields.failed & ~ignored
+    if not failed.any():
+        return
+    frame.set_error(failed, error, fields.error_details())
+    if wants.hints.preserve_error:
+        frame.preserved = (
+            failed if frame.preserved is None else frame.preserved | failed
+        )
+
+
+def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
+    """Set a label for each path. A missing value sets "" if the row has no such label.
+
+    Empty lines and lines that do not start like JSON get no labels.
+    """
+    paths = {
+        one.name: one.path
+        for one in stage.extractions
+        if is_wanted_stem(one.name, wants) or _reads_errors(wants)
+    }
+
+    def apply(frame: Frame) -> None:
+        done = rows_with_all(frame, wants.hints.required)
+        fields = json_paths(frame.lines, paths)
+        skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
+        for name in paths:
+            old = frame.parsed_value(name)
+            keeps = skipped if old is None else skipped | present_in(old)
+            _set_expression(frame, name, fields.column(name), keeps=keeps, done=done)
+        if _reads_errors(wants):
+            _set_errors(frame, fields, wants, JSON_ERROR, ignored=done)
+
+    return apply
+
+
+def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
+    """Set a label for each named key: its last value, or ""."""
+    keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
+    # Other keys are no label names, so no pair has them.
+    names = sorted({key for key in keys.values() if key.isidentifier()})
+
+    def apply(frame: Frame) -> None:
+        done = rows_with_all(frame, wants.hints.required)
+        fields = logfmt_keys(frame.lines, names, strict=stage.strict)
+        keeps = np.zeros(len(frame), np.bool_)
+        for name, key in keys.items():
+            _set_expression(frame, name, fields.column(key), keeps=keeps, done=done)
+        if _reads_errors(wants):
+            _set_errors(frame, fields, wants, LOGFMT_ERROR, ignored=done)
+
+    return apply
+
+
+def _set_expression(
+    frame: Frame, name: str, values: pl.Series, *, keeps: Mask, done: Mask | None
+) -> None:
+    """Set what an expression found, also over the label of an earlier parser.
+
+    Args:
+        keeps: rows where a missing value does not set "", as where the name is taken.
+        done: rows that stay as they are.
+    """
+    if values.null_count():
+        taken = taken_mask(frame, name)
+        unset = ~present_in(values) & (keeps if taken is None else keeps | taken)
+        values = with_nulls(values.fill_null(""), unset)
+    for label, part in [*by_label(frame, name, values)]:
+        if part.null_count() < len(part):
+            frame.set_parsed(label, part, None if done is None else ~done)

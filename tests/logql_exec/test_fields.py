@@ -1,0 +1,198 @@
+"""The parser kernels find in every line what the reference parsers find in it."""
+
+import json
+import random
+import time
+
+import polars as pl
+import pyarrow as pa
+import pytest
+from fakes.parser_lines import lines_of
+from naive.json_lines import ParseStopped, json_extracted, json_labels, packed_labels
+from naive.logfmt_lines import logfmt_extracted, logfmt_labels
+
+from loki_py.logql.stages import fields as module
+from loki_py.logql.stages.fields import (
+    ENTRY,
+    json_fields,
+    json_paths,
+    logfmt_fields,
+    logfmt_keys,
+    packed_fields,
+)
+from loki_py.logql.template import bounds
+
+NAMES = ["a", "b", "level", "a_b", "a_b_c", "b_a", "_1a", "_", "k_" * 33, "_entry"]
+STEPS = ["a", "a", "b", "c", "level", "a.b", "", " a", "é", "a\n", 0, 0, 1, 2, 2**40]
+NO_ERROR = "no error"
+
+
+def rows_of(fields):
+    """Return the labels and the error of each line."""
+    details = fields.error_details().to_list()
+    rows = [
+        ({}, d if f else NO_ERROR) for d, f in zip(details, fields.failed, strict=True)
+    ]
+    cells = fields.cells
+    for row, name, value in zip(cells.row, cells.name, cells.values, strict=True):
+        assert cells.names[name] not in rows[row][0]
+        rows[row][0][cells.names[name]] = value
+    return rows
+
+
+def row_of(pairs, names=None, *, stops_early=False):
+    """Return the same for the pairs that a reference parser yields."""
+    labels = {}
+    try:
+        for name, value in pairs:
+            if value is not None and (names is None or name in names):
+                labels.setdefault(name, value)
+            if stops_early and len(labels) == len(names):
+                break
+    except ParseStopped as error:
+        return labels, error.details
+    return labels, NO_ERROR
+
+
+def some_names(rng):
+    return rng.sample(NAMES[: rng.choice([4, len(NAMES)])], rng.randrange(1, 4))
+
+
+def all_json(_, column):
+    return json_fields(column), lambda line: row_of(json_labels(line))
+
+
+def some_json(rng, column):
+    names, stops_early = some_names(rng), rng.random() < 0.5
+    objects_of = rng.choice([(), names])
+    fields = json_fields(column, names, stops_early=stops_early, objects_of=objects_of)
+    return fields, lambda line: row_of(
+        json_labels(line, objects_of), names, stops_early=stops_early
+    )
+
+
+def paths(rng, column):
+    wanted = {f"p{i}": tuple(rng.choices(STEPS, k=i % 3 + 1)) for i in range(12)}
+    return json_paths(column, wanted), lambda line: row_of(json_extracted(line, wanted))
+
+
+def packed(rng, column):
+    names = rng.choice([None, some_names(rng)])
+
+    def pairs(line):
+        entry, labels = packed_labels(line)
+        yield from {ENTRY: entry, **labels}.items()
+
+    wanted = names and [ENTRY, *names]
+    return packed_fields(column, names), lambda line: row_of(pairs(line), wanted)
+
+
+def logfmt(rng, column):
+    names = rng.choice([None, some_names(rng)])
+    flags = {"strict": rng.random() < 0.5, "keep_empty": rng.random() < 0.5}
+    fields = logfmt_fields(column, names, **flags)
+    return fields, lambda line: row_of(logfmt_labels(line, **flags), names)
+
+
+def named_keys(rng, column):
+    keys, strict = {name: name for name in some_names(rng)}, rng.random() < 0.5
+    fields = logfmt_keys(column, [*keys], strict=strict)
+    return fields, lambda line: row_of(logfmt_extracted(line, keys, strict=strict))
+
+
+PARSERS = [all_json, some_json, paths, packed, logfmt, named_keys]
+
+
+def columns_of(lines):
+    """Return the lines in each layout that a stage may get."""
+    arrow = pa.array(['"a":1} a=1', *lines, '"} b'], pa.large_string())[1:-1]
+    halves = [pl.Series(half, dtype=pl.String) for half in (lines[:9], lines[9:])]
+    return [arrow, pl.Series(arrow), pl.concat(halves)]
+
+
+def check_seed(seed):
+    rng = random.Random(seed)
+    lines = lines_of(rng, 150)
+    for parser in PARSERS:
+        fields, reference = parser(rng, rng.choice(columns_of(lines)))
+        rows = rows_of(fields)
+        for line, row in zip(lines, rows, strict=True):
+            assert row == reference(line), (seed, parser.__name__, line)
+        for name in fields.names[:4]:
+            assert fields.column(name).to_list() == [row.get(name) for row, _ in rows]
+
+
+@pytest.mark.parametrize("slice_bytes", [module.SLICE_BYTES, 1 << 11])
+def test_kernels_agree_with_the_reference(slice_bytes, monkeypatch):
+    """Also in many slices, and with a table of names that has to grow."""
+    if slice_bytes != module.SLICE_BYTES:
+        monkeypatch.setattr(module, "SLICE_BYTES", slice_bytes)
+        monkeypatch.setattr(module, "_NAMES_FIRST", 1)
+
+    for seed in range(slice_bytes, slice_bytes + 20):
+        check_seed(seed)
+
+
+@pytest.mark.nightly
+def test_kernels_agree_with_the_reference_on_new_lines_for_a_minute():
+    """A failure names its seed."""
+    end = time.monotonic() + 60
+    while time.monotonic() < end:
+        check_seed(random.getrandbits(48))
+
+
+@pytest.mark.parametrize("parser", PARSERS)
+def test_every_prefix_of_a_line_ends_where_it_is_cut(parser):
+    """A kernel never takes bytes of the next line."""
+    whole = [
+        r'{"a":{"b":"x\"\u00e9\ud83d\ude00","c":[1,"]"]},"level":true,"_entry":"e","b":-1}',
+        r'a=1 level="x\"\u00e9 y" b a.b=é',
+    ]
+    lines = [part for w in whole for at in range(len(w)) for part in (w[:at], w[at:])]
+
+    for seed in range(4):
+        fields, reference = parser(random.Random(seed), pl.Series(lines))
+        assert rows_of(fields) == list(map(reference, lines))
+
+
+@pytest.mark.parametrize("parser", PARSERS)
+@pytest.mark.parametrize("lines", [[], [""], ["a b c d e f g"] * 3, ['{"a":1}']])
+def test_the_smallest_inputs_are_read(parser, lines):
+    fields, reference = parser(random.Random(1), pl.Series(lines, dtype=pl.String))
+
+    assert rows_of(fields) == list(map(reference, lines))
+
+
+def test_the_reference_reads_valid_json_as_the_standard_library_does():
+    document = {"a": {"b c": 'é"\\\n😀', "d": [1], "e": None}, "1": 2.5, "f": False}
+
+    labels = dict(json_labels(json.dumps(document, indent=1)))
+
+    assert labels == {"a_b_c": 'é"\\\n😀', "_1": "2.5", "f": "false"}
+
+
+def test_objects_beyond_the_depth_limit_are_skipped():
+    """The fields beside them are found, and no stack overflows."""
+    deep = '{"a":' * 20_000 + "1" + "}" * 20_000
+    lines = [f'{{"a":{deep},"b":2}}', '{"a":' + "[" * 50_000 + "]" * 50_000 + ',"b":2}']
+
+    assert rows_of(json_fields(pl.Series(lines))) == [({"b": "2"}, NO_ERROR)] * 2
+
+
+def test_each_line_may_have_its_own_keys():
+    lines = [f'{{"key{i}":{i},"same":"x"}}' for i in range(20_000)]
+
+    fields = json_fields(pl.Series(lines))
+
+    assert len(fields.names) == 20_001
+    assert len(fields.cells) == 40_000
+    assert fields.column("key19999").drop_nulls().to_list() == ["19999"]
+
+
+def test_names_that_multiply_a_long_key_are_refused(monkeypatch):
+    """Each name of a nested field repeats the keys around it."""
+    monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 8 << 20)
+    line = json.dumps({"k" * 50_000: dict.fromkeys(range(5_000), 1)})
+
+    with pytest.raises(bounds.TemplatesTooLarge, match="parsers make labels of"):
+        json_fields(pl.Series([line]))
