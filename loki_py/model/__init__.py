@@ -1,7 +1,8 @@
 """What everything else talks about.
 
 Reading order: `labels`, `matchers`, `batch`, `views`, `words`,
-`line_facts`, `line_search`, `line_fields`, `scan`, `runs`, `shares`, `digests`,
+`line_facts`, `label_cells`,
+`line_search`, `line_fields`, `scan`, `runs`, `shares`, `digests`,
 `cells`, `units`, `stream_numbers`, `stream_list`, `removals`, `tallies`, `components`,
 `results`; `json_types`; `tenants`,
 `checkpoints`, `pack_digests`,

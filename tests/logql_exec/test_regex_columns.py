@@ -78,7 +78,7 @@ def test_anchored_column_search_agrees_with_re2(pattern):
 
 
 @pytest.mark.parametrize("names", [["whole"], ["whole", "rest"], []])
-@pytest.mark.parametrize("pattern", VALID)
+@pytest.mark.parametrize("pattern", [one for one in VALID if one != r"\C"])
 def test_named_groups_agree_with_re2(pattern, names):
     """What capture groups hold is what RE2 puts there, one of them or several."""
     grouped = f"(?P<whole>{pattern})(?P<rest>.*)"
@@ -96,6 +96,12 @@ def test_named_groups_agree_with_re2(pattern, names):
 def test_pattern_whose_syntax_differs_runs_in_re2(pattern):
     """What the two engines may read differently is left to RE2."""
     assert rust_pattern(pattern) is None
+
+
+def test_a_group_never_holds_a_part_of_a_character():
+    (first,) = Regex(r"(?P<first>\C)").groups_of(pl.Series(["ab", "日本"]), ["first"])
+
+    assert first.to_list() == ["a", "日"]
 
 
 def test_plain_pattern_runs_on_columns():

@@ -10,10 +10,10 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.logql.exec.cells import Cells
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.template import bounds
 from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps, has_empty
+from loki_py.model.label_cells import Cells
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Rows: TypeAlias = npt.NDArray[np.int64]

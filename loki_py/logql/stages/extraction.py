@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterator, Mapping
 import numpy as np
 import polars as pl
 
-from loki_py.logql.exec.cells import Cells
 from loki_py.logql.exec.frame import (
     DUPLICATE_SUFFIX,
     ERROR,
@@ -20,6 +19,7 @@ from loki_py.logql.exec.frame import (
     with_nulls,
 )
 from loki_py.logql.stages.stage import Wants
+from loki_py.model.label_cells import Cells
 
 
 def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None:

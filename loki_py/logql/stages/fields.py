@@ -15,10 +15,10 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.kernels.sandbox import Output, run
-from loki_py.logql.exec.cells import Cells, Mask
 from loki_py.logql.patterns import Capture, PatternPart
 from loki_py.logql.template.bounds import check_labels
 from loki_py.model.batch import bytes_of, joined_arrays, offsets_of
+from loki_py.model.label_cells import Cells, Mask
 from loki_py.model.views import is_viewed, lengths_of
 
 Lines: TypeAlias = "pl.Series | pa.Array"

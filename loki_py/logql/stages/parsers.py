@@ -63,7 +63,7 @@ def json(stage: ast.JsonParser, wants: Wants) -> Apply:
         stops_early = names is not None and (
             not _reads_errors(wants)
             or (
-                {*names} == required
+                frozenset(names) == required
                 and all(taken_mask(frame, n) is None for n in names)
             )
         )
