@@ -85,18 +85,18 @@ FORMATS = {
 }
 
 
-def bodies_of(
-    workload: Workload, form: str = "json", *, body_lines: int = BODY_LINES
-) -> Iterator[Body]:
+def bodies_of(workload: Workload, form: str = "json") -> Iterator[Body]:
     """Yield the workload's bodies in one of FORMATS, to be pushed in this order."""
-    encode, content_type = FORMATS[form]
     for frame in workload.frames():
-        entries = frame.select("stream", "timestamp_ns", "line", *METADATA)
-        for part in entries.iter_slices(body_lines):
-            data = encode(_streams_of(part, workload))
-            yield Body(
-                data, content_type, len(part), part["line"].str.len_bytes().sum()
-            )
+        yield from bodies_in(frame, workload, form)
+
+
+def bodies_in(frame: pl.DataFrame, workload: Workload, form: str) -> Iterator[Body]:
+    encode, content_type = FORMATS[form]
+    entries = frame.select("stream", "timestamp_ns", "line", *METADATA)
+    for part in entries.iter_slices(BODY_LINES):
+        data = encode(_streams_of(part, workload))
+        yield Body(data, content_type, len(part), part["line"].str.len_bytes().sum())
 
 
 def _streams_of(rows: pl.DataFrame, workload: Workload) -> Streams:

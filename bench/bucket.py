@@ -12,7 +12,7 @@ import random
 from pathlib import Path
 from string import digits
 
-from client import Asker, Target, push_all, report
+from client import QueryClient, Target, push_all, report
 from generate import NS_PER_S, Body
 from server import Server, bytes_below
 
@@ -60,9 +60,9 @@ def main() -> None:
                 line_bytes += sum(body.lines_bytes for body in bodies)
                 first += len(lines)
             lines_count += first
-        asker = Asker(target)
-        asker.post("/flush")
-        asker.post("/compactor/run?closed=true")
+        client = QueryClient(target)
+        client.post("/flush")
+        client.post("/compactor/run?closed=true")
         stored = bytes_below(server.data / "chunks")
     report(
         bench="bucket",

@@ -13,7 +13,7 @@ from typing import Self
 from generate import Body
 
 PUSH_PATH = "/loki/api/v1/push"
-ANSWER_S_MAX = 120
+RESPONSE_S_MAX = 120
 
 
 @dataclass(frozen=True)
@@ -35,9 +35,9 @@ def push_all(
 ) -> float:
     """Push all bodies over this many connections; return the seconds it took.
 
-    Each connection waits for an answer before it sends the next body.
+    Each connection waits for a response before it sends the next body.
 
-    Raises: RuntimeError where an answer is not 2xx.
+    Raises: RuntimeError where a response is not 2xx.
     """
     positions = iter(range(len(bodies)))
     failures: list[Exception] = []
@@ -71,7 +71,7 @@ class Pusher:
         self._path = path
         self._connection = socket.create_connection((target.host, target.port))
         self._connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._connection.settimeout(ANSWER_S_MAX)
+        self._connection.settimeout(RESPONSE_S_MAX)
 
     def __enter__(self) -> Self:
         return self
@@ -80,15 +80,15 @@ class Pusher:
         self._connection.close()
 
     def push(self, body: Body) -> None:
-        """Push a body and wait for its answer.
+        """Push a body and wait for its response.
 
-        Raises: RuntimeError where the answer is not 2xx.
+        Raises: RuntimeError where the response is not 2xx.
         """
         self._connection.sendall(_head(self._target, body, self._path))
         self._connection.sendall(body.data)
-        answer = _answer(self._connection)
-        if not answer.startswith(b"HTTP/1.1 2"):
-            raise RuntimeError(answer.decode(errors="replace"))
+        response = _response(self._connection)
+        if not response.startswith(b"HTTP/1.1 2"):
+            raise RuntimeError(response.decode(errors="replace"))
 
 
 def _head(target: Target, body: Body, path: str) -> bytes:
@@ -101,14 +101,14 @@ def _head(target: Target, body: Body, path: str) -> bytes:
     ).encode()
 
 
-def _answer(connection: socket.socket) -> bytes:
-    """Return one whole answer, head and body."""
+def _response(connection: socket.socket) -> bytes:
+    """Return one whole response, head and body."""
     data = b""
     while b"\r\n\r\n" not in data:
-        piece = connection.recv(65_536)
-        if not piece:
+        part = connection.recv(65_536)
+        if not part:
             raise ConnectionError(f"closed after {len(data)} bytes: {data[:200]!r}")
-        data += piece
+        data += part
     head, _, body = data.partition(b"\r\n\r\n")
     for line in head.split(b"\r\n")[1:]:
         name, _, value = line.partition(b":")
@@ -118,43 +118,43 @@ def _answer(connection: socket.socket) -> bytes:
     return head + b"\r\n\r\n" + body
 
 
-class Asker:
-    """Asks questions over one connection that stays open.
+class QueryClient:
+    """Sends queries over one connection that stays open.
 
     Args:
-        uses_kept: whether the server may answer with what it kept of earlier answers.
+        uses_cache: whether the server may use its result cache.
     """
 
-    def __init__(self, target: Target, *, uses_kept: bool = False) -> None:
+    def __init__(self, target: Target, *, uses_cache: bool = False) -> None:
         self._headers = {"X-Scope-OrgID": target.tenant} if target.tenant else {}
-        if not uses_kept:
+        if not uses_cache:
             self._headers["Cache-Control"] = "no-cache"
         self._connection = http.client.HTTPConnection(
-            target.host, target.port, timeout=ANSWER_S_MAX
+            target.host, target.port, timeout=RESPONSE_S_MAX
         )
 
-    def ask(self, path: str, params: dict[str, str]) -> tuple[float, bytes]:
+    def get(self, path: str, params: dict[str, str]) -> tuple[float, bytes]:
         """Return the seconds it took and the body.
 
-        Raises: RuntimeError where the answer is not 200.
+        Raises: RuntimeError where the response is not 200.
         """
         query = urllib.parse.urlencode(params)
         begin = time.perf_counter()
         self._connection.request("GET", f"{path}?{query}", headers=self._headers)
-        answer = self._connection.getresponse()
-        body = answer.read()
+        response = self._connection.getresponse()
+        body = response.read()
         seconds = time.perf_counter() - begin
-        if answer.status != 200:
+        if response.status != 200:
             text = body.decode(errors="replace")[:500]
-            raise RuntimeError(f"{answer.status} to {params}: {text}")
+            raise RuntimeError(f"{response.status} to {params}: {text}")
         return seconds, body
 
     def post(self, path: str) -> int:
         """Post nothing, return the status."""
         self._connection.request("POST", path, headers=self._headers)
-        answer = self._connection.getresponse()
-        answer.read()
-        return answer.status
+        response = self._connection.getresponse()
+        response.read()
+        return response.status
 
     def close(self) -> None:
         self._connection.close()

@@ -3,7 +3,7 @@
     cluster.py                    everything below, over an etcd of its own
     cluster.py --parts push       CPU of the same push by both, per round
     cluster.py --parts latency    pushes of 100 kB at half of what the cluster takes
-    cluster.py --parts query      the same questions to both, unflushed and flushed
+    cluster.py --parts query      the same queries to both, unflushed and flushed
     cluster.py --parts ring       replica sets of 1,000 streams
 
 Needs etcd (Debian: etcd-server) unless only the ring is asked for. Prints one JSON
@@ -25,10 +25,10 @@ from pathlib import Path
 from typing import Self
 
 import numpy as np
-from client import Asker, Pusher, Target, push_all, report
+from client import Pusher, QueryClient, Target, push_all, report
 from generate import Body, Workload, bodies_of, labels_of, workload_until
-from questions import JSON, LOGFMT, Question, answer_of
 from server import Server, cpu_s_of, memory_of
+from uniform_queries import JSON, LOGFMT, Query, summary_of
 
 from bench.ports import free_port
 from loki_py.model.labels import LabelSet, token_of
@@ -164,9 +164,9 @@ class Side:
         """Have all that keep entries write them to the bucket."""
         for name, server in self.servers.items():
             if name.startswith(("ingester", "single")):
-                asker = Asker(Target.of(server.url))
-                asker.post("/flush")
-                asker.close()
+                client = QueryClient(Target.of(server.url))
+                client.post("/flush")
+                client.close()
 
 
 @contextlib.contextmanager
@@ -282,35 +282,35 @@ def paced(
 def measure_queries(
     sides: Sequence[Side],
     workload: Workload,
-    questions: Sequence[Question],
+    queries: Sequence[Query],
     *,
     rounds: int,
     state: str,
 ) -> None:
     """Ask both the same; the median of some warm rounds, in turns."""
-    askers = [Asker(side.queries) for side in sides]
-    for question in questions:
-        path, params = question.path(), question.params(workload)
-        answers = [answer_of(asker.ask(path, params)[1]) for asker in askers]
+    clients = [QueryClient(side.queries) for side in sides]
+    for query in queries:
+        path, params = query.path(), query.params(workload)
+        answers = [summary_of(client.get(path, params)[1]) for client in clients]
         times_ms: list[list[float]] = [[], []]
         for _ in range(rounds):
-            for asker, times in zip(askers, times_ms, strict=True):
-                times.append(asker.ask(path, params)[0] * 1000)
+            for client, times in zip(clients, times_ms, strict=True):
+                times.append(client.get(path, params)[0] * 1000)
         single, cluster = (statistics.median(times) for times in times_ms)
         report(
             bench="cluster_query",
-            query=question.name,
+            query=query.name,
             state=state,
             single_ms=round(single, 1),
             cluster_ms=round(cluster, 1),
             ratio=round(cluster / single, 2),
             bound=QUERY_RATIO_MAX,
-            same_answer=answers[0] == answers[1],
+            same_result=answers[0] == answers[1],
             lines=answers[1].lines,
             total=answers[1].total,
         )
-    for asker in askers:
-        asker.close()
+    for client in clients:
+        client.close()
 
 
 def measure_ring(rounds: int = 200) -> None:
@@ -354,9 +354,9 @@ def run_latency(args: argparse.Namespace, sides: Sequence[Side]) -> None:
 
 
 def run_query(args: argparse.Namespace, sides: Sequence[Side]) -> None:
-    questions = JSON if args.shape == "json" else LOGFMT
+    queries = JSON if args.shape == "json" else LOGFMT
     if args.only:
-        questions = [q for q in questions if q.name in args.only.split(",")]
+        queries = [q for q in queries if q.name in args.only.split(",")]
     workload = workload_until(
         time.time_ns(), lines_count=args.query_lines, line_shape=args.shape
     )
@@ -367,7 +367,7 @@ def run_query(args: argparse.Namespace, sides: Sequence[Side]) -> None:
         if state == "flushed":
             for side in sides:
                 side.flush()
-        measure_queries(sides, workload, questions, rounds=args.rounds, state=state)
+        measure_queries(sides, workload, queries, rounds=args.rounds, state=state)
 
 
 RUNS = {"push": run_push, "latency": run_latency, "query": run_query}
@@ -379,9 +379,9 @@ def main() -> None:
     parser.add_argument("--lines", type=int, default=500_000, help="of a push round")
     parser.add_argument("--query-lines", type=int, default=2_000_000)
     parser.add_argument("--push-rounds", type=int, default=4)
-    parser.add_argument("--rounds", type=int, default=7, help="of each question")
+    parser.add_argument("--rounds", type=int, default=7, help="of each query")
     parser.add_argument("--states", default="pushed,flushed", help="asked in these")
-    parser.add_argument("--only", help="names of questions, with commas")
+    parser.add_argument("--only", help="names of queries, with commas")
     parser.add_argument("--shape", choices=("logfmt", "json"), default="logfmt")
     parser.add_argument("--seconds", type=float, default=8, help="of pushes at half")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")

@@ -28,7 +28,7 @@ from pathlib import Path
 
 import msgspec
 import numpy as np
-from client import Asker, Pusher, Target, push_all, report
+from client import Pusher, QueryClient, Target, push_all, report
 from generate import Body, Workload, bodies_of, body_of, labels_of, workload_until
 from server import Server, cpu_s_of, forget_highest_memory, memory_of
 
@@ -138,14 +138,14 @@ def _send_slowly(target: Target, _workload: Workload, _number: int) -> None:
         time.sleep(20)
 
 
-def _asks(*questions: tuple[str, Mapping[str, str]]) -> Callable[..., None]:
+def _asks(*queries: tuple[str, Mapping[str, str]]) -> Callable[..., None]:
     def run(target: Target, workload: Workload, number: int) -> None:
-        path, params = questions[number % len(questions)]
+        path, params = queries[number % len(queries)]
         span = {"start": str(workload.start_ns), "end": str(workload.end_ns)}
-        asker = Asker(target)
+        client = QueryClient(target)
         with contextlib.suppress(RuntimeError):
-            asker.ask(path, {**span, **params})
-        asker.close()
+            client.get(path, {**span, **params})
+        client.close()
 
     return run
 
@@ -206,13 +206,13 @@ def _push_small(target: Target, _workload: Workload) -> Callable[[int], None]:
 
 
 def _ask_small(target: Target, workload: Workload) -> Callable[[int], None]:
-    """Return what asks a small question."""
-    asker = Asker(target)
+    """Return what asks a small query."""
+    client = QueryClient(target)
     span = {"start": str(workload.start_ns), "end": str(workload.end_ns)}
     params = {**span, "query": '{app="app7"} |= "status=200"', "limit": "100"}
 
     def ask(_number: int) -> None:
-        asker.ask(_RANGE, params)
+        client.get(_RANGE, params)
 
     return ask
 
@@ -282,9 +282,9 @@ def beside(
 def fill(target: Target, workload: Workload) -> None:
     """Push a workload and flush it."""
     push_all(target, list(bodies_of(workload, protobuf=True)), connections=4)
-    asker = Asker(target)
-    asker.post("/flush")
-    asker.close()
+    client = QueryClient(target)
+    client.post("/flush")
+    client.close()
 
 
 def main() -> None:

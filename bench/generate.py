@@ -1,4 +1,4 @@
-"""Lines, streams and push bodies for the benchmarks; the same seed, the same bytes.
+"""Lines of one format, for benchmarks that vary something other than the lines.
 
     generate.py --lines 1000                   lines, to look at
     generate.py --lines 100000 --folder DIR    push bodies as files
@@ -18,11 +18,11 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-import cramjam
-import msgspec
 import numpy as np
 import numpy.typing as npt
 import polars as pl
+
+from bench.bodies import Body, json_of, protobuf_of
 
 NS_PER_S = 1_000_000_000
 APPS_COUNT = 20
@@ -182,17 +182,6 @@ def _line(shape: str, timestamp_ns: int, columns: dict[str, list], row: int) -> 
     )
 
 
-@dataclass(frozen=True)
-class Body:
-    """One push body, ready to send, and what is in it."""
-
-    data: bytes
-    content_type: str
-    lines_count: int
-    lines_bytes: int
-    encoding: str = ""
-
-
 def bodies_of(workload: Workload, *, protobuf: bool) -> Iterator[Body]:
     """Yield every push body of the workload, encoded."""
     make = functools.partial(body_of, workload, protobuf=protobuf)
@@ -205,48 +194,10 @@ def body_of(workload: Workload, number: int, *, protobuf: bool) -> Body:
     streams = list(workload.streams(number))
     size = sum(len(line) for _, pairs in streams for _, line in pairs)
     if protobuf:
-        data, kind = _protobuf(streams), "application/x-protobuf"
+        data, kind = protobuf_of(streams), "application/x-protobuf"
     else:
-        data, kind = _json(streams), "application/json"
+        data, kind = json_of(streams), "application/json"
     return Body(data, kind, workload.body_lines, size)
-
-
-def _json(streams: list) -> bytes:
-    return msgspec.json.encode(
-        {
-            "streams": [
-                {"stream": labels, "values": [(str(ns), line) for ns, line in pairs]}
-                for labels, pairs in streams
-            ]
-        }
-    )
-
-
-def _protobuf(streams: list) -> bytes:
-    """Return Loki's PushRequest, as raw snappy."""
-    request = bytearray()
-    for labels, pairs in streams:
-        text = "{" + ", ".join(f'{k}="{v}"' for k, v in labels.items()) + "}"
-        stream = bytearray(_field(1, text.encode()))
-        for ns, line in pairs:
-            seconds, nanos = divmod(ns, NS_PER_S)
-            when = b"\x08" + varint(seconds) + b"\x10" + varint(nanos)
-            stream += _field(2, _field(1, when) + _field(2, line.encode()))
-        request += _field(1, bytes(stream))
-    return bytes(cramjam.snappy.compress_raw(bytes(request)))
-
-
-def varint(value: int) -> bytes:
-    out = bytearray()
-    while value > 0x7F:
-        out.append(value & 0x7F | 0x80)
-        value >>= 7
-    out.append(value)
-    return bytes(out)
-
-
-def _field(number: int, payload: bytes) -> bytes:
-    return bytes((number << 3 | 2,)) + varint(len(payload)) + payload
 
 
 def workload_until(end_ns: int, **options) -> Workload:

@@ -4,8 +4,8 @@
 
 Pushes 2,000,000 lines as fast as they are taken and flushes them; the rate of both
 together is the full load. Then it pushes as many again on a schedule, twice: alone, and
-with four questions a second about the first lines. A push's time counts from when it
-was due. Prints JSON lines: percentiles of pushes, medians of questions. These are
+with four queries a second about the first lines. A push's time counts from when it
+was due. Prints JSON lines: percentiles of pushes, medians of queries. These are
 asked alone before and afterwards, which shows how much the machine varies.
 """
 
@@ -17,15 +17,15 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
-from client import Asker, Pusher, Target, push_all, report
+from client import Pusher, QueryClient, Target, push_all, report
 from generate import NS_PER_S, Body, Workload, bodies_of, workload_until
-from questions import LOGFMT
 from server import Server, memory_of, settled_cpu_s_of
+from uniform_queries import LOGFMT
 
 CONNECTIONS = 4
 PAUSE_S = 0.25
 ALONE_S = 12
-QUESTIONS = [
+QUERIES = [
     q
     for q in LOGFMT
     if q.name in {"newest", "rate_by_app", "top_paths", "errors_by_app"}
@@ -54,23 +54,21 @@ def paced(target: Target, bodies: list[Body], every_s: float) -> dict[str, float
 def asked(
     target: Target, workload: Workload, is_over: Callable[[], bool]
 ) -> dict[str, float]:
-    """Ask the questions in turns; return the median of each."""
-    asker = Asker(target)
-    times: dict[str, list[float]] = {question.name: [] for question in QUESTIONS}
-    for question in itertools.takewhile(
-        lambda _: not is_over(), itertools.cycle(QUESTIONS)
-    ):
-        seconds, _ = asker.ask(question.path(), question.params(workload))
-        times[question.name].append(seconds * 1000)
+    """Ask the queries in turns; return the median of each."""
+    client = QueryClient(target)
+    times: dict[str, list[float]] = {query.name: [] for query in QUERIES}
+    for query in itertools.takewhile(lambda _: not is_over(), itertools.cycle(QUERIES)):
+        seconds, _ = client.get(query.path(), query.params(workload))
+        times[query.name].append(seconds * 1000)
         time.sleep(max(PAUSE_S - seconds, 0))
-    asker.close()
+    client.close()
     return {name: round(statistics.median(each), 1) for name, each in times.items()}
 
 
-def ask_alone(target: Target, workload: Workload) -> None:
+def query_alone(target: Target, workload: Workload) -> None:
     end_s = time.perf_counter() + ALONE_S
     found = asked(target, workload, lambda: time.perf_counter() > end_s)
-    report(questions="alone", **found)
+    report(queries="alone", **found)
 
 
 def main() -> None:
@@ -90,16 +88,16 @@ def main() -> None:
         settled_cpu_s_of(server.pid)
         target, began_s = Target.of(server.url), time.perf_counter()
         push_all(target, first, connections=CONNECTIONS)
-        Asker(target).post("/flush")
+        QueryClient(target).post("/flush")
         every_s = (time.perf_counter() - began_s) / len(first) / args.load
-        ask_alone(target, hours[0])
+        query_alone(target, hours[0])
         rate = round(len(first[0].data) / every_s / 1e6, 1)
         report(pushes="alone", mb_per_s=rate, **paced(target, second, every_s))
         pushes = pool.submit(paced, target, third, every_s)
-        report(questions="beside pushes", **asked(target, hours[0], pushes.done))
-        report(pushes="beside questions", **pushes.result(), **memory_of(server.pid))
-        Asker(target).post("/flush")
-        ask_alone(target, hours[0])
+        report(queries="beside pushes", **asked(target, hours[0], pushes.done))
+        report(pushes="beside queries", **pushes.result(), **memory_of(server.pid))
+        QueryClient(target).post("/flush")
+        query_alone(target, hours[0])
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import contextlib
 import time
 from pathlib import Path
 
-from client import Asker, Target, push_all, report
+from client import QueryClient, Target, push_all, report
 from generate import Body, Workload, bodies_of, workload_until
 from server import Server, bytes_below, cpu_s_of, memory_of, settled_cpu_s_of
 
@@ -58,12 +58,12 @@ def measure(
 
 def flush(target: Target, pid: int) -> dict[str, object]:
     """Force everything into the bucket; return what that cost the server."""
-    asker = Asker(target)
+    client = QueryClient(target)
     before = cpu_s_of(pid)
     begin = time.perf_counter()
-    status = asker.post("/flush")
+    status = client.post("/flush")
     wall_s = time.perf_counter() - begin
-    asker.close()
+    client.close()
     if status not in {200, 204}:
         raise RuntimeError(f"/flush answered {status}")
     return {

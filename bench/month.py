@@ -1,14 +1,14 @@
-"""A month of logs: what questions about 30 days cost, and what the bucket holds.
+"""A month of logs: what queries about 30 days cost, and what the bucket holds.
 
     month.py                     18 million lines of 215 bytes, 720 flushes
     month.py --share 0.1         a tenth of the lines, which takes a minute
     month.py --folder DIR        keep the store there, and use it if it is there already
-    month.py --only NAMES        some questions, with commas
+    month.py --only NAMES        some queries, with commas
 
 Writes what hourly flushes would write, merges each day as the compactor does, and asks
-a server of its own. Prints JSON lines: one for the store, then one for each question
+a server of its own. Prints JSON lines: one for the store, then one for each query
 with the first time it was asked, the medians of later ones and of the CPU that they
-took the server, and the bound that holds.
+took the server.
 """
 
 import argparse
@@ -25,10 +25,10 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 import pyarrow as pa
-from client import Asker, Target, report
+from client import QueryClient, Target, report
 from generate import Workload, labels_of, logfmt_lines
-from questions import answer_of
 from server import Server, bytes_below, cpu_ms_of, settled_cpu_s_of
+from uniform_queries import summary_of
 
 from loki_py.chunks.pack_writer import PackWriter
 from loki_py.chunks.promoted_fields import FieldFinder
@@ -56,21 +56,19 @@ ALL = '{app=~".+"}'
 
 
 @dataclass(frozen=True)
-class Question:
-    """One question about the whole month.
+class Query:
+    """One query about the whole month.
 
     Attributes:
         path: below /loki/api/v1/.
-        must_ms: the bound for its median at full size.
     """
 
     name: str
     path: str
-    must_ms: int
     params: dict[str, str] = field(default_factory=dict)
 
 
-def questions_of(needle: str) -> list[Question]:
+def queries_of(needle: str) -> list[Query]:
     def counted(query: str, step: str) -> dict[str, str]:
         return {"query": query, "step": step}
 
@@ -81,17 +79,17 @@ def questions_of(needle: str) -> list[Question]:
     apps = f"sum by (app) (count_over_time({ALL}[1h]))"
     levels = f"sum by ({LEVEL}) (count_over_time({ALL}[1h]))"
     return [
-        Question("trace id", "query_range", 100, {"query": found}),
-        Question("id that is nowhere", "query_range", 50, {"query": nowhere}),
-        Question("count by app", "query_range", 50, counted(apps, "3600")),
-        Question("errors by app", "query_range", 500, counted(errors, "21600")),
-        Question("count by status", "query_range", 150, counted(statuses, "3600")),
-        Question("newest 100", "query_range", 10, {"query": '{app="app7"}'}),
-        Question("labels", "labels", 10),
-        Question("series", "series", 10, {"match[]": '{app="app7"}'}),
-        Question("index/stats", "index/stats", 20, {"query": ALL}),
-        Question("volume", "index/volume", 20, {"query": ALL}),
-        Question("count by level", "query_range", 50, counted(levels, "3600")),
+        Query("trace id", "query_range", {"query": found}),
+        Query("id that is nowhere", "query_range", {"query": nowhere}),
+        Query("count by app", "query_range", counted(apps, "3600")),
+        Query("errors by app", "query_range", counted(errors, "21600")),
+        Query("count by status", "query_range", counted(statuses, "3600")),
+        Query("newest 100", "query_range", {"query": '{app="app7"}'}),
+        Query("labels", "labels"),
+        Query("series", "series", {"match[]": '{app="app7"}'}),
+        Query("index/stats", "index/stats", {"query": ALL}),
+        Query("volume", "index/volume", {"query": ALL}),
+        Query("count by level", "query_range", counted(levels, "3600")),
     ]
 
 
@@ -116,12 +114,12 @@ def main() -> None:
         server = stack.enter_context(Server(settings))
         server.start()
         settled_cpu_s_of(server.pid)
-        asker = Asker(Target("127.0.0.1", server.port))
+        client = QueryClient(Target("127.0.0.1", server.port))
         span = {"start": str(end_ns - DAYS * DAY_NS), "end": str(end_ns)}
-        for question in questions_of(hours[len(hours) // 2].needle()):
-            if args.only is None or question.name in args.only.split(","):
-                measure(asker, server.pid, question, span, args.rounds)
-        asker.close()
+        for query in queries_of(hours[len(hours) // 2].needle()):
+            if args.only is None or query.name in args.only.split(","):
+                measure(client, server.pid, query, span, args.rounds)
+        client.close()
 
 
 def hours_of(end_ns: int, share: float) -> list[Workload]:
@@ -228,25 +226,24 @@ def batch_of(hour: Workload) -> EntryBatch:
 
 
 def measure(
-    asker: Asker, pid: int, question: Question, span: dict[str, str], rounds: int
+    client: QueryClient, pid: int, query: Query, span: dict[str, str], rounds: int
 ) -> None:
     """Ask, and print what it took."""
-    path, params = f"/loki/api/v1/{question.path}", {**question.params, **span}
-    first_s, body = asker.ask(path, params)
+    path, params = f"/loki/api/v1/{query.path}", {**query.params, **span}
+    first_s, body = client.get(path, params)
     later, cpu_ms = [], [cpu_ms_of(pid)]
     for _ in range(rounds):
-        later.append(asker.ask(path, params)[0] * 1000)
+        later.append(client.get(path, params)[0] * 1000)
         cpu_ms.append(cpu_ms_of(pid))
     found = {}
-    if question.path == "query_range":
-        answer = answer_of(body)
+    if query.path == "query_range":
+        answer = summary_of(body)
         found = {"lines": answer.lines, "series": answer.series, "total": answer.total}
     report(
-        question=question.name,
+        query=query.name,
         first_ms=round(first_s * 1000, 1),
         median_ms=round(statistics.median(later), 1),
         cpu_ms=round(statistics.median(np.diff(cpu_ms)), 1),
-        must_ms=question.must_ms,
         **found,
     )
 

@@ -4,7 +4,7 @@ Only index files are written, with the chunks that packs of 100 streams would ha
 18 million lines in 720 flushed or 30 merged packs, and 180 million in 2,500 or 90.
 Planning is all that a query does before it gets to its first pack: parsing, making its
 plan, finding the packs with matching chunks and ordering them. Each round asks for
-another time range. Prints a JSON line for each question, with the medians of both sizes
+another time range. Prints a JSON line for each query, with the medians of both sizes
 asked in turns; then the same for a million chunks of 100,000 streams.
 """
 
@@ -16,9 +16,9 @@ from pathlib import Path
 
 import numpy as np
 import polars as pl
-from client import Asker, Target, report
+from client import QueryClient, Target, report
 from generate import labels_of
-from month import DAY_NS, DAYS, LINES, STREAMS, TENANT, questions_of
+from month import DAY_NS, DAYS, LINES, STREAMS, TENANT, queries_of
 from server import Server, memory_of, settled_cpu_s_of
 
 from loki_py.app.memory import keep_freed_memory
@@ -85,17 +85,17 @@ async def main(folder: Path) -> None:
             sources_of(folder / str(packs), packs, lines)
             for packs, lines in zip(counts, (LINES, 10 * LINES), strict=True)
         ]
-        for question in questions_of("0123456789abcdef" * 2):
-            if question.path != "query_range":
+        for query in queries_of("0123456789abcdef" * 2):
+            if query.path != "query_range":
                 continue
             rounds = [
-                [await planning_ms(each, question.params, hour) for each in both]
+                [await planning_ms(each, query.params, hour) for each in both]
                 for hour in range(ROUNDS)
             ]
             month, tenfold = map(statistics.median, zip(*rounds, strict=True))
             report(
                 packs=kind,
-                question=question.name,
+                query=query.name,
                 month_ms=round(month, 2),
                 tenfold_ms=round(tenfold, 2),
                 ratio=round(tenfold / month, 2),
@@ -116,7 +116,7 @@ async def many_streams(folder: Path) -> None:
             '{app="app7"}',
             '{pod="pod-00007"}',
         ):
-            Asker(Target.of(server.url)).ask(
+            QueryClient(Target.of(server.url)).get(
                 "/loki/api/v1/labels", span | {"query": query}
             )
             times = [

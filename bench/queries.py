@@ -161,6 +161,14 @@ def _limited(workload: Workload) -> Iterator[Query]:
     queries = (
         every.query("newest_of_all", "$S", "$S", Lines()),
         service.query("newest_parsed", f"$S {ANY_FORMAT}", "$S", Lines()),
+        every.query(
+            "newest_without_word", '$S !~ "(?i)debug"', "", Lines(),
+            ~LINE.str.contains("(?i)debug"),
+        ),
+        _Scope(workload, "flat").query(
+            "newest_by_level", '$S | detected_level="error" | json',
+            "$S $level:=error", Lines(100), pl.col("level") == "error",
+        ),
         _Scope(workload, "plain").query(
             "newest_with_word", '$S |= "timeout"', '$S ~"timeout"', Lines(100),
             LINE.str.contains("timeout"),
@@ -232,6 +240,10 @@ def _counts(workload: Workload) -> Iterator[Query]:
         "$S severity_text:=ERROR | stats by (_time:5m, http_route) count() value",
         Samples(STEP_S, {"http_route": "route"}), pl.col("level") == "error",
     )  # fmt: skip
+    yield every.query(
+        "count_by_pod", "sum by (pod) (count_over_time($S [5m]))",
+        "$S | stats by (_time:5m, pod) count() value", Samples(STEP_S, {"pod": "pod"}),
+    )  # fmt: skip
     words = "(?i)error|exception"
     logql = f'sum by (service_name) (count_over_time($S |~ "{words}" [5m]))'
     errors = Samples(STEP_S, {"service_name": "service_name"}), LINE.str.contains(words)
@@ -289,6 +301,14 @@ def _other_fields(workload: Workload) -> Iterator[Query]:
         "$S | unpack_logfmt fields ($status) | filter $status:*"
         " | stats by (_time:5m, $status) count() value",
         Samples(STEP_S, logfmt.by("status")), IS_REQUEST,
+    )  # fmt: skip
+    yield logfmt.query(
+        "count_by_formatted_label",
+        'sum by (call) (count_over_time($S | logfmt | $method!=""'
+        " | label_format call=`{{.$method}}` [5m]))",
+        "$S | unpack_logfmt fields ($method) | filter $method:*"
+        ' | format "<$method>" as call | stats by (_time:5m, call) count() value',
+        Samples(STEP_S, {"call": "method"}), IS_REQUEST,
     )  # fmt: skip
     yield access.query(
         "count_by_pattern",

@@ -13,10 +13,10 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-from client import Asker, Target, push_all, report
+from client import QueryClient, Target, push_all, report
 from generate import NS_PER_S, Body, Workload, bodies_of
-from questions import ALL, QUARTER
 from server import Server
+from uniform_queries import ALL, QUARTER
 
 HOURS = 24
 STEP_S = 300
@@ -46,11 +46,11 @@ def hours_until(end_ns: int, lines_count: int) -> Iterator[list[Body]]:
         yield list(bodies_of(workload, protobuf=True))
 
 
-def asked_ms(asker: Asker, end_ns: int) -> dict[str, float]:
+def asked_ms(client: QueryClient, end_ns: int) -> dict[str, float]:
     """Ask for every panel once; return what each took."""
     span = {"start": str(end_ns - HOURS * 3_600 * NS_PER_S), "end": str(end_ns)}
     return {
-        name: asker.ask(
+        name: client.get(
             "/loki/api/v1/query_range", {**span, "query": query, "step": str(STEP_S)}
         )[0]
         * 1000
@@ -73,19 +73,19 @@ def main() -> None:
             server = stack.enter_context(Server())
             server.start()
             target = Target.of(server.url)
-        asker = Asker(target, uses_kept=True)
+        client = QueryClient(target, uses_cache=True)
         for bodies in hours_until(end_ns, args.lines):
             push_all(target, bodies, connections=1)
-            asker.post("/flush")
-        asker.ask("/loki/api/v1/labels", {})
-        first = asked_ms(asker, end_ns)
+            client.post("/flush")
+        client.get("/loki/api/v1/labels", {})
+        first = asked_ms(client, end_ns)
         report(bench="refresh", round=0, **_rounded(first))
         for number in range(1, args.rounds + 1):
             start_ns, end_ns = end_ns, end_ns + step_ns
             count = args.lines * STEP_S // (HOURS * 3_600)
             new = Workload(start_ns, end_ns, count, 100, count, seed=HOURS + number)
             push_all(target, list(bodies_of(new, protobuf=True)), connections=1)
-            again = asked_ms(asker, end_ns)
+            again = asked_ms(client, end_ns)
             share = sum(again.values()) / sum(first.values())
             figures = {**_rounded(again), "of_first": round(share, 3), "must": 0.1}
             report(bench="refresh", round=number, **figures)

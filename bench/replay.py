@@ -12,10 +12,10 @@ a process, but not of its machine, the system still has the files in memory.
 import argparse
 import time
 
-from client import Asker, Target, push_all, report
+from client import QueryClient, Target, push_all, report
 from generate import bodies_of, workload_until
-from questions import ALL, answer_of
 from server import Server, bytes_below, cpu_s_of, memory_of
+from uniform_queries import ALL, summary_of
 
 CONNECTIONS = 4
 NOTHING_LEAVES_THE_HEAD = {
@@ -64,14 +64,14 @@ def main() -> None:
 
 def count(server: Server, workload) -> int:
     """Return how many lines the server has."""
-    asker = Asker(Target.of(server.url))
+    client = QueryClient(Target.of(server.url))
     params = {
         "query": f"sum(count_over_time({ALL}[2h]))",
         "time": str(workload.end_ns),
     }
-    _, body = asker.ask("/loki/api/v1/query", params)
-    asker.close()
-    return int(answer_of(body).total)
+    _, body = client.get("/loki/api/v1/query", params)
+    client.close()
+    return int(summary_of(body).total)
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 READY_S_MAX = 60.0
 STOP_S_MAX = 60.0
 SETTLE_STEP_S = 0.5
-SETTLE_STEPS_MAX = 20
+SETTLE_STEPS_MAX = 240
 
 # What benchmarks and tests push is neither new nor slow enough for the defaults.
 UNLIMITED = {
@@ -182,16 +182,18 @@ def tree_of(pid: int) -> Iterator[int]:
 
 
 def cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds, user and system, that the tree has used."""
-    ticks = 0
+    """Return the CPU seconds of the tree, with those of children that have ended."""
+    used_s = 0.0
     for one in tree_of(pid):
         fields = Path(f"/proc/{one}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / TICKS_PER_S
+        used_s += (
+            cpu_ms_of(one) / 1e3 + (int(fields[13]) + int(fields[14])) / TICKS_PER_S
+        )
+    return used_s
 
 
 def settled_cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds once a start is over; part of it comes after /ready."""
+    """Return the CPU seconds once the process is idle; a start goes on after /ready."""
     used_s = cpu_s_of(pid)
     for _ in range(SETTLE_STEPS_MAX):
         time.sleep(SETTLE_STEP_S)

@@ -7,7 +7,7 @@
 A body holds one line of each of its streams, as from agents that gather for a second,
 or `--lines-at-once`. Prints a JSON line for the pushes, one for the start after
 kill -9, which ends when /ready says yes, and one for a flush. Each time all lines are
-counted and one stream is asked for; a line each follows for questions over all streams,
+counted and one stream is asked for; a line each follows for queries over all streams,
 before and after the flush: CPU and time, and nothing is taken from results that were
 kept. fsync stays on.
 """
@@ -23,20 +23,20 @@ from dataclasses import dataclass
 
 import msgspec
 import numpy as np
-from client import Asker, Target, push_all, report
+from client import QueryClient, Target, push_all, report
 from generate import NS_PER_S, Body, labels_of, logfmt_lines
-from questions import answer_of
 from server import Server, cpu_ms_of, cpu_s_of, memory_of, settled_cpu_s_of
+from uniform_queries import summary_of
 
 CONNECTIONS = 4
 LINES_COUNT = 2_000_000
 COUNTABLE = {"limits_config.max_chunks_per_query": "100000000"}
-"""So that one question may count all lines of a million streams."""
+"""So that one query may count all lines of a million streams."""
 HOUR_NS = 3_600 * NS_PER_S
 ONE_ROUNDS = 9
 """So many times a single stream is asked for."""
-QUESTION_ROUNDS = 9
-QUESTIONS = {
+QUERY_ROUNDS = 9
+QUERIES = {
     "count_by_app": (
         "query_range",
         {"query": 'sum by (app) (count_over_time({app=~".+"}[1m]))', "step": "60"},
@@ -125,13 +125,13 @@ def checked(server: Server, rounds: Rounds) -> dict[str, float]:
 
     Raises: RuntimeError where the server has other lines than were pushed.
     """
-    asker = Asker(Target.of(server.url))
+    client = QueryClient(Target.of(server.url))
     params = {
         "query": 'sum(count_over_time({app=~".+"}[2h]))',
         "time": str(rounds.start_ns + HOUR_NS),
     }
-    count_s, body = asker.ask("/loki/api/v1/query", params)
-    found, pushed = int(answer_of(body).total), rounds.lines_count
+    count_s, body = client.get("/loki/api/v1/query", params)
+    found, pushed = int(summary_of(body).total), rounds.lines_count
     if found != pushed:
         raise RuntimeError(f"{found} lines, {pushed} were pushed")
     number = rounds.streams_count // 2
@@ -141,9 +141,9 @@ def checked(server: Server, rounds: Rounds) -> dict[str, float]:
         "end": str(rounds.start_ns + HOUR_NS),
         "limit": str(rounds.lines_each + 1),
     }
-    asked = [asker.ask("/loki/api/v1/query_range", params) for _ in range(ONE_ROUNDS)]
-    asker.close()
-    found = answer_of(asked[-1][1]).lines
+    asked = [client.get("/loki/api/v1/query_range", params) for _ in range(ONE_ROUNDS)]
+    client.close()
+    found = summary_of(asked[-1][1]).lines
     if found != rounds.lines_each:
         raise RuntimeError(f"{found} lines of a stream, not {rounds.lines_each}")
     one_s = [seconds for seconds, _ in asked]
@@ -154,29 +154,29 @@ def checked(server: Server, rounds: Rounds) -> dict[str, float]:
     }
 
 
-def ask_all(server: Server, rounds: Rounds, state: str) -> None:
-    """Report what questions over all streams cost."""
-    asker = Asker(Target.of(server.url))
+def query_all(server: Server, rounds: Rounds, state: str) -> None:
+    """Report what queries over all streams cost."""
+    client = QueryClient(Target.of(server.url))
     span = {
         "start": str(rounds.start_ns),
         "end": str(rounds.start_ns + HOUR_NS),
     }
-    for name, (path, params) in QUESTIONS.items():
+    for name, (path, params) in QUERIES.items():
         costs, times = [], []
-        for _ in range(QUESTION_ROUNDS):
+        for _ in range(QUERY_ROUNDS):
             before = cpu_ms_of(server.pid)
-            seconds, _body = asker.ask(f"/loki/api/v1/{path}", span | params)
+            seconds, _body = client.get(f"/loki/api/v1/{path}", span | params)
             costs.append(cpu_ms_of(server.pid) - before)
             times.append(seconds * 1000)
         report(
             bench="streams",
             state=state,
-            question=name,
+            query=name,
             first_ms=round(times[0], 1),
             median_ms=round(statistics.median(times), 1),
             cpu_ms=round(statistics.median(costs), 1),
         )
-    asker.close()
+    client.close()
 
 
 def main() -> None:
@@ -208,15 +208,15 @@ def main() -> None:
         started = {"ready_s": round(ready_s, 2), "cpu_s": cpu_s_of(server.pid)}
         started |= memory_of(server.pid) | checked(server, rounds)
         report(bench="streams", state="started", **started)
-        ask_all(server, rounds, "started")
-        asker = Asker(Target.of(server.url))
+        query_all(server, rounds, "started")
+        client = QueryClient(Target.of(server.url))
         begin = time.perf_counter()
-        asker.post("/flush")
+        client.post("/flush")
         flushed = {"flush_s": round(time.perf_counter() - begin, 2)}
-        asker.close()
+        client.close()
         flushed |= memory_of(server.pid) | checked(server, rounds)
         report(bench="streams", state="flushed", **flushed)
-        ask_all(server, rounds, "flushed")
+        query_all(server, rounds, "flushed")
 
 
 if __name__ == "__main__":

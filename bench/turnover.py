@@ -4,7 +4,7 @@
     turnover.py --minutes 5      shorter
     turnover.py --minute-s 5     minutes of five seconds; `SETTINGS` are shortened alike
 
-Each live stream gets a line a second, and a dashboard's questions are asked beside.
+Each live stream gets a line a second, and a dashboard's queries are asked beside.
 Block files, streams and results that nobody needs go within ten minutes by `SETTINGS`,
 so what the server holds is the same from then on. Prints a JSON line each minute, and
 one that compares the last ten minutes with those after the tenth.
@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 import msgspec
 import numpy as np
-from client import Asker, Pusher, Target, report
+from client import Pusher, QueryClient, Target, report
 from generate import NS_PER_S, Body, labels_of, logfmt_lines
 from server import Server, cpu_s_of, memory_of
 
@@ -38,7 +38,7 @@ SETTINGS = {
     "ingester.hot_tier_size": "32MB",
     "ingester.pack_target_size": "64MB",
 }
-QUESTIONS = (
+QUERIES = (
     ("/loki/api/v1/query_range", 'sum by (app) (rate({env="prod"}[1m]))'),
     ("/loki/api/v1/query_range", 'sum(count_over_time({app=~".+"} |= "error" [1m]))'),
     ("/loki/api/v1/query_range", '{app="app7"}'),
@@ -74,19 +74,19 @@ class Life:
         return Body(data, "application/json", count, sum(map(len, lines)))
 
 
-def ask(asker: Asker, number: int, span_s: float) -> None:
-    """Ask one question of a dashboard about the last minutes."""
-    path, query = QUESTIONS[number % len(QUESTIONS)]
+def ask(client: QueryClient, number: int, span_s: float) -> None:
+    """Ask one query of a dashboard about the last minutes."""
+    path, query = QUERIES[number % len(QUERIES)]
     now_ns = time.time_ns()
     span = {"start": str(now_ns - int(span_s * NS_PER_S)), "end": str(now_ns)}
-    asker.ask(path, {**span, "query": query} if query else span)
+    client.get(path, {**span, "query": query} if query else span)
 
 
 def streams_of(server: Server) -> int:
     """Return how many streams the server knows."""
-    asker = Asker(Target.of(server.url))
-    _, text = asker.ask("/metrics", {})
-    asker.close()
+    client = QueryClient(Target.of(server.url))
+    _, text = client.get("/metrics", {})
+    client.close()
     lines = [line for line in text.decode().splitlines() if line.startswith(LIVE)]
     return int(sum(float(line.split()[-1]) for line in lines))
 
@@ -98,7 +98,7 @@ def mean_of(samples: list[dict[str, float]]) -> dict[str, float]:
 
 def run(server: Server, life: Life, minutes: int) -> list[dict[str, float]]:
     """Push and ask for so long; return the mean memory of each minute."""
-    asker = Asker(Target.of(server.url), uses_kept=True)
+    client = QueryClient(Target.of(server.url), uses_cache=True)
     found: list[dict[str, float]] = []
     samples = []
     begin = time.monotonic()
@@ -106,7 +106,7 @@ def run(server: Server, life: Life, minutes: int) -> list[dict[str, float]]:
         for second in itertools.count():
             pusher.push(life.body(second))
             if second % 5 == 4:
-                ask(asker, second // 5, 10 * life.minute_s)
+                ask(client, second // 5, 10 * life.minute_s)
             samples.append(memory_of(server.pid))
             passed_s = time.monotonic() - begin
             if passed_s >= (len(found) + 1) * life.minute_s:
@@ -117,7 +117,7 @@ def run(server: Server, life: Life, minutes: int) -> list[dict[str, float]]:
             if len(found) == minutes:
                 break
             time.sleep(max(0.0, second + 1 - passed_s))
-    asker.close()
+    client.close()
     return found
 
 

@@ -152,7 +152,7 @@ class Workload:
 
     @functools.cached_property
     def lines_count(self) -> int:
-        sample = self._frame(0, SAMPLE_LINES, self.start_ns, self.end_ns)
+        sample = self._frame(0, SAMPLE_LINES, self.start_ns, self.end_ns, ())
         return round(self.megabytes * 1e6 / sample["line"].str.len_bytes().mean())
 
     def frames(self) -> Iterator[pl.DataFrame]:
@@ -162,7 +162,9 @@ class Workload:
         for number in range(count):
             start_ns = self.start_ns + number * span_ns
             lines = self.lines_count // count
-            yield self._frame(number, lines, start_ns, start_ns + span_ns)
+            yield self._frame(
+                number, lines, start_ns, start_ns + span_ns, self.incidents
+            )
 
     def batches(self, lines_max: int = 50_000) -> Iterator[EntryBatch]:
         """Yield all entries as a push would decode them: without `detected_level`."""
@@ -177,7 +179,14 @@ class Workload:
                     metadata={name: _large_strings(part[name]) for name in METADATA},
                 )
 
-    def _frame(self, number: int, lines: int, start_ns: int, end_ns: int):
+    def _frame(
+        self,
+        number: int,
+        lines: int,
+        start_ns: int,
+        end_ns: int,
+        incidents: Sequence[Incident],
+    ) -> pl.DataFrame:
         rng = np.random.default_rng((self.seed, number))
         step_ns = (end_ns - start_ns) // lines
         stream = rng.choice(len(self.streams), lines, p=self._stream_shares)
@@ -188,7 +197,7 @@ class Workload:
             + rng.integers(1, step_ns, lines),
             **_random_columns(rng, lines, self.routes),
         )
-        for incident in self.incidents:
+        for incident in incidents:
             events = _with_incident(events, incident)
         events = _with_metadata(_completed(events), self.namespaces["otel"])
         by_service = events.partition_by("service_name", as_dict=True)

@@ -1,0 +1,287 @@
+"""The mixed workload in each state of the store, beside Loki and VictoriaLogs.
+
+    mixed.py --megabytes 400 --seed 7        this store alone, in all states
+             --states hot,compacted          in some of them
+             --program PATH                  the `loki-py` of another version
+             --loki URL PID                  an empty Loki that stores on disk
+             --loki-s3 URL PID PROXY_URL     one that stores behind a delay_proxy.py
+             --victorialogs URL PID          an empty VictoriaLogs
+
+Stores are filled and queried one after the other, so they do not share the cores.
+Prints a JSON line for each write and query, then those of `targets.py`. Ends with
+status 1 if this store got a query wrong. README.md describes the method.
+"""
+
+import argparse
+import contextlib
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+import polars as pl
+
+from bench import delay_proxy
+from bench.bodies import bodies_in
+from bench.ports import free_port
+from bench.queries import Query, expected_of, queries_of
+from bench.server import Server, cpu_s_of, settled_cpu_s_of
+from bench.stores import TENANTS, Loki, Store, VictoriaLogs
+from bench.targets import PRUNED, targets_of
+from bench.workload import DAY_NS, Workload
+
+DISK_STATES = ("hot", "flushed", "compacted")
+S3_STATES = ("s3", "s3_replicas", "s3_compacted")
+REPLICAS = 3
+GIL_SAMPLES_PER_S = 200
+SETTINGS = {
+    "auth_enabled": "true",
+    "compactor.compaction_interval": "0s",
+}
+
+
+class Run:
+    """One workload, its push bodies in a folder, and the records printed so far."""
+
+    def __init__(self, args: argparse.Namespace, folder: Path) -> None:
+        self.args, self.folder = args, folder
+        self.records: list[dict] = []
+        yesterday_ns = (time.time_ns() // DAY_NS - 1) * DAY_NS
+        self._workload = Workload(
+            seed=args.seed, megabytes=args.megabytes, start_ns=yesterday_ns
+        )
+        queries = queries_of(self._workload)
+        self.queries = [q for q in queries if re.search(args.only, q.name)]
+        self.bodies: dict[str, list[Path]] = {form: [] for form in args.formats}
+        self._line_bytes = 0
+        self._expected = expected_of(self.queries, self._stored_frames())
+        self.report(measured="workload", seed=args.seed, line_bytes=self._line_bytes)
+
+    def _stored_frames(self) -> Iterator[pl.DataFrame]:
+        for frame in self._workload.frames():
+            self._line_bytes += frame["line"].str.len_bytes().sum()
+            for form, paths in self.bodies.items():
+                for body in bodies_in(frame, self._workload, form):
+                    paths.append(self.folder / f"{len(paths)}.{form}")
+                    paths[-1].write_bytes(body.data)
+            yield frame
+
+    def report(self, **record: object) -> None:
+        self.records.append({"megabytes": self.args.megabytes, **record})
+        print(json.dumps(self.records[-1]), flush=True)
+
+    def wants(self, *states: str) -> bool:
+        return any(state in self.args.states for state in states)
+
+    @contextlib.contextmanager
+    def started(
+        self, settings: Mapping[str, str], proxy_url: str = ""
+    ) -> Iterator[Store]:
+        """Start this store with an empty local disk, and wait until it is idle."""
+        settings = {**SETTINGS, **settings, **dict(self.args.set)}
+        with Server(settings, program=self.args.program) as server:
+            server.start()
+            settled_cpu_s_of(server.pid)
+            yield Store(server.url, server.pid, proxy_url)
+
+    def write(self, store: Store, state: str, form: str = "json") -> None:
+        cpu_s = round(store.fill(form, self.bodies[form]), 2)
+        self.report(
+            measured="write", store=store.name, state=state, name=form, cpu_s=cpu_s
+        )
+
+    def compact(self, store: Store, state: str) -> None:
+        cpu_s = round(store.compact(), 2)
+        self.report(measured="compaction", store=store.name, state=state, cpu_s=cpu_s)
+
+    def query(
+        self, store: Store, state: str, queries: Sequence[Query], measured="query"
+    ) -> None:
+        for query in filter(store.supports, queries):
+            expected = self._expected[query.name]
+            self.report(
+                measured=measured,
+                store=store.name,
+                state=state,
+                name=query.name,
+                kind=query.kind,
+                selected_bytes=expected.selected_bytes,
+                **store.measure(query, expected.result),
+            )
+
+
+def measure_disk(run: Run) -> None:
+    settings = {"common.storage.filesystem.chunks_directory": str(run.folder / "json")}
+    with run.started(settings) as store:
+        run.write(store, "disk")
+        if run.wants("hot"):
+            run.query(store, "hot", run.queries)
+    with run.started(settings) as store:
+        if run.wants("flushed"):
+            run.query(store, "flushed", run.queries)
+        if run.wants("compacted"):
+            run.compact(store, "disk")
+    if run.wants("compacted"):
+        with run.started(settings) as store:
+            run.query(store, "compacted", run.queries)
+            measure_gil(run, store)
+    if "otlp" in run.bodies:
+        with run.started({}) as store:
+            run.write(store, "disk", "otlp")
+
+
+def measure_gil(run: Run, store: Store) -> None:
+    """Repeat the scans while py-spy samples whether any thread holds the GIL."""
+    py_spy = shutil.which("py-spy")
+    if py_spy is None:
+        return
+    command = [
+        py_spy, "record", f"--pid={store.pid}", f"--rate={GIL_SAMPLES_PER_S}", "--gil",
+        "--idle", "--nonblocking", "--format=raw", f"--output={run.folder}/stacks",
+    ]  # fmt: skip
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as sampler:
+        sampler.stdout.readline()  # it has begun
+        before_s = cpu_s_of(store.pid)
+        try:
+            for query in run.queries:
+                if query.kind == "scan":
+                    with contextlib.suppress(RuntimeError, OSError):  # reported above
+                        store.send(query)
+        finally:
+            cpu_s = cpu_s_of(store.pid) - before_s
+            sampler.send_signal(signal.SIGINT)
+        counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
+    if counts:  # An error is a stack that changed while it was read: the GIL was held.
+        held_s = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
+        run.report(
+            measured="gil", state="compacted", held_s=held_s, cpu_s=round(cpu_s, 2)
+        )
+
+
+@contextlib.contextmanager
+def delayed_bucket(folder: Path):
+    """Yield MinIO, a new bucket in it, and the port of a delay proxy before it."""
+    sys.path.append(str(Path(__file__).parents[1] / "tests"))
+    from fakes.minio_server import MinioServer  # noqa: PLC0415
+    from fakes.programs import start_listening  # noqa: PLC0415
+
+    with MinioServer(folder) as minio:
+        port = free_port()
+        command = [sys.executable, delay_proxy.__file__, str(port), str(minio.port)]
+        with start_listening(lambda: (command, port)) as proxy:
+            try:
+                yield minio, minio.new_bucket(), port
+            finally:
+                proxy.kill()
+
+
+def measure_s3(run: Run) -> None:
+    with delayed_bucket(run.folder / "minio") as (minio, bucket, port):
+        delayed = minio.settings(bucket, port=port), f"http://127.0.0.1:{port}"
+
+        def add_replica(number: int) -> None:
+            own = {"common.instance_id": f"replica-{number}"}
+            with run.started(minio.settings(bucket) | own) as store:
+                store.fill("json", run.bodies["json"], phase=number / REPLICAS)
+
+        def objects() -> dict[str, int]:
+            pages = (
+                minio.client().get_paginator("list_objects_v2").paginate(Bucket=bucket)
+            )
+            return {o["Key"]: o["Size"] for page in pages for o in page["Contents"]}
+
+        def query(state: str, replaced: Mapping[str, int]) -> None:
+            live = sum(size for key, size in objects().items() if key not in replaced)
+            run.report(measured="bucket", state=state, stored_bytes=live)
+            with run.started(*delayed) as store:
+                run.query(store, state, run.queries)
+            for each in run.queries:
+                if each.name in PRUNED and state == "s3_compacted":
+                    with run.started(*delayed) as store:
+                        run.query(store, state, [each], "query_after_start")
+
+        add_replica(0)
+        if run.wants("s3"):
+            query("s3", {})
+        if run.wants("s3_replicas"):
+            for number in range(1, REPLICAS):
+                add_replica(number)
+            query("s3_replicas", {})
+        if run.wants("s3_compacted"):
+            unmerged = objects()
+            with run.started(minio.settings(bucket)) as store:
+                run.compact(store, "s3_replicas" if run.wants("s3_replicas") else "s3")
+            query("s3_compacted", unmerged)
+
+
+def measure_peer(run: Run, peer: Store, state: str) -> None:
+    run.write(peer, state)
+    if isinstance(peer, VictoriaLogs):
+        run.compact(peer, state)
+    run.query(peer, state, run.queries)
+    if "otlp" in run.bodies and state == "disk":
+        run.write(peer, state, "otlp")
+
+
+def arguments() -> argparse.Namespace:
+    def some_of(*names: str) -> dict[str, object]:
+        def parsed(text: str) -> list[str]:
+            if unknown := set(text.split(",")) - set(names):
+                raise argparse.ArgumentTypeError(f"{unknown} is not among {names}")
+            return text.split(",")
+
+        return {"type": parsed, "default": names, "metavar": ",".join(names)}
+
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--megabytes", type=float, default=400)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
+    parser.add_argument(
+        "--only", default="", help="a regular expression of query names"
+    )
+    parser.add_argument(
+        "--no-otlp", dest="formats", action="store_const", const=("json",),
+        default=tuple(TENANTS), help="do not measure OTLP pushes",
+    )  # fmt: skip
+    parser.add_argument("--program", type=Path)
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="KEY=VALUE",
+        type=lambda setting: setting.split("=", 1),
+    )  # fmt: skip
+    parser.add_argument("--loki", nargs=2, metavar=("URL", "PID"))
+    parser.add_argument("--loki-s3", nargs=3, metavar=("URL", "PID", "PROXY_URL"))
+    parser.add_argument("--victorialogs", nargs=2, metavar=("URL", "PID"))
+    return parser.parse_args()
+
+
+def main() -> int:
+    args = arguments()
+    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+    with tempfile.TemporaryDirectory(prefix="loki-py-mixed-") as folder:
+        run = Run(args, Path(folder))
+        if run.wants(*DISK_STATES):
+            measure_disk(run)
+        if run.wants(*S3_STATES):
+            measure_s3(run)
+        for kind, state, given in (
+            (Loki, "disk", args.loki),
+            (Loki, "s3", args.loki_s3),
+            (VictoriaLogs, "disk", args.victorialogs),
+        ):
+            if given:
+                url, pid, *proxy_url = given
+                measure_peer(run, kind(url, int(pid), *proxy_url), state)
+    for target in targets_of(run.records):
+        print(json.dumps(target))
+    return any(r.get("problem") and r["store"] == Store.name for r in run.records)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,208 @@
+"""This store, Loki and VictoriaLogs, as the mixed benchmark fills and queries them."""
+
+import contextlib
+import http.client
+import json
+import math
+import re
+import time
+import urllib.parse
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+from bench.bodies import FORMATS
+from bench.delay_proxy import COUNTS_PATH
+from bench.line_formats import FIELD_NAMES
+from bench.queries import Query
+from bench.reference import Lines, Result, difference
+from bench.server import cpu_s_of, forget_highest_memory, memory_of, settled_cpu_s_of
+from bench.workload import NS_PER_S
+
+FLUSHES = 12
+QUERY_S_MAX = 60
+WRITE_S_MAX = 1_800
+TENANTS = {"json": "1", "otlp": "2"}
+"""Each push format has its tenant; queries read the first."""
+
+
+def request(
+    url: str,
+    body: bytes | None = None,
+    headers: Mapping[str, str] | None = None,
+    *,
+    timeout_s: float = WRITE_S_MAX,
+) -> bytes:
+    """GET, or POST a body; raise RuntimeError unless the status is 2xx."""
+    parts = urllib.parse.urlsplit(url)
+    connection = http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
+    with contextlib.closing(connection):
+        target = url.partition(parts.netloc)[2]
+        connection.request(
+            "GET" if body is None else "POST", target, body, headers or {}
+        )
+        response = connection.getresponse()
+        content = response.read()
+    if response.status >= 300:
+        raise RuntimeError(
+            f"{response.status}: {content[:300].decode(errors='replace')}"
+        )
+    return content
+
+
+@dataclass(frozen=True)
+class Store:
+    """A running process of this store; `proxy_url` is the delay proxy of its bucket."""
+
+    url: str
+    pid: int
+    proxy_url: str = ""
+
+    name: ClassVar = "this"
+    push_paths: ClassVar = {"json": "/loki/api/v1/push", "otlp": "/otlp/v1/logs"}
+
+    def fill(self, form: str, bodies: Sequence[Path], *, phase: float = 0) -> float:
+        """Push and flush in turns; return the CPU seconds.
+
+        Args:
+            phase: from 0 to 1; replicas with different phases flush at different times.
+        """
+        url = self.url + self.push_paths[form]
+        headers = {**self._headers(form), "Content-Type": FORMATS[form][1]}
+        ends = {
+            math.ceil(len(bodies) * (n - phase) / FLUSHES) for n in range(FLUSHES + 1)
+        }
+        before_s = settled_cpu_s_of(self.pid)
+        for count, body in enumerate(bodies, 1):
+            request(url, body.read_bytes(), headers)
+            if count in ends or count == len(bodies):
+                self._flush()
+        self._await_disk()
+        return settled_cpu_s_of(self.pid) - before_s
+
+    def compact(self) -> float:
+        """Merge all that was flushed; return the CPU seconds."""
+        before_s = settled_cpu_s_of(self.pid)
+        self._compact()
+        return settled_cpu_s_of(self.pid) - before_s
+
+    def supports(self, query: Query) -> bool:
+        return bool(query.logql)
+
+    def send(self, query: Query) -> bytes:
+        url = f"{self.url}{query.path}?{urllib.parse.urlencode(query.params)}"
+        return request(url, headers=self._headers(), timeout_s=QUERY_S_MAX)
+
+    def measure(self, query: Query, expected: Result) -> dict[str, object]:
+        """Send a query once; `problem` is "" if it got the right result."""
+        forget_highest_memory(self.pid)
+        reads, before_s = self._reads(), cpu_s_of(self.pid)
+        begin_s = time.perf_counter()
+        try:
+            body, problem = self.send(query), ""
+        except (RuntimeError, OSError) as error:
+            body, problem = b"", f"failed: {error}"
+        figures = {
+            "seconds": round(time.perf_counter() - begin_s, 4),
+            "cpu_s": round(cpu_s_of(self.pid) - before_s, 4),
+            "memory_mib": memory_of(self.pid)["resident_mib_highest"],
+            **{name: count - reads[name] for name, count in self._reads().items()},
+        }
+        return figures | {"problem": problem or self._check(query, body, expected)}
+
+    def _reads(self) -> dict[str, int]:
+        if not self.proxy_url:
+            return {}
+        return json.loads(request(self.proxy_url + COUNTS_PATH))
+
+    def _headers(self, form: str = "json") -> dict[str, str]:
+        return {"X-Scope-OrgID": TENANTS[form], "Cache-Control": "no-cache"}
+
+    def _check(self, query: Query, body: bytes, expected: Result) -> str:
+        return difference(query.reference.parsed(body), expected)
+
+    def _flush(self) -> None:
+        request(self.url + "/flush", b"", self._headers())
+
+    def _await_disk(self) -> None:
+        """Wait for what a flush has left to the background."""
+
+    def _compact(self) -> None:
+        request(self.url + "/compactor/run?closed=true", b"", self._headers())
+
+
+class Loki(Store):
+    """Loki flushes in the background, and never merges chunks."""
+
+    name = "loki"
+
+    def _flush(self) -> None:
+        super()._flush()
+        self._await_zero("ingester_flush_queue_length")
+
+    def _await_disk(self) -> None:
+        self._await_zero("ingester_memory_chunks")
+
+    def _compact(self) -> None:
+        pass
+
+    def _await_zero(self, gauge: str) -> None:
+        deadline_s = time.monotonic() + WRITE_S_MAX
+        while time.monotonic() < deadline_s:
+            time.sleep(0.3)
+            metrics = request(self.url + "/metrics").decode()
+            if re.search(rf"^\w+_{gauge} 0$", metrics, re.MULTILINE):
+                return
+        raise TimeoutError(f"Loki's {gauge} is not 0 after {WRITE_S_MAX} s")
+
+
+class VictoriaLogs(Store):
+    """It splits JSON lines into fields when they are pushed, so lines do not compare.
+
+    Results are checked by the sum of a column named `value`, or by their row count.
+    """
+
+    name = "victorialogs"
+    push_paths: ClassVar = {
+        "json": "/insert/loki/api/v1/push",
+        "otlp": "/insert/opentelemetry/v1/logs",
+    }
+    IN_MEMORY_S = 5
+    """The default of -inmemoryDataFlushInterval."""
+
+    def supports(self, query: Query) -> bool:
+        return bool(query.logsql)
+
+    def send(self, query: Query) -> bytes:
+        params = {
+            "query": query.logsql,
+            "start": query.start_ns // NS_PER_S,
+            "end": query.end_ns // NS_PER_S,
+        }
+        if isinstance(query.reference, Lines):
+            params["limit"] = query.reference.limit
+        url = f"{self.url}/select/logsql/query?{urllib.parse.urlencode(params)}"
+        return request(url, headers=self._headers(), timeout_s=QUERY_S_MAX)
+
+    def _headers(self, form: str = "json") -> dict[str, str]:
+        messages = ",".join(FIELD_NAMES["message"])
+        return {"AccountID": TENANTS[form], "VL-Msg-Field": messages}
+
+    def _check(self, query: Query, body: bytes, expected: Result) -> str:
+        rows = [json.loads(line) for line in body.splitlines()]
+        if isinstance(query.reference, Lines):
+            return difference({"lines": len(rows)}, {"lines": len(expected)})
+        if rows and "value" not in rows[0]:
+            return difference({"points": len(rows)}, {"points": len(expected)})
+        total = sum(float(row["value"]) for row in rows)
+        return difference({"sum": total}, {"sum": sum(expected.values())})
+
+    def _flush(self) -> None:
+        request(self.url + "/internal/force_flush", b"")
+
+    def _await_disk(self) -> None:
+        time.sleep(self.IN_MEMORY_S + 1)
+
+    def _compact(self) -> None:
+        request(self.url + "/internal/force_merge", b"")

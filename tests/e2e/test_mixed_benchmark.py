@@ -1,0 +1,98 @@
+"""The mixed benchmark: its workload is seeded, and the store gets every query right."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import polars as pl
+import pytest
+from fakes.required import require
+
+from bench.queries import queries_of
+from bench.reference import difference
+from bench.targets import targets_of
+from bench.workload import HOUR_NS, Incident, Workload
+
+PROGRAM = Path(__file__).parents[2] / "bench" / "mixed.py"
+
+
+def entries(**options):
+    return pl.concat(Workload(megabytes=1, **options).frames())
+
+
+def run(*arguments):
+    command = [sys.executable, PROGRAM, "--seed=5", *arguments]
+    done = subprocess.run(command, capture_output=True, text=True)
+    records = [json.loads(line) for line in done.stdout.splitlines()]
+    assert not [record for record in records if record.get("problem")]
+    assert done.returncode == 0, done.stderr
+    return records
+
+
+def test_the_seed_decides_lines_and_field_names():
+    lines = entries(seed=1)["line"]
+
+    assert lines.equals(entries(seed=1)["line"])
+    assert lines.str.len_bytes().sum() == pytest.approx(1e6, rel=0.05)
+    assert Workload(seed=1).schemas != Workload(seed=2).schemas
+
+
+def test_an_incident_changes_only_its_service_and_time():
+    workload = Workload()
+    service = workload.services_of("nested")[0].name
+    span = workload.start_ns + HOUR_NS, workload.start_ns + 3 * HOUR_NS
+
+    during = entries(incidents=[Incident(service, *span, error="disk on fire")])
+
+    changed = during.filter(during["line"] != entries()["line"])
+    assert set(changed["service_name"]) == {service}
+    assert changed["timestamp_ns"].is_between(*span).all()
+    assert changed["line"].str.contains("disk on fire").all()
+
+
+@pytest.mark.parametrize("found", [{}, {"a": 1.001}, {"a": 1, "b": 0}])
+def test_a_missing_wrong_or_extra_value_is_a_difference(found):
+    assert difference(found, {"a": 1})
+    assert not difference({"a": 1 + 1e-12}, {"a": 1})
+
+
+def test_a_target_reports_its_worst_query_and_a_wrong_result_misses_it():
+    def record(store, name, seconds, problem=""):
+        state = "hot" if store == "this" else "disk"
+        return {
+            "megabytes": 1, "measured": "query", "kind": "scan", "memory_mib": 1,
+            "store": store, "state": state, "name": name, "seconds": seconds,
+            "problem": problem,
+        }  # fmt: skip
+
+    loki = [record("loki", name, 8) for name in "abc"]
+    ours = [record("this", "a", 1), record("this", "b", 4)]
+
+    scans, limited, *_ = targets_of(loki + ours)
+    failed, *_ = targets_of([*loki, *ours, record("this", "c", 1, "wrong")])
+
+    assert (scans["worst"], scans["case"], scans["missed"]) == (2, "b, hot", 1)
+    assert limited["worst"] is None
+    assert (failed["worst"], failed["case"], failed["missed"]) == (0, "c, hot", 2)
+
+
+def test_every_query_is_right_on_disk():
+    records = run("--megabytes=3", "--states=hot,compacted")
+
+    queried = {(r["state"], r["name"]) for r in records if r.get("measured") == "query"}
+    names = [query.name for query in queries_of(Workload(megabytes=1))]
+    assert queried == {(s, name) for s in ("hot", "compacted") for name in names}
+    written = {r["name"] for r in records if r.get("measured") == "write"}
+    assert written == {"json", "otlp"}
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(900)
+def test_every_query_is_right_in_every_state():
+    require("minio")
+
+    records = run("--megabytes=40")
+
+    read = {r["state"] for r in records if r.get("requests") and r["read_bytes"]}
+    assert read == {"s3", "s3_replicas", "s3_compacted"}
