@@ -17,6 +17,7 @@ no_auth_tenant: fake
 server:
   http_listen_address: 127.0.0.1    # 0.0.0.0 to be reached from elsewhere
   http_listen_port: 3100
+  http_path_prefix: ""              # every route is also served below it, as /logs
   http_tls_config:                  # files are read again while running
     cert_file: ""
     key_file: ""
@@ -85,6 +86,7 @@ common:
     instance_availability_zone: ""
     zone_awareness_enabled: false   # replicas of a stream are in different zones
   storage:
+    prefix: ""                      # our folder in a shared bucket or directory
     filesystem:
       chunks_directory: ""          # flushed packs and their index; <path_prefix>/chunks
     # Used in the place of the directory as soon as a bucket is named.
@@ -98,6 +100,7 @@ common:
       s3forcepathstyle: false       # true for most servers that are not AWS
       insecure: false               # HTTP where the endpoint is no URL
       put_checksum: crc32c          # what uploads are checked by; or md5, none
+      storage_class: ""             # empty: the default of the bucket
       sse:
         type: ""                    # SSE-S3 or SSE-KMS
         kms_key_id: ""

@@ -6,8 +6,9 @@ To add a route, write a function with FastAPI's decorators in the file of its to
 components that a function may ask for; `arguments` finds them. The routers of
 a process are listed in `app/routes.py`.
 
-Reading order: `front` is where requests arrive, with `sockets` and `sites`; `server`
-has the routes. `route` is what happens around each function: `context` lets the caller
+Reading order: `front` is where requests arrive, with `path_prefix`, `sockets` and
+`sites`; `server` has the routes.
+`route` is what happens around each function: `context` lets the caller
 in (`access`, `tenants`, `tokens`, `audit`), `requests` reads the parameters, `errors`
 are turned into `answers`, and `sending` sends them. `encode`,
 `numbers`, `stats`, `rule_status`, `legacy`, `ring_pages` and `pages` print results.

@@ -12,6 +12,7 @@ from starlette.responses import HTMLResponse, Response
 
 from loki_py.api.answers import Answer, json_answer
 from loki_py.api.front import not_found
+from loki_py.api.path_prefix import prefix_of
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import LokiRoute
 
@@ -33,7 +34,10 @@ router = APIRouter(route_class=LokiRoute)
 @router.get("/openapi.json")
 async def openapi(request: LokiRequest) -> Answer:
     """The description of this API for programs."""
-    return json_answer(await asyncio.to_thread(request.app.openapi))
+    described = await asyncio.to_thread(request.app.openapi)
+    if prefix := prefix_of(request.scope):
+        described = {**described, "servers": [{"url": prefix}]}
+    return json_answer(described)
 
 
 @router.get("/docs", response_class=HTMLResponse)

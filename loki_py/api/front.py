@@ -60,6 +60,11 @@ class Front:
                 self._routes = await asyncio.to_thread(self._make)
         return self._routes
 
+    async def has_route(self, path: str) -> bool:
+        if path in self._pushes or path in self._early:
+            return True
+        return (await self.routes()).has_route(path)
+
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._routes is None and scope["path"] not in {*self._pushes, *self._early}:
             await self.routes()

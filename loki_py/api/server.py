@@ -69,6 +69,9 @@ class Server:
         scope["app"], scope["path_params"] = self._api, named.groupdict()
         await route.handle(scope, receive, send)
 
+    def has_route(self, path: str) -> bool:
+        return path in self._alone or bool(self._routes_at(path))
+
     def may_be_linked(self, path: str) -> bool:
         return all(route.is_safe for route in self._routes_at(path))
 

@@ -5,13 +5,15 @@ One process at a time uses the directory, and other users cannot read it.
 
 import fcntl
 import os
+import re
 import resource
+import socket
 import stat
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from loki_py.config.schema import Config, IngesterConfig
-from loki_py.errors import NotReady
+from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
 from loki_py.runtime.logs import logger_of
 
@@ -21,6 +23,13 @@ FILES_FEW = 1_024
 
 MEMORY_PARTS = 4
 """Without `memory_bytes_max`, heads may use one of this many parts of the memory."""
+
+CODE_BYTES = 768 << 20
+STACK_BYTES_PER_CORE = 64 << 20
+"""Addresses that libraries and the stacks of threads take, and hardly fill."""
+
+DATA_BYTES_MIN = 256 << 20
+"""What `ulimit -v` must leave beyond those."""
 
 _LIMIT_FILES = {
     # controllers of a line in /proc/self/cgroup: folder and file of the limit
@@ -32,16 +41,19 @@ _LOCAL_FILESYSTEMS = {
     "tmpfs", "xfs", "zfs",
 }  # fmt: skip
 
+_NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
+
 _log = logger_of("server")
 
 
 def memory_bytes(root: Path = Path("/")) -> int:
-    """Return the memory of the machine, or the limit of our cgroup if that is lower.
+    """Return the memory of the machine, or less if a cgroup or `ulimit -v` says so.
 
     The limits of all cgroups around ours hold too. A container may see its own cgroup
     as the outermost.
     """
     limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
+    limits.append(max(_address_space_left() or 0, 0))
     groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))
     for controllers, (folder, name) in _LIMIT_FILES.items():
         inner = PurePosixPath(groups.get(controllers, "").strip("/"))
@@ -69,6 +81,26 @@ def is_local_folder(folder: Path, root: Path = Path("/")) -> bool:
         if target.is_relative_to(point):
             kinds[len(point.parts)] = source.split()[0]
     return bool(kinds) and kinds[max(kinds)] in _LOCAL_FILESYSTEMS
+
+
+def _address_space_left() -> int | None:
+    """Return the addresses that `ulimit -v` leaves for data; None without a limit."""
+    limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+    if limit == resource.RLIM_INFINITY:
+        return None
+    return limit - CODE_BYTES - STACK_BYTES_PER_CORE * (os.cpu_count() or 1)
+
+
+def check_address_space() -> None:
+    """Raise ConfigInvalid if `ulimit -v` leaves too little to serve requests."""
+    left = _address_space_left()
+    if left is not None and left < DATA_BYTES_MIN:
+        limit = resource.getrlimit(resource.RLIMIT_AS)[0]
+        raise ConfigInvalid(
+            f"ulimit -v (RLIMIT_AS) is {limit >> 10} KiB, but the server needs "
+            f"{(limit - left + DATA_BYTES_MIN) >> 10} KiB of address space on this "
+            "machine; raise it, or limit memory with a cgroup instead"
+        )
 
 
 def raise_files_max() -> int:
@@ -133,6 +165,12 @@ class DataLock:
     async def stop(self) -> None:
         os.close(self._descriptor)
         self._descriptor = -1
+
+
+def instance_id_of(configured: str) -> str:
+    """Return the configured id, or one made from the name of the machine."""
+    name = configured or socket.gethostname()
+    return _NOT_IN_IDS.sub("-", name.lower()).strip("-") or "ingester"
 
 
 def keep_private(config: Config) -> None:

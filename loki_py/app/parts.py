@@ -1,8 +1,6 @@
 """What the components of a process share, and what each brings to it."""
 
 import asyncio
-import re
-import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -13,7 +11,7 @@ from prometheus_client import CollectorRegistry, Counter
 from starlette.types import ASGIApp
 
 from loki_py.api.context import ApiContext
-from loki_py.app.machine import memory_bytes, with_bounded_heads
+from loki_py.app.machine import instance_id_of, memory_bytes, with_bounded_heads
 from loki_py.app.member_settings import index_lag_ns, is_clustered
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.config.limits import Overrides
@@ -111,9 +109,6 @@ def _share_of(config: Config, *, is_alone: bool) -> DiskShare | None:
     return DiskShare(
         share, Path(config.common.path_prefix), Path(config.chunks_directory)
     )
-
-
-_NOT_IN_IDS = re.compile(r"[^a-z0-9-]+")
 
 
 @dataclass(frozen=True)
@@ -312,12 +307,6 @@ class Parts:
 
     async def flush(self) -> None:
         await self.own_ingester.flush()
-
-
-def instance_id_of(configured: str) -> str:
-    """Return the configured id, or one made from the name of the machine."""
-    name = configured or socket.gethostname()
-    return _NOT_IN_IDS.sub("-", name.lower()).strip("-") or "ingester"
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,7 @@
 The HTTP server listens before the services start, so that `/ready` can say why the
 process is not ready. On SIGTERM or SIGINT the process reports that it is not ready,
 accepts no more connections, finishes its requests, and stops its services in reverse
-order.
+order, within the time of `stop_deadline`.
 """
 
 import asyncio
@@ -13,14 +13,16 @@ import gc
 import signal
 import socket
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
 import uvicorn
 
+from loki_py.api.path_prefix import with_path_prefix
 from loki_py.app.http_protocol import HttpProtocol, Patience
-from loki_py.app.machine import keep_private, raise_files_max
+from loki_py.app.machine import check_address_space, keep_private, raise_files_max
 from loki_py.app.memory import give_back_free_memory
+from loki_py.app.stop_deadline import StopDeadline
 from loki_py.app.websockets import (
     MESSAGE_BYTES_MAX,
     PING_S,
@@ -33,7 +35,7 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.kernels.sandbox import compiled, release_memories
 from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.lifecycle import Lifecycle
+from loki_py.runtime.lifecycle import Lifecycle, State
 from loki_py.runtime.logs import LogLevel, logger_of
 from loki_py.runtime.tasks import end_task
 
@@ -64,6 +66,7 @@ def serve(config: Config, log_level: LogLevel) -> int:
     Raises: ConfigInvalid.
     """
     raise_files_max()
+    check_address_space()
     keep_private(config)
     wired = wire(config, log_level)
     gc.freeze()
@@ -71,11 +74,30 @@ def serve(config: Config, log_level: LogLevel) -> int:
     gc.enable()
     import uvloop  # noqa: PLC0415  # not there on every system
 
+    deadline = _deadline_of(wired)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_serve(config, wired))
+        deadline.status = runner.run(_serve(config, wired, deadline.start))
+    return deadline.status
 
 
-async def _serve(config: Config, wired: Wired) -> int:
+def _deadline_of(wired: Wired) -> StopDeadline:
+    states = wired.lifecycle.states
+
+    def stopping() -> str:
+        return ",".join(name for name in states if states[name] is State.STOPPING)
+
+    def is_flushing() -> bool:
+        return (
+            bool(stopping()) and wired.flushes_on_stop() and not wired.store.is_silent
+        )
+
+    return StopDeadline(is_flushing, lambda: stopping() or "threads")
+
+
+async def _serve(
+    config: Config, wired: Wired, on_stop: Callable[[], None] = lambda: None
+) -> int:
+    """Serve; `on_stop` is called between the last request and the services' stop."""
     settings = config.server
     admin = None
     try:
@@ -86,7 +108,7 @@ async def _serve(config: Config, wired: Wired) -> int:
         _log.error("cannot listen", error=error.strerror)
         return 1
     async with _second_side(config, wired, admin):
-        return await _serve_on(listening, config, wired)
+        return await _serve_on(listening, config, wired, on_stop)
 
 
 @contextlib.asynccontextmanager
@@ -109,7 +131,9 @@ async def _second_side(
             await http
 
 
-async def _serve_on(listening: socket.socket, config: Config, wired: Wired) -> int:
+async def _serve_on(
+    listening: socket.socket, config: Config, wired: Wired, on_stop: Callable[[], None]
+) -> int:
     server = _HttpServer(_http_settings(config, wired, wired.app), wired.lifecycle)
     _watch_authorities(server, wired.certificates)
     with listening:
@@ -122,6 +146,9 @@ async def _serve_on(listening: socket.socket, config: Config, wired: Wired) -> i
         finally:
             server.should_exit = True
             await http
+            on_stop()
+            if not wired.flushes_on_stop():
+                wired.store.give_up_if_silent()
             stopped_cleanly = await _stop(wired.lifecycle)
     status = status if stopped_cleanly else 1
     _log.info("stopped", status=status)
@@ -143,7 +170,7 @@ def _page_address(config: Config) -> str:
     scheme = "https" if server.http_tls_config.is_on else "http"
     named = server.http_listen_address
     host = "localhost" if named in _AT_LOCALHOST else named
-    return f"{scheme}://{host}:{server.http_listen_port}/"
+    return f"{scheme}://{host}:{server.http_listen_port}{server.http_path_prefix}/"
 
 
 async def _run(
@@ -241,7 +268,7 @@ def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
     )
     protocol: Any = functools.partial(HttpProtocol, patience)
     return uvicorn.Config(
-        app,
+        with_path_prefix(app, config.server.http_path_prefix),
         loop="none",
         http=protocol,
         ws=WebSocketProtocol,

@@ -1,19 +1,28 @@
 """Construct the object store and its caches, as the settings say."""
 
 import asyncio
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.app.former_store import choose_store, mark_if_new
 from loki_py.config.schema import Config
+from loki_py.config.storage_schema import StorageConfig
+from loki_py.errors import Unavailable
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.cache import Cache, CacheMetrics, EmbeddedCache, TieredCache
 from loki_py.storage.caching import CachingStore
+from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
+
+if TYPE_CHECKING:
+    from loki_py.storage.s3 import S3Store
 
 log = logger_of("store")
 
@@ -27,6 +36,7 @@ class WiredStore:
         reads: for queries; the same store, or a cache in front of it.
         open: connects; may block.
         closing: called in this order at the stop.
+        buckets: the clients of S3 behind `store`.
         shared: memcached, which other processes read too; None without.
     """
 
@@ -34,7 +44,17 @@ class WiredStore:
     reads: ObjectStore
     open: Callable[[], None]
     closing: tuple[Callable[[], None], ...] = ()
+    buckets: "Sequence[S3Store]" = ()
     shared: Cache | None = None
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the last request to a bucket got no answer."""
+        return any(bucket.is_silent for bucket in self.buckets)
+
+    def give_up_if_silent(self) -> None:
+        for bucket in self.buckets:
+            bucket.give_up_if_silent()
 
     async def start(self) -> None:
         await asyncio.to_thread(self.open)
@@ -50,25 +70,68 @@ def store_of(config: Config, clock: Clock, registry: CollectorRegistry) -> Wired
 
     The libraries for S3 are imported only if it is used.
     """
-    cache = config.chunk_store.cache
-    if not config.common.storage.s3.bucket:
-        if cache.memcached.is_enabled or cache.embedded.enabled:
-            log.warning("objects in files are mapped, the cache is not used")
-        files = FilesystemStore(Path(config.chunks_directory))
-        return WiredStore(files, files, files.start)
-    from loki_py.storage.s3 import S3Metrics, S3Store  # noqa: PLC0415
-
-    bucket = S3Store(config.common.storage.s3, S3Metrics(registry))
-    if not (cache.memcached.is_enabled or cache.embedded.enabled):
-        return WiredStore(bucket, bucket, bucket.start, (bucket.close,))
+    storage, caches = config.common.storage, config.chunk_store.cache
+    wired = _uncached(config, registry)
+    if not (caches.memcached.is_enabled or caches.embedded.enabled):
+        return wired
+    if not storage.s3.bucket:
+        log.warning("objects are files, the cache is not used")
+        return wired
     metrics = CacheMetrics(registry)
-    near = EmbeddedCache(cache.embedded.mib_max << 20)
-    if not cache.memcached.is_enabled:
-        reads = CachingStore(bucket, near, metrics)
-        return WiredStore(bucket, reads, bucket.start, (bucket.close,))
+    near = EmbeddedCache(caches.embedded.mib_max << 20)
+    if not caches.memcached.is_enabled:
+        return replace(wired, reads=CachingStore(wired.store, near, metrics))
     from loki_py.storage.cache_memcached import MemcachedCache  # noqa: PLC0415
 
-    far = MemcachedCache(cache.memcached, clock, metrics)
-    chosen = TieredCache(near, far) if cache.embedded.enabled else far
-    reads = CachingStore(bucket, chosen, metrics)
-    return WiredStore(bucket, reads, bucket.start, (far.close, bucket.close), far)
+    far = MemcachedCache(caches.memcached, clock, metrics, namespace=storage.prefix)
+    chosen = TieredCache(near, far) if caches.embedded.enabled else far
+    reads = CachingStore(wired.store, chosen, metrics)
+    return replace(wired, reads=reads, closing=(far.close, *wired.closing), shared=far)
+
+
+def _uncached(config: Config, registry: CollectorRegistry) -> WiredStore:
+    storage = config.common.storage
+    places = [storage] if storage.former is None else [storage, storage.former]
+    buckets = _buckets_of([each for each in places if each.s3.bucket], registry)
+    remaining = iter(buckets)
+    stores: list[FilesystemStore | S3Store] = [
+        next(remaining)
+        if each.s3.bucket
+        else FilesystemStore(Path(config.directory_of(each)))
+        for each in places
+    ]
+    closing = tuple(bucket.close for bucket in buckets)
+    configured, former = stores[0], stores[-1]
+    if former is configured:
+        return WiredStore(configured, configured, configured.start, closing, buckets)
+
+    def choose() -> ObjectStore:
+        chosen = choose_store(config, configured, former)
+        if chosen is former and isinstance(former, FilesystemStore):
+            former.start()  # writes to the directory, so only once it is ours
+        return chosen
+
+    deferred = DeferredStore(choose)
+
+    def open_both() -> None:
+        mark_if_new(config)
+        configured.start()
+        if not isinstance(former, FilesystemStore):
+            with suppress(Unavailable):  # we may have no right to use it
+                former.start()
+        # Otherwise the first call that the bucket answers makes the choice.
+        if all(bucket.answered_at_start for bucket in buckets):
+            deferred.chosen()
+
+    return WiredStore(deferred, deferred, open_both, closing, buckets)
+
+
+def _buckets_of(
+    places: Sequence[StorageConfig], registry: CollectorRegistry
+) -> "list[S3Store]":
+    if not places:
+        return []
+    from loki_py.storage.s3 import S3Metrics, S3Store  # noqa: PLC0415
+
+    metrics = S3Metrics(registry)
+    return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]

@@ -1,6 +1,6 @@
 """Construct a process: its components, HTTP listeners, and the order of the start."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version as version_of
@@ -14,10 +14,12 @@ from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
 from loki_py.api.ring_pages import Rings, RingView
 from loki_py.app.components import COMPONENTS, roles_of
-from loki_py.app.machine import DataLock
+from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
-from loki_py.app.parts import Brought, Hooks, Parts, instance_id_of
+from loki_py.app.parts import Brought, Hooks, Parts
+from loki_py.app.retention_log import log_retention
 from loki_py.app.security import api_of, sites_of
+from loki_py.app.stores import WiredStore
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
@@ -83,6 +85,7 @@ class Wired:
         certificates: of the HTTP server; None without TLS.
         admin_app: for the second listener; None without one.
         has_page: whether browsers find the page to read logs on.
+        flushes_on_stop: whether a stop would upload all entries.
     """
 
     app: Front
@@ -90,6 +93,8 @@ class Wired:
     certificates: ServerCertificates | None
     admin_app: Front | None
     has_page: bool
+    store: WiredStore
+    flushes_on_stop: Callable[[], bool]
 
 
 def wire(config: Config, log_level: LogLevel) -> Wired:
@@ -125,7 +130,14 @@ def wire(config: Config, log_level: LogLevel) -> Wired:
     if config.server.admin_listen_address:
         admin = listener(has - {"page"}, {}, is_first=False)
     app = listener(has, brought.pushes, is_first=True)
-    return Wired(app, lifecycle, certificates, admin, "page" in has)
+    flushes = partial(_flushes_on_stop, parts)
+    return Wired(
+        app, lifecycle, certificates, admin, "page" in has, parts.store, flushes
+    )
+
+
+def _flushes_on_stop(parts: Parts) -> bool:
+    return parts.ingester is not None and parts.ingester.flush_on_stop
 
 
 def _brought(parts: Parts) -> Brought:
@@ -186,7 +198,12 @@ def _shared_services(parts: Parts) -> dict[str, Service]:
     services: dict[str, Service] = {}
     if parts.ingester is not None:
         services["data-directory"] = DataLock(Path(parts.config.common.path_prefix))
-    services["runtime-config"] = parts.overrides
+
+    async def start_overrides() -> None:
+        await parts.overrides.start()
+        log_retention(parts.config, parts.overrides.tenants)
+
+    services["runtime-config"] = Hooks(start_overrides, parts.overrides.stop)
     services["store"] = parts.store
     if parts.config.pattern_ingester.enabled:
         services["patterns"] = Hooks(parts.start_patterns, parts.stop_patterns)

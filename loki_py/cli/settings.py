@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from loki_py.app.components import roles_of
+from loki_py.app.retention_log import log_retention
 from loki_py.cli.inert import read_text
 from loki_py.config.loader import parse_config
 from loki_py.config.schema import Config
@@ -17,10 +18,11 @@ Notes: TypeAlias = Sequence[tuple[str, str]]
 
 LOKIS_DEFAULTS: Mapping[str, str] = {
     "auth_enabled": "true",
+    "compactor.retention_enabled": "false",
     "server.http_listen_address": "0.0.0.0",  # noqa: S104  # as Loki does
     "server.grpc_listen_address": "0.0.0.0",  # noqa: S104
 }
-"""Loki's defaults for access, used if the process is started with Loki's switches."""
+"""Loki's defaults for access and retention, used with Loki's command line."""
 
 _log = logger_of("settings")
 
@@ -73,4 +75,5 @@ def verify(config: Config) -> None:
 
     roles_of(config)
     check_retention(config.limits)
+    log_retention(config, {})
     _log.info("configuration is valid")

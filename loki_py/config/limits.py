@@ -22,6 +22,7 @@ from pydantic import (
 )
 
 from loki_py.config.loki_files import NO_EFFECT, is_lokis
+from loki_py.config.loki_refusals import check_refused
 from loki_py.config.mistakes import error_texts
 from loki_py.config.otlp import OtlpRules
 from loki_py.config.ruler_schema import AlertmanagerConfig, RemoteWriteClientConfig
@@ -248,6 +249,7 @@ class Limits(Section):
 
         Raises: ValueError, naming the limit.
         """
+        check_refused({"limits_config": dict(mapping)})
         for name in mapping:
             if name not in YAML_NAMES and not is_lokis(f"limits_config.{name}"):
                 raise ValueError(unknown_text("limit", name, YAML_NAMES))

@@ -10,11 +10,13 @@ from typing import Any, Literal, TypeAlias
 import yaml
 from pydantic import BaseModel, ValidationError
 
-from loki_py.config import loki_files
+from loki_py.config import loki_files, loki_storage
+from loki_py.config.key_paths import Tell, assign, find
 from loki_py.config.limits import YAML_NAMES, Limits
 from loki_py.config.mistakes import error_texts
 from loki_py.config.scalars import value_of
 from loki_py.config.schema import Config
+from loki_py.config.storage_schema import StorageConfig
 from loki_py.config.telling import kind_of, unknown_text, without_credentials
 from loki_py.config.yaml_text import REFERENCE, parse_scalar, parse_yaml
 from loki_py.errors import ConfigInvalid
@@ -24,6 +26,10 @@ KeyTree: TypeAlias = Mapping[str, "KeyTree | None"]
 HINT_OF_REFERENCES = "${…} is replaced by the environment only with --config.expand-env"
 
 
+def _silent(_key: str, _instead: str) -> None:
+    pass
+
+
 def parse_config(
     text: str,
     *,
@@ -31,7 +37,7 @@ def parse_config(
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
     defaults: Mapping[str, str] = MappingProxyType({}),
-    tell: loki_files.Tell = lambda key, instead: None,  # noqa: ARG005  # their names
+    tell: Tell = _silent,
 ) -> Config:
     """Return the settings that `text`, the switches and the assignments describe.
 
@@ -50,21 +56,22 @@ def parse_config(
     """
     try:
         wanted = _wanted(text, environment)
+        given = [(key, parse_scalar(value)) for key, value in switches]
+        given += [_parts_of(each, n) for n, each in enumerate(assignments, start=1)]
+        loki_storage.set_choosing(wanted, given)
         loki_files.move(wanted, tell)
         if environment is None:
             _tell_references(wanted, tell)
         for key, value in defaults.items():
-            if loki_files.find(wanted, key) is None:
-                loki_files.assign(wanted, key, parse_scalar(value))
-        for key, value in switches:
-            loki_files.assign(wanted, loki_files.our_key(key), parse_scalar(value))
-        for number, assignment in enumerate(assignments, start=1):
-            key, value = _parts_of(assignment, number)
-            loki_files.assign(wanted, loki_files.our_key(key), value)
+            if find(wanted, key) is None:
+                assign(wanted, key, parse_scalar(value))
+        for key, value in given:
+            assign(wanted, loki_files.our_key(key), value)
         loki_files.adapt(wanted, tell)
+        former = loki_storage.choose(wanted, tell)
         problem = "; ".join(_misfits(wanted, _KEYS, tell))
         if not problem:
-            return Config.model_validate(wanted)
+            return _with_former(Config.model_validate(wanted), former)
     except ValidationError as error:
         problem = "; ".join(error_texts(error))
     except (ConfigInvalid, ValueError) as error:
@@ -72,6 +79,19 @@ def parse_config(
     if environment is None and REFERENCE.search(text):
         problem = f"{problem}; {HINT_OF_REFERENCES}"
     raise ConfigInvalid(problem)
+
+
+def _with_former(config: Config, former: dict[str, Any] | None) -> Config:
+    """Return the settings with `StorageConfig.former`, if that is a valid store."""
+    if former is None or any(_misfits({"common": {"storage": former}}, _KEYS, _silent)):
+        return config
+    try:
+        found = StorageConfig.model_validate(former)
+    except ValidationError:
+        return config
+    storage = config.common.storage.model_copy(update={"former": found})
+    common = config.common.model_copy(update={"storage": storage})
+    return config.model_copy(update={"common": common})
 
 
 def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
@@ -84,7 +104,7 @@ def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
         raise ConfigInvalid(f"{what}: a mapping is part of itself") from None
 
 
-def _tell_references(wanted: Mapping[str, Any], tell: loki_files.Tell) -> None:
+def _tell_references(wanted: Mapping[str, Any], tell: Tell) -> None:
     for key, value in _leaves(wanted):
         if isinstance(value, str) and REFERENCE.search(value):
             tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
@@ -107,6 +127,8 @@ def _keys_of(model: type[BaseModel]) -> KeyTree:
     """Return the keys of a section, each with the keys below it."""
     tree: dict[str, KeyTree | None] = {}
     for name, field in model.model_fields.items():
+        if field.exclude:
+            continue
         kind = field.annotation
         below: KeyTree | None = None
         if kind is Limits:
@@ -121,7 +143,7 @@ _KEYS = _keys_of(Config)
 
 
 def _misfits(
-    values: dict[str, Any], tree: KeyTree, tell: loki_files.Tell, prefix: str = ""
+    values: dict[str, Any], tree: KeyTree, tell: Tell, prefix: str = ""
 ) -> Iterator[str]:
     """Yield an error for each unknown key.
 

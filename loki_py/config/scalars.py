@@ -23,6 +23,9 @@ class Plain(str):
         plain.value = value
         return plain
 
+    def __getnewargs__(self) -> tuple[str, Any]:  # type: ignore[override]
+        return str(self), self.value
+
 
 def value_of(given: Any) -> Any:
     """Return the value that YAML reads, for settings that are no text."""

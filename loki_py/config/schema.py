@@ -31,6 +31,7 @@ from loki_py.config.telling import kind_of
 from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[^/\s]+")
+_PATH = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 
 
 def _check_origin(text: str) -> str:
@@ -40,6 +41,13 @@ def _check_origin(text: str) -> str:
             "https://logs.example.com"
         )
     return text
+
+
+def _check_path(text: str) -> str:
+    path = f"/{text.strip('/')}".rstrip("/")
+    if not _PATH.fullmatch(path):
+        raise ValueError("not a path such as /logs, of letters, digits and . _ ~ -")
+    return path
 
 
 Origin = Annotated[str, AfterValidator(str.lower), AfterValidator(_check_origin)]
@@ -66,6 +74,7 @@ class ServerConfig(Section):
         http_read_ns_max: the longest time for a whole request with its body.
         http_write_ns_max: the longest time until a client has read what waits for it.
         http_idle_ns_max: the longest time without a request on a connection.
+        http_path_prefix: every route is also served below this path.
         admin_listen_address: a second listener for the routes about the process, which
             the first then does not have. If empty, there is none.
         http_allowed_origins: other sites whose pages may send requests, and names under
@@ -74,6 +83,7 @@ class ServerConfig(Section):
 
     http_listen_address: str = "127.0.0.1"
     http_listen_port: Port = 3100
+    http_path_prefix: Annotated[str, AfterValidator(_check_path)] = ""
     http_tls_config: ServerTlsConfig = ServerTlsConfig.model_construct()
     admin_listen_address: str = ""
     admin_listen_port: Port = 3101
@@ -329,8 +339,12 @@ class Config(Section):
 
     @property
     def chunks_directory(self) -> str:
-        chosen = self.common.storage.filesystem.chunks_directory
-        return chosen or self._below_prefix("chunks")
+        return self.directory_of(self.common.storage)
+
+    def directory_of(self, storage: StorageConfig) -> str:
+        """Return the directory that has the objects of a store without a bucket."""
+        root = storage.filesystem.chunks_directory or self._below_prefix("chunks")
+        return f"{root.rstrip('/')}/{storage.prefix[:-1]}" if storage.prefix else root
 
     @property
     def ruler_wal_directory(self) -> str:

@@ -1,9 +1,10 @@
 """`common.storage` and `chunk_store_config`: the object store and its caches."""
 
 import json
-from typing import Literal, Self
+import re
+from typing import Annotated, Literal, Self
 
-from pydantic import Field, SecretStr, model_validator
+from pydantic import AfterValidator, Field, SecretStr, model_validator
 
 from loki_py.config.sections import (
     Count,
@@ -16,6 +17,8 @@ from loki_py.config.sections import (
 from loki_py.config.units import MIB, NS_PER_S
 
 MS_NS = 1_000_000
+PREFIX_BYTES_MAX = 255
+_NOT_IN_PREFIXES = re.compile(r"\\|//|(^|/)\.")
 
 
 class FilesystemConfig(Section):
@@ -80,6 +83,7 @@ class S3Config(Section):
             the environment, of AWS's files or of the machine's role are used.
         force_path_style: put the bucket into the path, not into the host name.
         put_checksum: the checksum that the server verifies for uploads.
+        storage_class: of new objects; empty means the bucket's default.
     """
 
     bucket: str = Field("", alias="bucketnames")
@@ -91,6 +95,7 @@ class S3Config(Section):
     force_path_style: bool = Field(default=False, alias="s3forcepathstyle")
     insecure: bool = False
     put_checksum: Literal["crc32c", "md5", "none"] = "crc32c"
+    storage_class: str = ""
     sse: S3SseConfig = S3SseConfig.model_construct()
     http: S3HttpConfig = Field(S3HttpConfig.model_construct(), alias="http_config")
     backoff: S3BackoffConfig = Field(
@@ -101,14 +106,38 @@ class S3Config(Section):
     def _check(self) -> Self:
         if "," in self.bucket:
             raise ValueError("bucketnames is one bucket, without commas")
+        if self.storage_class in {"GLACIER", "DEEP_ARCHIVE"}:
+            raise ValueError(f"storage_class {self.storage_class} cannot be queried")
         if bool(self.access_key_id) != bool(self.secret_access_key.get_secret_value()):
             raise ValueError("access_key_id and secret_access_key need each other")
         return self
 
 
-class StorageConfig(Section):
-    """`common.storage`: the store for flushed data."""
+def _check_prefix(text: str) -> str:
+    folder = text.strip("/")
+    if not folder:
+        return ""
+    is_valid = folder.isprintable() and not _NOT_IN_PREFIXES.search(folder)
+    if not is_valid or len(folder.encode()) > PREFIX_BYTES_MAX:
+        raise ValueError(
+            f"not a path of up to {PREFIX_BYTES_MAX} bytes without backslashes, empty "
+            "parts, or parts that start with a dot"
+        )
+    return f"{folder}/"
 
+
+class StorageConfig(Section):
+    """`common.storage`: the store for flushed data.
+
+    Attributes:
+        prefix: the folder, in the bucket or directory, that has all our objects; empty
+            or ending in a slash.
+        former: no key. Where versions that ignored Loki's prefixes and named stores
+            put the objects of this configuration, if that is elsewhere.
+    """
+
+    prefix: Annotated[str, AfterValidator(_check_prefix)] = ""
+    former: "StorageConfig | None" = Field(None, exclude=True)
     filesystem: FilesystemConfig = FilesystemConfig.model_construct()
     s3: S3Config = S3Config.model_construct()
 

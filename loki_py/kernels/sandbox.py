@@ -6,8 +6,10 @@ raises an exception; it cannot touch the server's data.
 """
 
 import ctypes
+import resource
 import struct
 import threading
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -45,7 +47,7 @@ class Output(NamedTuple):
 class Sandbox:
     """One memory, and the kernels that work in it. Not thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, size_bytes: int = 0) -> None:
         engine, module = compiled()
         self._store = wasmtime.Store(engine)
         exports = wasmtime.Instance(self._store, module, []).exports(self._store)
@@ -58,10 +60,23 @@ class Sandbox:
             if isinstance(each, wasmtime.Func):
                 # Each call would look this up, and release the GIL six times for it.
                 vars(each)["type"] = lambda _: _NO_VALUES
+        if size_bytes:
+            self._grow(size_bytes)
 
     @property
     def size_bytes(self) -> int:
         return len(self._bytes)
+
+    def bytes_for(self, arguments: Sequence[Any]) -> int:
+        """Return a size of the memory with which `run` does not have to grow it."""
+        total: int = self._first + 2 * PADDING * len(arguments)
+        for each in arguments:
+            if isinstance(each, Output):
+                total += np.dtype(each.kind).itemsize * each.length
+            elif not isinstance(each, int):
+                parts = each if isinstance(each, list) else (each,)
+                total += sum(memoryview(part).nbytes for part in parts)
+        return total
 
     def run(self, kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
         """See `run`."""
@@ -122,6 +137,11 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
     """
     thread = threading.get_ident()
     sandbox = _of_thread.pop(thread, None) or Sandbox()
+    if _is_address_space_limited():
+        # Its memory moves when it grows, and earlier outputs may still point into it.
+        size_bytes = sandbox.bytes_for(arguments)
+        if size_bytes > sandbox.size_bytes:
+            sandbox = Sandbox(size_bytes + size_bytes // 4)
     outputs = sandbox.run(kernel, *arguments)
     # After an exception it is dropped too, as the kernel's stack is not unwound.
     if sandbox.size_bytes <= KEPT_BYTES_MAX:
@@ -138,9 +158,20 @@ def release_memories() -> None:
 
 
 @cache
+def _is_address_space_limited() -> bool:
+    """Return whether `ulimit -v` is set."""
+    return resource.getrlimit(resource.RLIMIT_AS)[0] != resource.RLIM_INFINITY
+
+
+@cache
 def compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
     """Compile the kernels for this machine, once a process."""
     config = wasmtime.Config()
     config.parallel_compilation = False  # its threads would stay, each with a heap
+    if _is_address_space_limited():
+        # By default a memory reserves 4 GiB of addresses, which saves bounds checks.
+        config.memory_reservation = 0
+        config.memory_reservation_for_growth = 0
+        config.memory_guard_size = _PAGE_BYTES
     engine = wasmtime.Engine(config)
     return engine, wasmtime.Module.from_file(engine, str(_FILE))

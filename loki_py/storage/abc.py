@@ -4,11 +4,17 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
 
+from loki_py.errors import Unavailable
+
 KEY_BYTES_MAX = 1024
 """Longer keys are refused; S3 has the same limit."""
 
 KEY_PART_BYTES_MAX = 255
 """No part between slashes is longer; file systems have the same limit."""
+
+
+class StoreRefused(Unavailable):
+    """The store must not be used as configured; waiting does not help."""
 
 
 class ObjectInput(Protocol):
@@ -51,14 +57,14 @@ class ObjectStore(Protocol):
         """Yield the keys that start with `prefix`, in ascending order.
 
         `prefix` need not end at a slash. Keys put or deleted meanwhile may or
-        may not be among them.
+        may not be among them. Objects whose names are no valid keys are left out.
         """
         ...
 
     def folders(self, prefix: str) -> Iterator[str]:
         """Yield what keys have between `prefix` and the next slash, ascending.
 
-        `prefix` is empty or ends at a slash.
+        `prefix` is empty or ends at a slash. Only valid parts of keys are yielded.
         """
         ...
 
@@ -85,6 +91,15 @@ def check_key(key: str) -> None:
                 f"key {key!r} has a part of {len(part.encode())} bytes; "
                 f"limit is {KEY_PART_BYTES_MAX}"
             )
+
+
+def is_key(key: str) -> bool:
+    """Return whether `check_key` accepts a key; those of others may be any text."""
+    try:
+        check_key(key)
+    except ValueError:  # also UnicodeEncodeError
+        return False
+    return True
 
 
 def check_prefix(prefix: str) -> None:

@@ -7,6 +7,7 @@ this module imports pymemcache. Does I/O.
 """
 
 import contextlib
+import hashlib
 import socket
 import threading
 import time
@@ -125,7 +126,11 @@ class _Server:
 
 
 class MemcachedCache:
-    """A `Cache` in memcached; keys are spread over the servers by hash."""
+    """A `Cache` in memcached; keys are spread over the servers by hash.
+
+    Args:
+        namespace: caches with different ones share no values.
+    """
 
     def __init__(
         self,
@@ -133,12 +138,15 @@ class MemcachedCache:
         clock: Clock,
         metrics: CacheMetrics,
         *,
+        namespace: str = "",
         new_breaker: Callable[[], Breaker] = Breaker,
     ) -> None:
         self._config = config
         self._clock = clock
         self._metrics = metrics
         self._new_breaker = new_breaker
+        digest = hashlib.blake2b(namespace.encode(), digest_size=8).hexdigest()
+        self._namespace = f"{digest}:" if namespace else ""
         self._timeout_s = config.call_ns_max / NS_PER_S
         self._pool = ThreadPoolExecutor(config.connections_max, "memcached")
         self._pending = threading.BoundedSemaphore(PENDING_MAX)
@@ -156,28 +164,33 @@ class MemcachedCache:
         looking_up = self._is_look_up_due() and self._submit(self._look_up)
         if looking_up and not self._servers:
             wait([looking_up], self._timeout_s)
-        names = [key.hex() for key in keys]
+        names = self._names_of(keys)
         found: dict[str, bytes] = {}
         silent: set[_Server] = set()
         for start in range(0, len(names), KEYS_MAX):
             found |= self._get(names[start : start + KEYS_MAX], silent)
-        return {key: found[key.hex()] for key in keys if key.hex() in found}
+        named = zip(keys, names, strict=True)
+        return {key: found[name] for key, name in named if name in found}
 
     def put_many(self, values: Mapping[bytes, bytes]) -> None:
         """Hand the values to a thread; they are dropped if too many requests wait."""
         bytes_max = self._config.value_bytes_max
-        small = {key.hex(): v for key, v in values.items() if len(v) <= bytes_max}
+        named = zip(self._names_of(values), values.values(), strict=True)
+        small = {name: v for name, v in named if len(v) <= bytes_max}
         queued = len(small) if small and self._submit(self._put, small) else 0
         self._metrics.dropped_writes.inc(len(values) - queued)
 
     def forget(self, keys: Sequence[bytes]) -> None:
-        self._submit(self._delete, [key.hex() for key in keys])
+        self._submit(self._delete, self._names_of(keys))
 
     def close(self) -> None:
         """End the threads; queued writes are dropped."""
         self._pool.shutdown(wait=True, cancel_futures=True)
         for server in self._servers.values():
             server.close()
+
+    def _names_of(self, keys: Iterable[bytes]) -> list[str]:
+        return [self._namespace + key.hex() for key in keys]
 
     def _get(self, names: Sequence[str], silent: set[_Server]) -> dict[str, bytes]:
         """Return what arrives within one timeout; adds failed servers to `silent`."""

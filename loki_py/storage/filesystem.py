@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from loki_py.errors import ObjectNotFound, Unavailable
-from loki_py.storage.abc import check_key, check_prefix
+from loki_py.storage.abc import check_key, check_prefix, is_key
 from loki_py.storage.ranges import RangeInput
 from loki_py.wal.paced_writes import write_paced
 
@@ -91,13 +91,9 @@ class FilesystemStore:
     def folders(self, prefix: str) -> Iterator[str]:
         """Yield the names of folders; of empty ones too."""
         check_prefix(prefix)
-        with _answering(f"{prefix}*"), contextlib.suppress(FileNotFoundError):
-            entries = os.scandir(self._root / prefix)
-            yield from sorted(
-                entry.name
-                for entry in entries
-                if entry.is_dir() and not entry.name.startswith(".")
-            )
+        with _answering(f"{prefix}*"):
+            entries = _entries_of(self._root, prefix)
+            yield from sorted(entry.name for entry in entries if entry.is_dir())
 
     def delete(self, key: str) -> None:
         """Remove the file, durably; its folder stays."""
@@ -163,16 +159,26 @@ def _read_range(path: Path, key: str, offset: int, length: int) -> bytes:
 
 def _keys_below(root: Path, folder: str, prefix: str) -> Iterator[str]:
     """Yield the keys below a folder ("" or ending in a slash), ascending as texts."""
-    try:
-        entries = [e for e in os.scandir(root / folder) if not e.name.startswith(".")]
-    except (FileNotFoundError, NotADirectoryError):
-        return
+    entries = _entries_of(root, folder)
     keys = (folder + entry.name + ("/" if entry.is_dir() else "") for entry in entries)
     for key in sorted(key for key in keys if key.startswith(prefix)):
         if key.endswith("/"):
             yield from _keys_below(root, key, prefix)
         else:
             yield key
+
+
+def _entries_of(root: Path, folder: str) -> list[os.DirEntry[str]]:
+    """Return the entries of a folder whose names make valid keys.
+
+    The `lost+found` of a mounted volume, which only root may read, is left out.
+    """
+    try:
+        with os.scandir(root / folder) as entries:
+            named = [(folder + entry.name, entry) for entry in entries]
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    return [entry for key, entry in named if is_key(key) and key != "lost+found"]
 
 
 def _remove_unless_in_use(leftover: Path) -> None:

@@ -34,7 +34,7 @@ from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import backoff_s
-from loki_py.storage.abc import check_key, check_prefix
+from loki_py.storage.abc import StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.ranges import READ_BYTES_MIN, RangeInput
 
 PART_BYTES = 8 * 1024 * 1024
@@ -111,13 +111,23 @@ class S3Metrics:
 
 
 class S3Store:
-    """An `ObjectStore` in one bucket."""
+    """An `ObjectStore` in one bucket.
+
+    Args:
+        prefix: the folder that has all objects; empty or ending in a slash.
+    """
 
     def __init__(
-        self, config: S3Config, metrics: S3Metrics, *, part_bytes: int = PART_BYTES
+        self,
+        config: S3Config,
+        metrics: S3Metrics,
+        *,
+        prefix: str = "",
+        part_bytes: int = PART_BYTES,
     ) -> None:
         assert config.bucket
         self._config = config
+        self._prefix = prefix
         self._metrics = metrics
         self._retries = _Retries(config.backoff, metrics)
         self._transfer = TransferConfig(
@@ -128,6 +138,7 @@ class S3Store:
         )
         self._checksum: str = config.put_checksum
         self._client: Any = None
+        self.answered_at_start = False
 
     def start(self) -> None:
         """Make the client; ask once whether the bucket is there.
@@ -135,7 +146,7 @@ class S3Store:
         If the bucket is only unreachable or busy, we log that and go on, because the
         local disk can be written and read without the bucket.
 
-        Raises: Unavailable if there is no such bucket, or no right to use it.
+        Raises: StoreRefused if there is no such bucket, or no right to use it.
         """
         self._client = new_client(self._config)
         events = self._client.meta.events
@@ -143,13 +154,26 @@ class S3Store:
             events.register(f"provide-client-params.s3.{operation}", self._add_sum)
         try:
             with _errors_of("S3.List", self._config.bucket):
-                self._client.list_objects_v2(Bucket=self._config.bucket, MaxKeys=1)
+                self._client.list_objects_v2(
+                    Bucket=self._config.bucket, Prefix=self._prefix, MaxKeys=1
+                )
+            self.answered_at_start = True
+        except StoreRefused:
+            raise
         except Unavailable as error:
-            if _code_of(error.__cause__) in _REFUSED:
-                raise
+            self._retries.is_silent = not _code_of(error.__cause__)
             log.warning("bucket does not answer", error=str(error))
         events.register("request-created.s3", self._retries.note_sent)
         events.register("needs-retry.s3", self._retries.note_answer)
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the request that ended last got no answer."""
+        return self._retries.is_silent
+
+    def give_up_if_silent(self) -> None:
+        """From now on, once a request gets no answer, fail all others at once."""
+        self._retries.gives_up = True
 
     def close(self) -> None:
         if self._client is not None:
@@ -178,6 +202,8 @@ class S3Store:
 
     def _put(self, key: str, source: bytes | Path, checksum: str) -> None:
         extra: dict[str, Any] = dict(encryption_of(self._config.sse))
+        if self._config.storage_class not in {"", "STANDARD"}:
+            extra["StorageClass"] = self._config.storage_class
         if checksum == "crc32c":
             extra["ChecksumAlgorithm"] = "CRC32C"
         with _errors_of("S3.PutObject", key), _opened(source) as file:
@@ -187,7 +213,7 @@ class S3Store:
             file.seek(0)
             try:
                 self._client.upload_fileobj(
-                    file, self._config.bucket, key, extra, Config=self._transfer
+                    file, **self._place(key), ExtraArgs=extra, Config=self._transfer
                 )
             except ClientError as error:
                 # The parts may be an object already, and only the answer was lost.
@@ -226,22 +252,28 @@ class S3Store:
 
     def list(self, prefix: str) -> Iterator[str]:
         keys = self._listed(prefix, PaginationConfig={"PageSize": LIST_KEYS_MAX})
-        return (key for key in keys if key.startswith(prefix) and not key.endswith("/"))
+        return (key for key in keys if key.startswith(prefix) and is_key(key))
 
     def folders(self, prefix: str) -> Iterator[str]:
         """Yield the folders, also if the server ignores the delimiter."""
         keys = self._listed(prefix, Delimiter="/")
         below = (key.removeprefix(prefix).partition("/") for key in keys)
-        yield from sorted({name for name, slash, _ in below if slash})
+        yield from sorted(
+            {name for name, slash, _ in below if slash and is_key(prefix + name)}
+        )
 
     def _listed(self, prefix: str, **options: Any) -> Iterator[str]:
         """Yield the common prefixes and the keys of a listing, a request per page."""
         check_prefix(prefix)
+        own = self._prefix
         pages = self._client.get_paginator("list_objects_v2").paginate
         with _errors_of("S3.List", f"{prefix}*"):
-            for page in pages(Bucket=self._config.bucket, Prefix=prefix, **options):
-                yield from (each["Prefix"] for each in page.get("CommonPrefixes", ()))
-                yield from (each["Key"] for each in page.get("Contents", ()))
+            for page in pages(
+                Bucket=self._config.bucket, Prefix=own + prefix, **options
+            ):
+                keys = [each["Prefix"] for each in page.get("CommonPrefixes", ())]
+                keys += [each["Key"] for each in page.get("Contents", ())]
+                yield from (key[len(own) :] for key in keys if key.startswith(own))
 
     def delete(self, key: str) -> None:
         check_key(key)
@@ -255,7 +287,7 @@ class S3Store:
             return int(self._client.head_object(**self._place(key))["ContentLength"])
 
     def _place(self, key: str) -> Mapping[str, str]:
-        return {"Bucket": self._config.bucket, "Key": key}
+        return {"Bucket": self._config.bucket, "Key": self._prefix + key}
 
     def _get(self, key: str, **wanted: str) -> tuple[bytes, Mapping[str, Any]]:
         """Return the bytes of one answer, all of them, and the answer.
@@ -311,11 +343,15 @@ class _Retries:
     def __init__(self, config: S3BackoffConfig, metrics: S3Metrics) -> None:
         self._config = config
         self._metrics = metrics
+        self.is_silent = False
+        self.gives_up = False
         self._left = RETRIES_LEFT_MAX
         self._lock = threading.Lock()
 
     def note_sent(self, request: Any, **_: object) -> None:
         """See `request-created` among botocore's events."""
+        if self.is_silent and self.gives_up:
+            raise ConnectionError("not sent: no answers, and the process is stopping")
         request.context["sent_ns"] = time.monotonic_ns()
 
     def note_answer(
@@ -335,6 +371,7 @@ class _Retries:
         answer = {} if response is None else response[1]
         status = answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
         code = answer.get("Error", {}).get("Code")
+        self.is_silent = not status
         is_good = 0 < status < 300
         self._metrics.request_seconds.labels(
             f"S3.{name}", "200" if is_good else str(status or "none")
@@ -353,7 +390,7 @@ class _Retries:
 
     def pause_s(self, operation: str, tries: int) -> float | None:
         """Return how long to wait after so many tries, None if it was the last one."""
-        if tries > self._config.retries_max:
+        if tries > self._config.retries_max or (self.is_silent and self.gives_up):
             return None
         with self._lock:
             if not self._left:
@@ -442,7 +479,8 @@ def _errors_of(operation: str, key: str) -> Iterator[None]:
     except (ClientError, *_NO_ANSWER) as error:
         if _code_of(error) in _NOT_FOUND:
             raise ObjectNotFound(f"no object {key}") from error
-        raise Unavailable(f"s3: {operation} of {key}: {_text_of(error)}") from error
+        kind = StoreRefused if _code_of(error) in _REFUSED else Unavailable
+        raise kind(f"s3: {operation} of {key}: {_text_of(error)}") from error
 
 
 def _text_of(error: Exception) -> str:

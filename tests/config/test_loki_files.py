@@ -12,6 +12,7 @@ schema_config:
   configs:
     - {from: 2024-04-01, store: tsdb, object_store: %s, schema: v13}
 """
+DIRECTORY = "storage_config: {filesystem: {directory: /d}}"
 LOCAL = """
 auth_enabled: false
 server: {http_listen_port: 3100, grpc_server_max_concurrent_streams: 1000}
@@ -130,6 +131,26 @@ def test_schema_chooses_between_a_bucket_and_a_directory(chosen):
     ("text", "message"),
     [
         (SCHEMA % "gcs" + "storage_config: {gcs: {bucket_name: x}}", "is 'gcs', but"),
+        (SCHEMA % "azure" + DIRECTORY, "is 'azure', but"),
+        (SCHEMA % "s3" + DIRECTORY, "is 's3', but"),
+        (
+            "common: {storage: {gcs: {bucket_name: x}}}",
+            "common.storage.gcs: gcs is not",
+        ),
+        ("storage_config: {object_store: {azure: {account_name: x}}}", "azure is not"),
+        (
+            SCHEMA % "far" + "storage_config: {named_stores: {gcs: {far: {}}}}",
+            "named_stores.gcs.far: gcs is not supported",
+        ),
+        ("ruler: {storage: {type: gcs}}", "ruler.storage.type is 'gcs', but"),
+        (
+            "storage_config: {object_prefix: a, object_store: {storage_prefix: b}}",
+            "storage_prefix differ",
+        ),
+        ("storage_config: {object_prefix: ../up}", "common.storage.prefix"),
+        ("storage_config: {aws: {storage_class: GLACIER}}", "cannot be queried"),
+        ("limits_config: {s3_sse_type: SSE-KMS}", "limits_config.s3_sse_type: "),
+        ("distributor: {kafka_writes_enabled: true}", "never to Kafka"),
         ("lbac: {enabled: true}", "lbac.enabled: "),
         ("server: {http_tls_config: {cert: PEM}}", "only files are read: cert_file"),
     ],
@@ -137,6 +158,91 @@ def test_schema_chooses_between_a_bucket_and_a_directory(chosen):
 def test_what_would_do_harm_if_it_were_left_out_is_refused(text, message):
     with pytest.raises(ConfigInvalid, match=message):
         read(text)
+
+
+def test_encryption_of_one_tenant_is_refused():
+    with pytest.raises(ValueError, match=r"overrides\.a: .*s3_sse_kms_key_id"):
+        parse_overrides("overrides: {a: {s3_sse_kms_key_id: k}}", Limits())
+
+
+def test_unused_sections_of_other_stores_do_no_harm():
+    config, _ = read(
+        SCHEMA % "filesystem" + "common: {storage: {gcs: {bucket_name: x}}}\n"
+        "limits_config: {s3_sse_type: ''}\n"
+        "distributor: {kafka_writes_enabled: false}"
+    )
+
+    assert config.chunks_directory == "./data/chunks"
+
+
+BOTH = "storage_config: {object_prefix: old, object_store: {storage_prefix: new}}"
+
+
+@pytest.mark.parametrize(
+    ("text", "given", "prefix"),
+    [
+        ("storage_config: {object_prefix: /eu/west/}", {}, "eu/west/"),
+        ("storage_config: {object_store: {storage_prefix: 07}}", {}, "07/"),
+        ("common: {storage: {object_store: {storage_prefix: a}}}", {}, "a/"),
+        ("", {"store.object-prefix": "a"}, "a/"),
+        ("", {"object-store.storage-prefix": "a"}, "a/"),
+        (BOTH, {"use-thanos-objstore": "true"}, "new/"),
+        (BOTH, {"use-thanos-objstore": "false"}, "old/"),
+    ],
+)
+def test_prefix_is_that_of_the_client_that_loki_uses(text, given, prefix):
+    keys = [(switches()[name].key, value) for name, value in given.items()]
+
+    storage = read(text, switches=keys)[0].common.storage
+
+    assert (storage.prefix, storage.former.prefix) == (prefix, "")
+
+
+def test_own_prefix_wins_and_has_no_former_place():
+    config, told = read(BOTH, assignments=["common.storage.prefix=own"])
+
+    assert config.chunks_directory == "./data/chunks/own"
+    assert config.common.storage.former is None
+    assert "common.storage.prefix is set" in told["storage_config.object_prefix"]
+
+
+@pytest.mark.parametrize(
+    ("storage", "bucket", "directory"),
+    [
+        ("named_stores: {aws: {second: {s3: 's3://eu-west-1/b'}}}", "b", ""),
+        ("object_store: {named_stores: {s3: {second: {bucket_name: b}}}}", "b", ""),
+        ("named_stores: {filesystem: {second: {directory: /n}}}", "", "/n"),
+        ("object_store: {named_stores: {filesystem: {second: {dir: /n}}}}", "", "/n"),
+    ],
+)
+def test_named_store_takes_nothing_from_the_unnamed_one(storage, bucket, directory):
+    first = "common: {storage: {s3: {bucketnames: a, endpoint: 'first:9000'}}}\n"
+
+    config, _ = read(first + f"storage_config: {{{storage}}}" + SCHEMA % "second")
+
+    found = config.common.storage
+    assert (found.s3.bucket, found.filesystem.chunks_directory) == (bucket, directory)
+    assert (found.s3.endpoint, found.former.s3.bucket) == ("", "a")
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "frontend.address",
+        "frontend.port",
+        "distributor.ring.instance_addr",
+        "ruler.ring.instance_id",
+        "http_prefix",
+        "internal_server.http_listen_port",
+        "compactor_client.tls_enabled",
+        "chunk_store_config.chunk_cache_config.prefix",
+        "limits_config.policy_override_limits",
+    ],
+)
+def test_keys_that_loki_does_not_document_are_accepted(key):
+    _, told = read("", assignments=[f"{key}=1"])
+
+    assert len(told) == 1
 
 
 def test_cluster_by_gossip_is_one_process_here_and_told():

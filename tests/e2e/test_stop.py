@@ -1,7 +1,11 @@
 """A graceful stop: nothing is lost, and the next start has nothing to repair."""
 
+import socket
+import subprocess
+import sys
 import time
 
+import pytest
 from harness import Api, Ledger, Server, Writers, until
 
 SELECT = '{test="writers"}'
@@ -41,12 +45,51 @@ def test_start_after_a_stop_replays_nothing():
             assert api.metric("loki_ingester_wal_recovered_entries_total") == 0
 
 
-def test_stop_of_an_idle_server_is_quick():
-    with Server() as server:
+@pytest.fixture
+def silent():
+    """The address of a server that takes connections and answers nothing."""
+    with socket.create_server(("127.0.0.1", 0), backlog=100) as listening:
+        yield f"127.0.0.1:{listening.getsockname()[1]}"
+
+
+def test_stop_does_not_retry_a_silent_bucket(silent):
+    s3 = {
+        "bucketnames": "logs",
+        "endpoint": f"http://{silent}",
+        "access_key_id": "key",
+        "secret_access_key": "secret",
+        "s3forcepathstyle": "true",
+        "http_config.response_header_timeout": "1s",
+        "backoff_config.max_retries": "1000",
+    }
+    with Server({f"common.storage.s3.{key}": s3[key] for key in s3}) as server:
         server.start()
-        begin = time.monotonic()
+        with Api(server.port) as api:
+            assert api.push([({"a": "b"}, [(time.time_ns(), "x")])]).status == 204
 
-        code = server.stop()
+        assert server.stop() == 0
+        assert "takes too long" not in server.log_tail()
 
-        assert code == 0
-        assert time.monotonic() - begin < 5
+
+HANGING = """
+import threading
+from loki_py.app import stop_deadline
+stop_deadline.STOP_S_MAX = 0.1
+progress = iter([True, True, True, False])
+
+def is_progressing():
+    print("asked", flush=True)
+    return next(progress)
+
+stop_deadline.StopDeadline(is_progressing, lambda: "ingester").start()
+threading.Thread(target=threading.Event().wait).start()
+"""
+
+
+def test_stop_that_hangs_ends_once_it_makes_no_progress():
+    done = subprocess.run(
+        [sys.executable, "-c", HANGING], capture_output=True, text=True, timeout=60
+    )
+
+    assert (done.returncode, done.stdout.count("asked\n")) == (1, 4)
+    assert "waiting_for=ingester" in done.stdout

@@ -63,6 +63,19 @@ def test_missing_object_is_not_found(store, verb, key):
         getattr(store, verb)(key)
 
 
+def test_names_of_other_programs_are_not_listed(tmp_path):
+    store = make_filesystem_store(tmp_path)
+    store.put("a/1", b"")
+    for name in (b".Trash/x", b"a\\b/x", b"a/\xff", b"a/line\nbreak", b"lost+found/x"):
+        path = tmp_path / "deep" / "bucket" / os.fsdecode(name)
+        path.parent.mkdir(exist_ok=True)
+        path.touch()
+
+    assert list(store.list("")) == ["a/1"]
+    assert list(store.folders("")) == ["a"]
+    assert list(store.folders("a/1/")) == []
+
+
 def test_random_access_reads_ranges(store):
     store.put("key", b"0123456789")
     source = store.open_input("key")

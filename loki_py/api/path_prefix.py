@@ -1,0 +1,72 @@
+"""Serve every route below `server.http_path_prefix` too.
+
+The routes stay reachable without the prefix, for health checks and for clients that do
+not come through the proxy.
+"""
+
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from loki_py.api.front import Front
+
+_KEY = "loki_py.path_prefix"
+
+
+def prefix_of(scope: Scope) -> str:
+    """Return the prefix with which a request came, "" if it had none."""
+    return str(scope.get(_KEY, ""))
+
+
+def with_path_prefix(front: Front, prefix: str) -> ASGIApp:
+    """Return the same application, which removes `prefix` from the paths of requests.
+
+    Args:
+        prefix: empty, or a path without a slash at its end.
+    """
+    if not prefix:
+        return front
+
+    async def entry(scope: Scope, receive: Receive, send: Send) -> None:
+        path = scope["path"]
+        if (
+            path == prefix
+            and scope["type"] == "http"
+            and not await front.has_route(path)
+        ):
+            await _redirect_to_folder(scope, send)
+            return
+        inner = path[len(prefix) :] if path.startswith(f"{prefix}/") else None
+        # With the prefix /loki, /loki/api/v1/push is a route as it stands.
+        if inner is None or (
+            not await front.has_route(inner) and await front.has_route(path)
+        ):
+            await front(scope, receive, send)
+            return
+
+        async def send_prefixed(message: Message) -> None:
+            if 300 <= message.get("status", 0) < 400:
+                message = {**message, "headers": _prefixed(message["headers"], prefix)}
+            await send(message)
+
+        await front({**scope, "path": inner, _KEY: prefix}, receive, send_prefixed)
+
+    return entry
+
+
+def _prefixed(
+    headers: list[tuple[bytes, bytes]], prefix: str
+) -> list[tuple[bytes, bytes]]:
+    return [
+        (name, prefix.encode() + value)
+        if name == b"location" and value.startswith(b"/")
+        else (name, value)
+        for name, value in headers
+    ]
+
+
+async def _redirect_to_folder(scope: Scope, send: Send) -> None:
+    """Add the slash that the web UI's relative addresses need."""
+    query = scope["query_string"]
+    location = scope["path"].encode() + b"/" + (b"?" + query if query else b"")
+    headers = [(b"location", location), (b"content-length", b"0")]
+    await send({"type": "http.response.start", "status": 302, "headers": headers})
+    await send({"type": "http.response.body", "body": b""})

@@ -1,0 +1,86 @@
+"""Keep objects visible that lie where earlier versions stored them.
+
+Those versions ignored Loki's prefixes and named stores. If the configured place is
+empty and the former one is not, its objects are this installation's, or those of
+another that shares the bucket. We go on using them only if they are provably ours, and
+otherwise let the operator decide. Blocking.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from loki_py.app.machine import instance_id_of
+from loki_py.config.schema import Config
+from loki_py.config.storage_schema import StorageConfig
+from loki_py.model.object_keys import parts_of_key
+from loki_py.runtime.logs import logger_of
+from loki_py.storage.abc import ObjectStore, StoreRefused
+
+MARK = "uses-configured-store"
+"""An empty file in a data directory that never had its objects in the former place."""
+
+log = logger_of("store")
+
+
+def mark_if_new(config: Config) -> None:
+    """Mark the data directory, unless an ingester has used it."""
+    if not Path(config.block_directory).exists():
+        with suppress(OSError):  # a process without an ingester may have none
+            Path(config.common.path_prefix, MARK).touch()
+
+
+def choose_store(
+    config: Config, configured: ObjectStore, former: ObjectStore
+) -> ObjectStore:
+    """Return the store that has this installation's objects.
+
+    Raises: StoreRefused if that is not certain; Unavailable.
+    """
+    storage = config.common.storage
+    assert storage.former is not None
+    if next(_writers(configured), None) is not None:
+        return configured
+    own = instance_id_of(config.common.instance_id)
+    writers: set[str] = set()
+    with suppress(StoreRefused):  # what we may not list, we did not write
+        for writer in _writers(former):
+            writers.add(writer)
+            if writer not in {own, ""}:
+                break
+    if not writers:
+        return configured
+    old, new = _place_of(config, storage.former), _place_of(config, storage)
+    advice = (
+        f"to use {new}, stop the store and move the tenants' folders there; to stay "
+        f"with {old}, remove object_prefix, storage_prefix or the named store"
+    )
+    is_upgraded = (
+        Path(config.block_directory).exists()
+        and not Path(config.common.path_prefix, MARK).exists()
+    )
+    if is_upgraded and writers - {""} == {own}:
+        log.warning(
+            "objects stay where an earlier version put them", place=old, advice=advice
+        )
+        return former
+    raise StoreRefused(
+        f"{new} is empty, but {old} has objects, perhaps of an earlier version that "
+        f"ignored this setting. If they are this installation's: {advice}. If they are "
+        "another's, name the store and its prefix in common.storage itself"
+    )
+
+
+def _writers(store: ObjectStore) -> Iterator[str]:
+    """Yield the writer of each pack, and "" for each tenant that has rules."""
+    for folder in store.folders(""):
+        packs = map(parts_of_key, store.list(f"{folder}/packs/"))
+        yield from (parts.writer for parts in packs if parts is not None)
+        if any(key.endswith(".json") for key in store.list(f"{folder}/rules/")):
+            yield ""
+
+
+def _place_of(config: Config, storage: StorageConfig) -> str:
+    if storage.s3.bucket:
+        return f"s3://{storage.s3.bucket}/{storage.prefix}"
+    return config.directory_of(storage)

@@ -1,0 +1,54 @@
+"""End the process if its stop hangs, as it does when the bucket or etcd is silent.
+
+That is as safe as `kill -9`: every acknowledged entry is on the local disk. Threads
+that wait for a socket cannot be cancelled, so the deadline has a thread of its own.
+"""
+
+import os
+import threading
+import time
+from collections.abc import Callable
+
+from loki_py.runtime.logs import logger_of
+
+STOP_S_MAX = 20.0
+"""How long services may take to stop, after the last request."""
+
+CHECK_S = 0.25
+
+_log = logger_of("server")
+
+
+class StopDeadline:
+    """Ends the process `STOP_S_MAX` after `start`, or after its last progress.
+
+    Attributes:
+        status: the exit status; set it once the services have stopped.
+
+    Args:
+        is_progressing: whether the stop does work that may take any time.
+        waiting_for: returns what has not stopped, for the log.
+    """
+
+    def __init__(
+        self, is_progressing: Callable[[], bool], waiting_for: Callable[[], str]
+    ) -> None:
+        self.status = 1
+        self._is_progressing = is_progressing
+        self._waiting_for = waiting_for
+
+    def start(self) -> None:
+        threading.Thread(target=self._watch, name="stop-deadline", daemon=True).start()
+
+    def _watch(self) -> None:
+        deadline_s = time.monotonic() + STOP_S_MAX
+        while time.monotonic() < deadline_s:
+            time.sleep(CHECK_S)
+            if self._is_progressing():
+                deadline_s = time.monotonic() + STOP_S_MAX
+        _log.warning(
+            "the stop takes too long; exiting with unflushed entries on the local disk",
+            waiting_for=self._waiting_for(),
+            status=self.status,
+        )
+        os._exit(self.status)

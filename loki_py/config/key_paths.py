@@ -1,0 +1,57 @@
+"""Read and change nested mappings by keys such as `section.name`. Pure."""
+
+from collections.abc import Callable, Mapping, MutableMapping
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+from loki_py.errors import ConfigInvalid
+
+Values: TypeAlias = MutableMapping[str, Any]
+Tell: TypeAlias = Callable[[str, str], None]
+"""Called with a key and what happens instead of its effect."""
+
+
+def find(values: Any, key: str) -> Any:
+    for part in key.split("."):
+        if not isinstance(values, dict):
+            return None
+        values = values.get(part)
+    return values
+
+
+def take(values: Values, key: str) -> Any:
+    """Remove a key and return its value, None if it was not set."""
+    section, _, last = key.rpartition(".")
+    above = find(values, section)
+    return above.pop(last, None) if isinstance(above, dict) else None
+
+
+def assign(values: Values, key: str, value: Any) -> None:
+    """Set a key; raise ConfigInvalid if one of its sections is not a mapping."""
+    *parents, last = key.split(".")
+    for parent in parents:
+        values = values.setdefault(parent, {})
+        if not isinstance(values, dict):
+            raise ConfigInvalid(f"{parent!r} of {key!r} is not a section")
+    values[last] = value
+
+
+def put(values: Values, key: str, value: Any) -> None:
+    """Set a key; if it is a section, keys that it already has stay."""
+    with suppress(ConfigInvalid):  # the schema reports it with the other errors
+        assign(values, key, _merged(find(values, key), value))
+
+
+def rename(values: Values, names: Mapping[str, str], tell: Tell) -> None:
+    """Move values from the keys of `names` to their values; later ones win."""
+    for old, new in names.items():
+        value = take(values, old)
+        if value is not None:
+            put(values, new, value)
+            tell(old, f"it is read as {new}")
+
+
+def _merged(old: Any, new: Any) -> Any:
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old | {key: _merged(old.get(key), value) for key, value in new.items()}
+    return new

@@ -1,0 +1,49 @@
+"""An object store that is chosen when it is first used."""
+
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from loki_py.storage.abc import ObjectInput, ObjectStore
+
+
+class DeferredStore:
+    """An `ObjectStore` that passes every call to the store that `choose` returns.
+
+    Args:
+        choose: blocks; called again by the next call if it raises Unavailable.
+    """
+
+    def __init__(self, choose: Callable[[], ObjectStore]) -> None:
+        self._choose = choose
+        self._chosen: ObjectStore | None = None
+        self._lock = threading.Lock()
+
+    def chosen(self) -> ObjectStore:
+        if self._chosen is None:
+            # Not under the lock: callers would wait for each other's timeouts.
+            found = self._choose()
+            with self._lock:
+                self._chosen = self._chosen or found
+        return self._chosen
+
+    def put(self, key: str, source: bytes | Path) -> None:
+        self.chosen().put(key, source)
+
+    def get(self, key: str) -> bytes:
+        return self.chosen().get(key)
+
+    def open_input(self, key: str) -> ObjectInput:
+        return self.chosen().open_input(key)
+
+    def size(self, key: str) -> int:
+        return self.chosen().size(key)
+
+    def list(self, prefix: str) -> Iterator[str]:
+        return self.chosen().list(prefix)
+
+    def folders(self, prefix: str) -> Iterator[str]:
+        return self.chosen().folders(prefix)
+
+    def delete(self, key: str) -> None:
+        self.chosen().delete(key)

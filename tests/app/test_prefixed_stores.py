@@ -1,0 +1,133 @@
+"""Installations that share a store stay apart, and lose nothing at an upgrade."""
+
+import pickle
+from pathlib import Path
+
+import pytest
+from fakes.s3_servers import RcloneServer
+from prometheus_client import CollectorRegistry
+
+from loki_py.app.stores import store_of
+from loki_py.config.loader import parse_config
+from loki_py.model.object_keys import pack_key, ulid_of
+from loki_py.runtime.clock import SystemClock
+from loki_py.storage.abc import StoreRefused
+from loki_py.storage.s3 import S3Metrics, S3Store, new_client
+
+LOKIS = "storage_config.object_prefix=prod"
+
+
+def pack_of(writer):
+    return pack_key("shop", now_ns=0, ulid=ulid_of(0, bytes(10)), writer=writer)
+
+
+@pytest.fixture(scope="module")
+def rclone(tmp_path_factory):
+    server = RcloneServer(tmp_path_factory.mktemp("rclone"))
+    yield server
+    server.stop()
+
+
+@pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.slow)])
+def shared(request, tmp_path):
+    """The settings of a new, empty store."""
+    if request.param == "directory":
+        return [f"common.storage.filesystem.chunks_directory={tmp_path}/shared"]
+    s3 = request.getfixturevalue("rclone").config()
+    new_client(s3).create_bucket(Bucket=s3.bucket)
+    values = {
+        "bucketnames": s3.bucket,
+        "endpoint": s3.endpoint,
+        "insecure": s3.insecure,
+        "access_key_id": s3.access_key_id,
+        "secret_access_key": s3.secret_access_key.get_secret_value(),
+        "s3forcepathstyle": True,
+    }
+    return [f"common.storage.s3.{key}={value}" for key, value in values.items()]
+
+
+@pytest.fixture
+def start(shared, tmp_path):
+    """Open the store as an instance does, which then has a block directory."""
+    opened = []
+
+    def start(instance, *settings):
+        data = tmp_path / instance
+        data.mkdir(exist_ok=True)
+        own = [f"common.path_prefix={data}", f"common.instance_id={instance}"]
+        config = parse_config("", assignments=[*shared, *own, *settings])
+        config = pickle.loads(pickle.dumps(config))  # as for the merge process
+        wired = store_of(config, SystemClock(), CollectorRegistry())
+        opened.append(wired)
+        wired.open()
+        Path(config.block_directory).mkdir(exist_ok=True)
+        return wired.store
+
+    yield start
+    for close in (close for wired in opened for close in wired.closing):
+        close()
+
+
+def test_each_prefix_has_its_own_objects(start):
+    prod, test = start("a", LOKIS), start("b", "common.storage.prefix=prod-2")
+    key = pack_of("a")
+
+    prod.put(key, b"prod")
+    test.put(key, b"test")
+    test.delete(key)
+
+    assert (list(prod.list("")), list(prod.folders(""))) == ([key], ["shop"])
+    assert (prod.get(key), prod.open_input(key).read_at(2, 1)) == (b"prod", b"ro")
+    assert list(test.list("")) == []
+    assert list(start("c").list("")) == [f"prod/{key}"]
+
+
+@pytest.mark.slow
+def test_keys_of_other_programs_in_a_bucket_are_not_listed(rclone):
+    config = rclone.config()
+    client = new_client(config)
+    client.create_bucket(Bucket=config.bucket)
+    for key in (".Trash-1000/note", "shop/.keep", "shop/a"):
+        client.put_object(Bucket=config.bucket, Key=key, Body=b"x")
+    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    store.start()
+
+    assert (list(store.list("")), list(store.folders(""))) == (["shop/a"], ["shop"])
+    store.close()
+
+
+def test_upgraded_instance_keeps_what_it_stored_outside_the_prefix(start):
+    start("a").put(pack_of("a"), b"old")
+
+    for _ in range(2):
+        store = start("a", LOKIS)
+        assert store.get(pack_of("a")) == b"old"
+        store.put("shop/new", b"")
+
+    assert list(start("c").list("")) == ["shop/new", pack_of("a")]
+
+
+@pytest.mark.parametrize("writers", [["a", "other"], ["other"]])
+def test_objects_of_several_or_unknown_writers_stop_the_start(start, writers):
+    for writer in writers:
+        start("a").put(pack_of(writer), b"")
+
+    with pytest.raises(StoreRefused, match="move the tenants' folders"):
+        start("a", LOKIS)
+
+
+def test_new_installation_never_adopts_objects_of_its_own_name(start):
+    start("a", LOKIS)
+    start("b").put(pack_of("a"), b"")
+
+    with pytest.raises(StoreRefused):
+        start("a", LOKIS)
+    assert list(start("a", "common.storage.prefix=prod").list("")) == []
+
+
+def test_moved_objects_are_used(start):
+    root = start("a")
+    root.put(pack_of("other"), b"")
+    root.put(f"prod/{pack_of('a')}", b"moved")
+
+    assert list(start("a", LOKIS).list("")) == [pack_of("a")]

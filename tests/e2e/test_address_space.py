@@ -1,0 +1,37 @@
+"""Under `ulimit -v` the server works, or says why it does not start."""
+
+import os
+import time
+
+import pytest
+from harness import Api, Server
+
+from loki_py.app import machine
+
+
+def limited(size_bytes):
+    server = Server()
+    server.prefix = ("sh", "-c", f'ulimit -v {size_bytes >> 10} && exec "$@"', "sh")
+    return server
+
+
+def test_smallest_accepted_limit_is_enough_to_push_query_and_merge():
+    stacks = machine.STACK_BYTES_PER_CORE * os.cpu_count()
+    query = 'sum(count_over_time({a="b"} | json | n >= 10 [1h]))'
+    with limited(machine.CODE_BYTES + stacks + machine.DATA_BYTES_MIN) as server:
+        server.start()
+        with Api(server.port) as api:
+            for count in (20, 20_000):  # the kernels' memory has to grow
+                now_ns = time.time_ns()
+                entries = [(now_ns + n, f'{{"n":{n}}}') for n in range(count)]
+                assert api.push([({"a": "b"}, entries)]).status == 204
+                api.flush()
+
+            assert api.request("POST", "/compactor/run?closed=true").status == 200
+            assert api.total(query) == 20_000
+
+
+def test_smaller_limit_is_refused_with_what_is_needed():
+    needs = r"ulimit -v .* is 921600 KiB, but the server needs \d+ KiB"
+    with limited(900 << 20) as server, pytest.raises(RuntimeError, match=needs):
+        server.start()
