@@ -10,7 +10,7 @@ ROOT = Path(__file__).parent.parent / "loki_py"
 # Low to high. A package may import packages of lower rank only; packages that
 # share a rank do not know each other.
 LAYERS = [
-    ["errors"],
+    ["errors", "system"],
     ["model", "client"],
     ["encoding", "config", "kernels"],
     ["wire", "chunks", "index", "wal", "logql"],
@@ -30,6 +30,7 @@ RANK = {name: rank for rank, names in enumerate(LAYERS) for name in names}
 
 # Everything is pure unless it is listed here.
 MAY_DO_IO = {
+    "system",
     "__main__", "app", "api", "cli", "client", "runtime", "storage", "kv", "transport",
     "ring.holders", "ring.lifecycler", "ring.watcher",
     "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",

@@ -10,16 +10,24 @@ import resource
 import socket
 import stat
 from dataclasses import dataclass
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 
 from loki_py.config.schema import Config, IngesterConfig
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
 from loki_py.runtime.logs import logger_of
+from loki_py.system import (
+    cgroup_memory_limits,
+    filesystem_of,
+)
+from loki_py.wal.segment_file import make_folder
 
 FILES_FEW = 1_024
 """With a lower limit of open files, the process logs a warning. The store needs about
 20, however much is stored, and one per connection."""
+
+FILES_IF_UNLIMITED = 10_240
+"""macOS reports no hard limit, but may refuse a soft one above this."""
 
 MEMORY_PARTS = 4
 """Without `memory_bytes_max`, heads may use one of this many parts of the memory."""
@@ -31,11 +39,6 @@ STACK_BYTES_PER_CORE = 64 << 20
 DATA_BYTES_MIN = 256 << 20
 """What `ulimit -v` must leave beyond those."""
 
-_LIMIT_FILES = {
-    # controllers of a line in /proc/self/cgroup: folder and file of the limit
-    "": ("sys/fs/cgroup", "memory.max"),
-    "memory": ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
-}
 _LOCAL_FILESYSTEMS = {
     "apfs", "bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "ramfs",
     "tmpfs", "xfs", "zfs",
@@ -47,40 +50,15 @@ _log = logger_of("server")
 
 
 def memory_bytes(root: Path = Path("/")) -> int:
-    """Return the memory of the machine, or less if a cgroup or `ulimit -v` says so.
-
-    The limits of all cgroups around ours hold too. A container may see its own cgroup
-    as the outermost.
-    """
-    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
-    limits.append(max(_address_space_left() or 0, 0))
-    groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))
-    for controllers, (folder, name) in _LIMIT_FILES.items():
-        inner = PurePosixPath(groups.get(controllers, "").strip("/"))
-        for each in (inner, *inner.parents):
-            found = _lines(root / folder / each / name)
-            limits += [int(text) for text in found if text.isdecimal()]
-    return min(filter(None, limits))
-
-
-def _lines(path: Path) -> list[str]:
-    """Return the lines of a system file; none if it cannot be read."""
-    try:
-        return path.read_text().splitlines()
-    except OSError:
-        return []
+    """Return the memory of the machine, or less if a cgroup or `ulimit -v` says so."""
+    physical = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    limits = [physical, _address_space_left() or 0, *cgroup_memory_limits(root)]
+    return min(limit for limit in limits if limit > 0)
 
 
 def is_local_folder(folder: Path, root: Path = Path("/")) -> bool:
     """Return whether a folder is known to lie on a disk of this machine."""
-    target = Path(os.path.realpath(folder))
-    kinds = {}
-    for line in _lines(root / "proc/self/mountinfo"):
-        mount, _, source = line.partition(" - ")
-        point = Path(mount.split()[4].replace("\\040", " "))
-        if target.is_relative_to(point):
-            kinds[len(point.parts)] = source.split()[0]
-    return bool(kinds) and kinds[max(kinds)] in _LOCAL_FILESYSTEMS
+    return filesystem_of(folder, root) in _LOCAL_FILESYSTEMS
 
 
 def _address_space_left() -> int | None:
@@ -109,10 +87,11 @@ def raise_files_max() -> int:
     Each connection needs one, and the default is often 1,024.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    if 0 <= hard < FILES_FEW:
-        _log.warning("few files may be open, connections among them", limit=hard)
-    return hard
+    limit = FILES_IF_UNLIMITED if hard == resource.RLIM_INFINITY else hard
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    if limit < FILES_FEW:
+        _log.warning("few files may be open, connections among them", limit=limit)
+    return limit
 
 
 def with_bounded_heads(config: IngesterConfig, memory_bytes: int) -> IngesterConfig:
@@ -148,7 +127,7 @@ class DataLock:
         made; OSError.
         """
         try:
-            self.directory.mkdir(parents=True, exist_ok=True)
+            make_folder(self.directory)
         except OSError as error:
             raise NotReady(
                 f"no directory can be made at {self.directory}: {error.strerror}"

@@ -18,7 +18,6 @@ Methods that change anything are called on the event loop; those that say
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -31,9 +30,12 @@ from loki_py.errors import BadChecksum, CorruptData, UnknownVersion
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.json_types import decoder_of
 from loki_py.runtime.logs import logger_of
+from loki_py.system import (
+    sync_data,
+)
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.paced_writes import write_paced
-from loki_py.wal.segment_file import sync_folder
+from loki_py.wal.segment_file import make_folder, sync_folder
 
 VERSION = 1
 
@@ -171,7 +173,7 @@ class BlockStore:
 
         Raises: UnknownVersion, naming a file of a newer release; it is not changed.
         """
-        self._folder.mkdir(parents=True, exist_ok=True)
+        make_folder(self._folder)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
@@ -395,7 +397,7 @@ def write_durably(
     path: Path,
     buffers: Iterable[Buffer],
     *,
-    sync: Callable[[int], None] = os.fdatasync,
+    sync: Callable[[int], None] = sync_data,
     sync_names: Callable[[Path], None] = sync_folder,
 ) -> None:
     """Write a file that is there whole and durable, or not at all. Blocking.

@@ -8,7 +8,6 @@ store is back.
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -38,6 +37,9 @@ from loki_py.ring.tokens import claim_tokens, peers_of
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import TaskService, backoff_s
+from loki_py.system import (
+    sync_file,
+)
 
 VERSION = 1
 _log = logger_of("ring")
@@ -74,7 +76,7 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
     with temporary.open("wb") as file:
         file.write(msgspec.json.encode(_TokenFile(VERSION, list(tokens))))
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     temporary.replace(path)
 
 

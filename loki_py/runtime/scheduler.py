@@ -12,7 +12,6 @@ request (`Scheduler`).
 """
 
 import asyncio
-import os
 import threading
 import time
 from collections import deque
@@ -25,6 +24,9 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar
 
 from loki_py.errors import ClientGone, LimitExceeded
 from loki_py.model.checkpoints import Preemptible, current_job
+from loki_py.system import (
+    lower_thread_priority,
+)
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -323,13 +325,6 @@ class BackgroundJob:
         self._credit_s = credit_s - (self._resumed_s - paused_s)
 
 
-def _lower_priority(niceness: int) -> None:
-    """Make this thread nicer than the process; Linux has a value for each thread."""
-    with suppress(OSError):  # it was started by a thread that is nicer still
-        own = os.getpriority(os.PRIO_PROCESS, os.getpid()) + niceness
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
-
-
 class FairThreadPool:
     """Threads of which each tenant uses a part; a tenant's work starts in order.
 
@@ -341,7 +336,7 @@ class FairThreadPool:
     def __init__(
         self, count: int, *, each_max: int, name: str, niceness: int = 0
     ) -> None:
-        self._pool = ThreadPoolExecutor(count, name, _lower_priority, (niceness,))
+        self._pool = ThreadPoolExecutor(count, name, lower_thread_priority, (niceness,))
         self._lock = threading.Lock()
         self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
 
@@ -401,7 +396,7 @@ class LoopExecutor(ThreadPoolExecutor):
     """An event loop's default executor: work for a tenant runs on its threads."""
 
     def __init__(self, pool: FairThreadPool) -> None:
-        super().__init__(None, "loop", _lower_priority, (WORKER_NICENESS,))
+        super().__init__(None, "loop", lower_thread_priority, (WORKER_NICENESS,))
         self._tenants = pool
 
     def submit(

@@ -18,6 +18,7 @@ from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import check_key, check_prefix, is_key
 from loki_py.storage.ranges import RangeInput
 from loki_py.wal.paced_writes import write_paced
+from loki_py.wal.segment_file import make_folder, sync_folder
 
 UNFINISHED_FOLDER = ".unfinished"
 """Objects are written here before they are renamed; no key starts with a dot."""
@@ -39,7 +40,7 @@ class FilesystemStore:
         Raises: Unavailable if the directory cannot be written.
         """
         with _answering(self._root):
-            self._unfinished.mkdir(parents=True, exist_ok=True)
+            make_folder(self._unfinished)
             for leftover in self._unfinished.iterdir():
                 _remove_unless_in_use(leftover)
 
@@ -100,7 +101,7 @@ class FilesystemStore:
         path = self._path_of(key)
         with contextlib.suppress(ObjectNotFound), _finding(key):
             path.unlink()
-            _sync_folder(path.parent)
+            sync_folder(path.parent)
 
     def size(self, key: str) -> int:
         with _finding(key):
@@ -118,7 +119,7 @@ class FilesystemStore:
         # Not only the folders that this put made: another process may have made
         # one a moment ago and not have synced it yet.
         while folder != self._root.parent:
-            _sync_folder(folder)
+            sync_folder(folder)
             folder = folder.parent
 
 
@@ -187,11 +188,3 @@ def _remove_unless_in_use(leftover: Path) -> None:
     with gone_or_in_use, leftover.open("r+b") as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         leftover.unlink()
-
-
-def _sync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

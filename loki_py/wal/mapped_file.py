@@ -6,7 +6,6 @@ first. That leaves the moment between the check and the use.
 """
 
 import ctypes
-import errno
 import mmap
 import os
 import time
@@ -16,9 +15,10 @@ from pathlib import Path
 import pyarrow as pa
 
 from loki_py.errors import CorruptData, TruncatedData
-
-_MADV_POPULATE_READ = 22
-"""Linux 5.14; what knows it not says EINVAL, and pages are touched unchecked."""
+from loki_py.system import (
+    read_pages,
+    release_pages,
+)
 
 _VISITED_BYTES_MAX = 192 << 10
 """Visiting the pages of so few bytes takes less time than asking what is cached."""
@@ -26,8 +26,6 @@ _VISITED_BYTES_MAX = 192 << 10
 TRUSTED_S = 60
 """So long bytes count as they were, unless the file was written to."""
 
-_EHWPOISON = 133
-_LOST_PAGES = frozenset({errno.EFAULT, _EHWPOISON})
 _FAILED = ctypes.c_void_p(-1).value
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -37,7 +35,6 @@ _libc.mmap.argtypes = [
     ctypes.c_long,
 ]  # fmt: skip
 _libc.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
-_libc.madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
 
 # mincore never waits for the disk, so it may keep Python's lock.
 _mincore = ctypes.PyDLL(None).mincore
@@ -90,11 +87,12 @@ class MappedFile:
         if length > _VISITED_BYTES_MAX and self._is_cached(start, last_page - start):
             start = last_page
         length = end - start
-        if _libc.madvise(self._address + start, length, _MADV_POPULATE_READ) == 0:
-            return
-        if ctypes.get_errno() not in _LOST_PAGES:
+        is_readable = read_pages(self._address + start, length)
+        if is_readable:
             return
         left = self._path.stat().st_size if self._path.exists() else self.size_bytes
+        if is_readable is None and end <= left:
+            return  # the system cannot check pages, and the file still has these
         if left < self.size_bytes:
             raise TruncatedData(
                 f"{self._path.name} was cut from {self.size_bytes} to {left} bytes"
@@ -131,4 +129,4 @@ class MappedFile:
 
     def release_pages(self) -> None:
         """Give mapped pages back to the system; readers only pay to map again."""
-        _libc.madvise(self._address, self.size_bytes, mmap.MADV_DONTNEED)
+        release_pages(self._address, self.size_bytes)

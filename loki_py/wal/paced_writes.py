@@ -3,11 +3,11 @@
 Pushes wait for the log's next sync, and that waits while the disk writes other files.
 """
 
-import os
 from collections.abc import Callable, Iterable
 from typing import BinaryIO
 
 from loki_py.encoding.checksum import Buffer
+from loki_py.system import sync_data, sync_file
 
 UNSYNCED_BYTES_MAX = 2 << 20
 """A file being written is synced after this many bytes."""
@@ -17,7 +17,7 @@ def write_paced(
     file: BinaryIO,
     buffers: Iterable[Buffer],
     *,
-    sync: Callable[[int], None] = os.fdatasync,
+    sync: Callable[[int], None] = sync_data,
 ) -> None:
     """Write the buffers; they are durable on return. Blocking. Raises: OSError."""
     unsynced_bytes = 0
@@ -31,4 +31,4 @@ def write_paced(
                 sync(file.fileno())
                 unsynced_bytes = 0
     file.flush()
-    os.fsync(file.fileno())
+    sync_file(file.fileno())

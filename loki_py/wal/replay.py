@@ -20,6 +20,9 @@ import pyarrow as pa
 
 from loki_py.encoding.framing import Damaged
 from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.system import (
+    sync_file,
+)
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.records import EntriesRecord, RecordKind, SeriesRecord
 from loki_py.wal.segment import decode, iter_records_or_damage
@@ -128,5 +131,5 @@ def _set_aside(
     with copy.open("wb") as file:
         file.write(segment.slice(damage.offset, length))
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     sync_folder(folder)

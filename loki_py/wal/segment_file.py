@@ -11,6 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from loki_py.encoding.checksum import Buffer
+from loki_py.system import (
+    drop_cached,
+    sync_data,
+    sync_file,
+)
 from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_header
 
 SEGMENT_SUFFIX = ".wal"
@@ -30,11 +35,11 @@ class Disk:
 
     Attributes:
         writev: as `os.writev`; may write less than it is given.
-        sync: as `os.fdatasync`; what was written before is on disk after it.
+        sync: as `sync_data`; what was written before is on disk after it.
     """
 
     writev: Callable[[int, Sequence[Buffer]], int] = os.writev
-    sync: Callable[[int], None] = os.fdatasync
+    sync: Callable[[int], None] = sync_data
 
 
 def segment_path(folder: Path, number: int) -> Path:
@@ -61,7 +66,7 @@ def sync_folder(folder: Path) -> None:
     """Make the names in the folder durable."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     finally:
         os.close(descriptor)
 
@@ -120,8 +125,7 @@ class SegmentFile:
         end = self._written - self._written % CACHED_BYTES_MAX
         if end > self._uncached:
             self._uncached = end
-            with contextlib.suppress(OSError):  # only advice
-                os.posix_fadvise(self._descriptor, 0, end, os.POSIX_FADV_DONTNEED)
+            drop_cached(self._descriptor, end)
 
     def keep(self) -> None:
         """Take everything written so far as acknowledged."""

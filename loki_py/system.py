@@ -1,0 +1,124 @@
+"""System calls that only Linux has, each with what other systems do instead.
+
+No other module makes them. Every function looks for its call when it runs, so tests can
+take the call away. The fallbacks are meant for macOS, and are tested on Linux only.
+"""
+
+import ctypes
+import errno
+import fcntl
+import mmap
+import os
+import sys
+import threading
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+IS_LINUX = sys.platform == "linux"
+
+_MADV_POPULATE_READ = 22
+"""Since Linux 5.14; older kernels answer EINVAL."""
+
+_EHWPOISON = 133
+_UNSUPPORTED = frozenset({errno.ENOTSUP, errno.ENOTTY, errno.EINVAL})
+
+_CGROUP_LIMITS = {
+    # controllers of a line in /proc/self/cgroup: folder and file of the limit
+    "": ("sys/fs/cgroup", "memory.max"),
+    "memory": ("sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+}
+
+_madvise = ctypes.CDLL(None, use_errno=True).madvise
+_madvise.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int]
+
+
+def sync_file(descriptor: int) -> None:
+    """Make a file or folder durable, with its attributes. Raises: OSError.
+
+    On macOS `fsync` leaves the data in the drive's cache; `F_FULLFSYNC` does not.
+    """
+    if (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
+            fcntl.fcntl(descriptor, full_sync)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # as on some network file systems
+                raise
+        else:
+            return
+    os.fsync(descriptor)
+
+
+def sync_data(descriptor: int) -> None:
+    """Make a file's bytes and length durable. Raises: OSError."""
+    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
+        os.fdatasync(descriptor)
+    else:
+        sync_file(descriptor)
+
+
+def drop_cached(descriptor: int, length: int) -> None:
+    """Advise the system that the start of a file will not be read soon."""
+    if hasattr(os, "posix_fadvise"):
+        with suppress(OSError):
+            os.posix_fadvise(descriptor, 0, length, os.POSIX_FADV_DONTNEED)
+
+
+def read_pages(address: int, length: int) -> bool | None:
+    """Read mapped pages without SIGBUS; return whether all could be read.
+
+    Returns None if the system cannot tell.
+    """
+    if not IS_LINUX:
+        return None
+    if _madvise(address, length, _MADV_POPULATE_READ) == 0:
+        return True
+    return False if ctypes.get_errno() in {errno.EFAULT, _EHWPOISON} else None
+
+
+def release_pages(address: int, length: int) -> None:
+    """Advise the system that mapped pages of a file are not needed."""
+    if hasattr(mmap, "MADV_DONTNEED"):
+        _madvise(address, length, mmap.MADV_DONTNEED)
+
+
+def lower_thread_priority(niceness: int) -> None:
+    """Make this thread nicer than the process; only Linux has a value per thread."""
+    if IS_LINUX:
+        with suppress(OSError):  # it was started by a thread that is nicer still
+            own = os.getpriority(os.PRIO_PROCESS, os.getpid()) + niceness
+            os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), own)
+
+
+def cgroup_memory_limits(root: Path) -> list[int]:
+    """Return the memory limits of our cgroup and of those around it, if any.
+
+    A container may see its own cgroup as the outermost.
+    """
+    limits = []
+    groups = dict(line.split(":", 2)[1:] for line in _lines(root / "proc/self/cgroup"))
+    for controllers, (folder, name) in _CGROUP_LIMITS.items():
+        inner = PurePosixPath(groups.get(controllers, "").strip("/"))
+        for each in (inner, *inner.parents):
+            found = _lines(root / folder / each / name)
+            limits += [int(text) for text in found if text.isdecimal()]
+    return limits
+
+
+def filesystem_of(folder: Path, root: Path) -> str:
+    """Return the type of a folder's file system, such as `ext4`; "" if unknown."""
+    target = Path(os.path.realpath(folder))
+    kinds = {}
+    for line in _lines(root / "proc/self/mountinfo"):
+        mount, _, source = line.partition(" - ")
+        point = Path(mount.split()[4].replace("\\040", " "))
+        if target.is_relative_to(point):
+            kinds[len(point.parts)] = source.split()[0]
+    return kinds[max(kinds)] if kinds else ""
+
+
+def _lines(path: Path) -> list[str]:
+    """Return the lines of a system file; none if it cannot be read."""
+    try:
+        return path.read_text().splitlines()
+    except OSError:
+        return []

@@ -1,0 +1,111 @@
+"""Without Linux's own calls, as on macOS, the store is as durable and still works."""
+
+import errno
+import fcntl
+import os
+import re
+import resource
+import time
+from pathlib import Path
+
+import pytest
+from e2e.harness import Api
+
+from bench.server import Server
+from loki_py import system
+from loki_py.app.machine import raise_files_max
+from loki_py.errors import TruncatedData
+from loki_py.wal.mapped_file import MappedFile
+
+FULL_SYNC = 51
+
+WITHOUT_LINUX = """
+import mmap, os
+del os.fdatasync, os.posix_fadvise, mmap.MADV_DONTNEED
+from loki_py import system
+system.IS_LINUX = False
+system._madvise = None
+system._lines = lambda path: []
+"""
+
+
+@pytest.mark.parametrize("sync", [system.sync_data, system.sync_file])
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [(0, [FULL_SYNC]), (errno.ENOTSUP, [FULL_SYNC, "fsync"]), (errno.EIO, None)],
+)
+def test_drive_cache_is_flushed_where_fsync_leaves_it(
+    monkeypatch, sync, failure, expected
+):
+    calls = []
+
+    def control(_descriptor, command):
+        calls.append(command)
+        if failure:
+            raise OSError(failure, os.strerror(failure))
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", FULL_SYNC, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    monkeypatch.setattr(os, "fsync", lambda _: calls.append("fsync"))
+
+    if expected is None:
+        with pytest.raises(OSError, match="Input/output"):
+            sync(-1)
+    else:
+        sync(-1)
+        assert calls == expected
+
+
+def test_truncated_mapping_is_an_error_without_populate(tmp_path, monkeypatch):
+    monkeypatch.setattr(system, "IS_LINUX", False)
+    path = tmp_path / "file"
+    path.write_bytes(bytes(1 << 16))
+    mapped = MappedFile(path)
+    mapped.check(0, 1 << 16)
+
+    os.truncate(path, 10)
+
+    with pytest.raises(TruncatedData):
+        mapped.check(0, 1 << 16)
+
+
+def test_unlimited_number_of_files_that_cannot_be_set_is_no_error(monkeypatch):
+    def set_limit(_kind, limits):
+        if limits[0] == resource.RLIM_INFINITY:
+            raise ValueError("current limit exceeds maximum limit")
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+
+    assert raise_files_max() == 10_240
+
+
+@pytest.mark.slow
+def test_server_works_without_the_calls_of_linux(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text(WITHOUT_LINUX)
+    query = 'sum(count_over_time({a="b"} |= "x" [1h]))'
+    with Server() as server:
+        server.prefix = ("env", f"PYTHONPATH={tmp_path}")
+        for count in range(3):
+            server.start()
+            with Api(server.port) as api:
+                assert api.push([({"a": "b"}, [(time.time_ns(), "x")])]).status == 204
+                if count == 1:
+                    api.flush()
+                assert api.total(query) == count + 1
+            server.kill()
+
+        assert "sitecustomize" not in server.log.read_text()
+
+
+def test_no_other_module_makes_these_calls():
+    calls = re.compile(
+        r"os\.(fsync|fdatasync|posix_fadvise|setpriority|sched_)|\.madvise|\"/?proc/"
+    )
+    package = Path(system.__file__).parent
+
+    found = [
+        path.name for path in package.rglob("*.py") if calls.search(path.read_text())
+    ]
+
+    assert found == ["system.py"]
