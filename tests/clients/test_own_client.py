@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import socket
 import threading
 import time
 
@@ -89,19 +90,25 @@ def test_a_handler_outlives_an_outage_of_the_store(fresh_server):
     assert handler.counts.dropped == 0
 
 
-def test_logging_does_not_wait_for_a_store_that_is_away(capsys):
-    """A thousand records with nobody there cost less than one connection's timeout."""
+def test_logging_does_not_wait_for_a_store_that_is_away(capsys, monkeypatch):
+    """All records are logged while the first attempt to connect still hangs."""
+    logged, connect, in_time = threading.Event(), socket.socket.connect, []
+
+    def hanging(*arguments):
+        in_time.append(logged.wait(WAIT_S_MAX))
+        return connect(*arguments)
+
+    monkeypatch.setattr(socket.socket, "connect", hanging)
     handler = LokiHandler("http://127.0.0.1:1", {"app": "shop"})
     logger = logging.Logger("shop")  # noqa: LOG001  # no other test sees it
     logger.addHandler(handler)
 
-    began_s = time.monotonic()
     for number in range(1000):
         logger.info("line %d", number)
-    logged_s = time.monotonic() - began_s
+    logged.set()
     handler.close()
 
-    assert logged_s < 1
+    assert set(in_time) == {True}
     assert handler.counts.undelivered == 1000
     assert "no answer from http://127.0.0.1:1" in capsys.readouterr().err
 

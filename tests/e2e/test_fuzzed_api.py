@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import time
 from hashlib import sha256
 
 import pytest
@@ -19,20 +18,14 @@ from loki_py.api.access import Access, access_of
 from loki_py.api.otlp import OTLP_ROUTES
 from loki_py.api.push import PUSH_ROUTES
 
-pytestmark = pytest.mark.alone
-
 EXAMPLES = 12
 """For each route and method, of good requests and of bad ones."""
 
 GUARDED_EXAMPLES = 2
 """The same, for each token."""
 
-ANSWER_S_MAX = 0.05
-"""The slowest answer."""
-
 CPU_S_MAX = 0.5
-"""What an answer may cost the server where the machine is too busy to tell: ten times
-as much, since a slow core that others use as well needs that for the same work."""
+"""What an answer may cost the server."""
 
 TRIES = 5
 
@@ -72,18 +65,16 @@ def test_made_up_requests_are_answered_as_described(server, mode):
     assert len(asked) >= 40
 
 
-def in_time(pid, asked):
-    """Return the answer; it came soon, or cost little however often it is asked for.
+def cheaply(pid, asked):
+    """Return the answer; it cost little CPU time in one of a few tries.
 
     Other programs make answers late; they do not make them cost more. Nor does the
     start of the process that merges packs, which may come at any time.
     """
     costs = []
     for _ in range(TRIES):
-        cpu_ms, started_s = cpu_ms_of(pid), time.monotonic()
+        cpu_ms = cpu_ms_of(pid)
         answer = asked()
-        if time.monotonic() - started_s < ANSWER_S_MAX:
-            return answer
         costs.append((cpu_ms_of(pid) - cpu_ms) / 1000)
         if costs[-1] <= CPU_S_MAX:
             return answer
@@ -120,7 +111,7 @@ LONG = {
 def test_long_queries_are_refused_before_they_cost_much(server, path, query):
     url = f"http://127.0.0.1:{server.port}/loki/api/v1/{path}"
 
-    answer = in_time(server.pid, lambda: requests.post(url, {"query": query}))
+    answer = cheaply(server.pid, lambda: requests.post(url, {"query": query}))
 
     assert answer.status_code in {200, 400} if path == "format_query" else {400}
 
@@ -213,7 +204,7 @@ def ask(operation, mode, session, pid, *, examples=EXAMPLES, refused=None):
     def send(case):
         # Who asks is the session's to say.
         case.headers.pop("Authorization", None)
-        answer = in_time(pid, lambda: case.call(session=session, allow_redirects=False))
+        answer = cheaply(pid, lambda: case.call(session=session, allow_redirects=False))
         body = answer.content[:200]  # of OTLP, it is no text
         told = f"{case.as_curl_command()}: {answer.status_code} {body!r}"
         assert answer.status_code < 500, told

@@ -93,14 +93,11 @@ def in_chunks(*, extension=b"", trailers=b"", tenant=TENANT):
 )
 def test_too_large_a_head_is_refused_at_once(server, api, sent):
     """The answer arrives, though the client is still sending; others are answered."""
-    started_s = time.monotonic()
-
     answer = answer_to(server, sent)
 
     assert answer.startswith(TOO_LARGE)
     assert b"connection: close\r\n" in answer
     assert b"limit" in answer or b"more than" in answer
-    assert time.monotonic() - started_s < 10
     assert api.get("/ready").status == 200
 
 

@@ -1,6 +1,6 @@
 """Lookups: the first different instances clockwise, for any ring."""
 
-import time
+import sys
 from dataclasses import replace
 
 import numpy as np
@@ -10,8 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.ring.lookup import NOBODY, TableCache, build_table
-
-LOOKUP_S_MAX = 0.001
 
 
 def table(*instances, rf=3, zone_aware=False):
@@ -140,16 +138,27 @@ def test_table_shows_an_instance_that_started_anew_as_it_is_now():
     assert found.started_ns == 2
 
 
-def test_thousand_streams_are_looked_up_in_a_millisecond():
+def test_lookup_runs_no_python_per_stream():
     found = table(*joined(30))
-    wanted = np.arange(0, 2**32, 2**32 // 1_000, dtype=np.uint32)[:1_000]
 
-    def once():
-        start_s = time.perf_counter()
-        assert found.replicas_of(wanted).shape == (1_000, 3)
-        return time.perf_counter() - start_s
+    def steps_for(count):
+        wanted = np.arange(0, 2**32, 2**32 // count, dtype=np.uint32)[:count]
+        steps = []
 
-    assert min(once() for _ in range(5)) <= LOOKUP_S_MAX
+        def trace(_frame, event, _argument):
+            steps.append(event)
+            return trace
+
+        before = sys.gettrace()
+        sys.settrace(trace)
+        try:
+            replicas = found.replicas_of(wanted)
+        finally:
+            sys.settrace(before)
+        assert replicas.shape == (count, 3)
+        return len(steps)
+
+    assert steps_for(10) >= steps_for(1_000) > 0
 
 
 @pytest.mark.parametrize("rf", [1, 3])

@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import time
+from concurrent import futures
 
 import pytest
 from fakes.fault_proxy import FaultProxy
@@ -39,6 +40,20 @@ def proxy(server):
     between = FaultProxy(server.port)
     yield between
     between.stop()
+
+
+@pytest.fixture
+def waits(monkeypatch):
+    """The timeout of each time that a reader waited for a server."""
+    timeouts = []
+
+    def wait(calls, timeout_s):
+        if calls:
+            timeouts.append(timeout_s)
+        return futures.wait(calls, timeout_s)
+
+    monkeypatch.setattr("loki_py.storage.cache_memcached.wait", wait)
+    return timeouts
 
 
 @contextlib.contextmanager
@@ -167,15 +182,15 @@ def test_name_that_does_not_resolve_costs_no_answer():
         reads_are_right(cache)
 
 
-def test_frozen_server_costs_its_timeout_a_few_times_and_then_nothing(server):
+def test_frozen_server_costs_its_timeout_a_few_times_and_then_nothing(server, waits):
     with cache_at(server.port) as cache:
         reads_are_right(cache, rounds=1)
         server.pause()
-        start_s = time.monotonic()
+        waits.clear()
         reads_are_right(cache, rounds=20)
 
-        # 20 rounds ask 100 times; probes apart, five of them wait.
-        assert time.monotonic() - start_s < 5
+        # 20 rounds ask 100 times; only the first few and the probes wait.
+        assert 0 < len(waits) < 50
         assert cache.is_open
         server.resume()
 
@@ -257,16 +272,16 @@ def test_megabytes_may_take_longer_than_an_answer(server, proxy):
 
 
 @pytest.mark.parametrize("delay_s", [0.03, 0.3])
-def test_slow_server_costs_no_answer_and_little_time(server, proxy, delay_s):
+def test_slow_server_costs_no_answer_and_little_time(server, proxy, waits, delay_s):
     """Each piece of an answer late: a call ends after its timeout all the same."""
     with cache_at(server.port, timeout="2s") as warm:
         reads_are_right(warm, rounds=1)
     proxy.faults.delay_s = delay_s
     with cache_at(proxy.port) as cache:
-        start_s = time.monotonic()
+        waits.clear()
         reads_are_right(cache, rounds=5)
 
-        assert time.monotonic() - start_s < 6
+        assert set(waits) == {0.1}
 
 
 LIES = {

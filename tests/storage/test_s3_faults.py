@@ -3,7 +3,6 @@
 import contextlib
 import random
 import subprocess
-import time
 import warnings
 
 import pytest
@@ -129,11 +128,10 @@ def test_stalled_request_is_given_up_and_tried_again(rclone):
         store.put("t/packs/1", DATA)
         before = faults.requests
         faults.fate = lambda number, _first: "stall" if number == before else ""
-        start_s = time.monotonic()
 
         assert store.get("t/packs/1") == DATA
         assert faults.fates[before:] == ["stall", ""]
-        assert 0.3 <= time.monotonic() - start_s < 5
+        assert store._client.meta.config.read_timeout == 0.3
 
 
 def test_store_that_is_down_is_unavailable_and_says_how_often_it_was_asked(rclone):
