@@ -174,6 +174,9 @@ singleBinary:
   podLabels: {}
   extraArgs: []
   extraEnv: []
+  # As in a pod and its container, for rules or certificates: see README.md.
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Distributors and ingesters.
 write:
@@ -202,6 +205,8 @@ write:
   podLabels: {}
   extraArgs: []
   extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Query frontends and queriers; they keep nothing.
 read:
@@ -232,6 +237,8 @@ read:
   podLabels: {}
   extraArgs: []
   extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 # Merges and deletes flushed data, and evaluates rules: see docs/compaction.md and
 # docs/rules.md. With 0 replicas nobody does.
@@ -261,8 +268,10 @@ backend:
   podLabels: {}
   extraArgs: []
   extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
-# One address for pushes and queries: nginx. Administration is not behind it.
+# One address for pushes, queries and the web UI: nginx. Administration is not behind it.
 gateway:
   enabled: false
   image:
@@ -290,6 +299,8 @@ gateway:
   antiAffinity: soft
   nodeSelector: {}
   tolerations: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 service:
   type: ClusterIP
@@ -340,7 +351,10 @@ networkPolicy:
   # Who may read /metrics beside them.
   monitoring: []
   egress:
-    # Restrict what the program's pods connect to: each other, DNS, and these.
+    # Restrict what the program's pods connect to: each other, DNS, and the ports of
+    # the addresses in these values (S3, etcd, memcached, Alertmanager, Prometheus).
     enabled: false
+    # Further TCP ports.
     ports: [443]
+    # Further egress rules of a NetworkPolicy.
     extra: []

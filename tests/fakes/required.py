@@ -26,7 +26,9 @@ DEBIAN = {
 CONDA_FORGE = {
     "helm": "kubernetes-helm",
     "kube-apiserver": "kubernetes-server",
+    "kube-controller-manager": "kubernetes-server",
     "minio": "minio-server",
+    "nginx": "nginx",
 }
 _MISSING = " is not installed"
 

@@ -1,17 +1,10 @@
-"""Values for the chart, what it makes of them, and how tests look at that.
-
-No Helm and no Kubernetes is at hand: `chart_renderer` renders the subset of Helm
-that the chart uses.
-"""
+"""Values for the chart, what Helm makes of them, and how tests look at that."""
 
 from functools import cache
-from pathlib import Path
 
 import pytest
-from chart_renderer import load_chart, merged
+from helm_program import merged, rendered
 
-FOLDER = Path(__file__).parents[2] / "helm" / "loki-py"
-CHART = load_chart(FOLDER)
 WORKLOADS = {"StatefulSet", "Deployment"}
 PROGRAM = "loki-py"
 
@@ -44,6 +37,10 @@ EXTERNAL_ETCD = {
         "tls": {"enabled": True, "existingSecret": "etcd-tls", "mutual": True},
     }
 }
+EXTRA_VOLUME = {
+    "extraVolumes": [{"name": "extra", "emptyDir": {}}],
+    "extraVolumeMounts": [{"name": "extra", "mountPath": "/etc/extra"}],
+}
 EVERYTHING = merged(
     SCALABLE,
     {
@@ -51,6 +48,7 @@ EVERYTHING = merged(
         "commonLabels": {"team": "observability"},
         "memcached": {"enabled": True, "replicas": 3},
         "gateway": {
+            **EXTRA_VOLUME,
             "enabled": True,
             "basicAuth": {
                 "enabled": True,
@@ -69,11 +67,13 @@ EVERYTHING = merged(
             "egress": {"enabled": True, "extra": [{"ports": [{"port": 9000}]}]},
         },
         "read": {
+            **EXTRA_VOLUME,
             "autoscaling": {"enabled": True, "targetMemoryUtilizationPercentage": 80},
             "nodeSelector": {"disk": "none"},
             "tolerations": [{"key": "logs", "operator": "Exists"}],
         },
         "write": {
+            **EXTRA_VOLUME,
             "replicas": 1,
             "antiAffinity": "hard",
             "persistence": {"storageClass": "fast", "wal": {"enabled": True}},
@@ -81,7 +81,11 @@ EVERYTHING = merged(
             "extraEnv": [{"name": "TZ", "value": "UTC"}],
             "podAnnotations": {"note": "yes"},
         },
-        "backend": {"persistence": {"enabled": False}, "antiAffinity": "none"},
+        "backend": {
+            **EXTRA_VOLUME,
+            "persistence": {"enabled": False},
+            "antiAffinity": "none",
+        },
         "ring": {"zones": ZONES},
         "loki": {
             "limits": {"ingestion_rate_mb": 20, "max_line_size": "1MB"},
@@ -93,9 +97,23 @@ EVERYTHING = merged(
         },
     },
 )
+LONGEST_NAMES = merged(
+    SCALABLE,
+    {
+        "fullnameOverride": "observability-production-logs-europe-one",
+        "memcached": {"enabled": True},
+        "write": {"replicas": 1},
+        "ring": {
+            "zones": [
+                {"name": name, "nodeSelector": {"disk": "fast"}}
+                for name in ("1", "ap-southeast-11a", "ap-southeast-11b")
+            ]
+        },
+    },
+)
 VALUE_SETS = {
     "defaults": {},
-    "single-s3": {"storage": S3, "singleBinary": {"flushOnStop": True}},
+    "single-s3": {"storage": S3, "singleBinary": {**EXTRA_VOLUME, "flushOnStop": True}},
     "single-cluster": {**CLUSTER, "singleBinary": {"replicas": 3}},
     "single-zones": {**CLUSTER, "ring": {"zones": ZONES}},
     "single-gateway": {
@@ -113,13 +131,14 @@ VALUE_SETS = {
         "fullnameOverride": "store",
     },
     "everything": EVERYTHING,
+    "longest-names": LONGEST_NAMES,
 }
 each_set = pytest.mark.parametrize("name", VALUE_SETS)
 
 
 @cache
 def manifests(name):
-    return CHART.manifests(VALUE_SETS[name])
+    return rendered(VALUE_SETS[name])
 
 
 def of_kind(name, *kinds):

@@ -5,8 +5,9 @@ import re
 import pytest
 import yaml
 from chart_cases import (
-    CHART,
+    EXTERNAL_ETCD,
     PROGRAM,
+    S3,
     VALUE_SETS,
     WORKLOADS,
     chosen,
@@ -15,6 +16,7 @@ from chart_cases import (
     of_kind,
     pods,
 )
+from helm_program import merged, notes, rendered
 
 from loki_py.api.access import Access, access_of
 
@@ -153,12 +155,69 @@ def test_clients_reach_the_program_only_through_the_gateway():
     )
 
 
+RULER = {
+    "alertmanager_url": "http://a:9093,https://user:secret@b:9443/alerts",
+    "remote_write": {"clients": {"c": {"url": "http://prometheus:9090/api/v1/write"}}},
+}
+OWN_RECEIVER = {"ruler_remote_write_config": {"c": {"url": "http://mimir/push"}}}
+
+
+@pytest.mark.parametrize(
+    ("values", "ports"),
+    [
+        ({}, []),
+        ({"loki": {"config": {"ruler": RULER}}}, [9090, 9093, 9443]),
+        ({"loki": {"overrides": {"team-a": OWN_RECEIVER}}}, [80]),
+        ({"loki": {"config": {"server": {"http_allowed_origins": ["http://a"]}}}}, []),
+        ({"storage": S3, "etcd": EXTERNAL_ETCD}, [2379, 9000]),
+        ({"storage": merged(S3, {"s3": {"endpoint": "minio"}})}, [80]),
+        ({"storage": merged(S3, {"s3": {"endpoint": "https://[::1]:81/"}})}, [81]),
+        ({"memcached": {"external": {"addresses": ["dns+cache:11211"]}}}, [11211]),
+    ],
+)
+def test_egress_is_open_to_the_addresses_in_the_values(values, ports):
+    restricted = {"networkPolicy": {"enabled": True, "egress": {"enabled": True}}}
+
+    objects = rendered(values | restricted)
+
+    [rules] = [i["spec"]["egress"] for i in objects if "egress" in i.get("spec", {})]
+    assert sorted(each["port"] for each in rules[-1]["ports"]) == sorted([443, *ports])
+
+
+def test_extra_volumes_are_mounted_in_every_component_that_takes_them():
+    found = {
+        labels["app.kubernetes.io/component"]
+        for name in ("everything", "single-s3")
+        for _, labels, spec in pods(name)
+        if "/etc/extra" in str(spec["containers"][0].get("volumeMounts"))
+    }
+
+    assert found == {"single-binary", "write", "read", "backend", "gateway"}
+
+
+def test_only_names_that_are_too_long_for_a_stateful_set_are_shortened():
+    def writers(prefix):
+        objects = rendered(VALUE_SETS["everything"] | {"fullnameOverride": prefix})
+        zoned = [i for i in objects if "loki-py/zone" in str(i.get("spec"))]
+        return [item["metadata"]["name"] for item in zoned]
+
+    fitting, first, second = (
+        writers("a" * 39),
+        writers("a" * 40),
+        writers("a" * 39 + "b"),
+    )
+
+    assert fitting == [f"{'a' * 39}-write-zone-{letter}" for letter in "abc"]
+    assert {len(name) for name in fitting + first + second} == {52}
+    assert len({*first, *second}) == 6
+
+
 @each_set
 def test_notes_name_a_service_that_exists(name):
-    notes = CHART.render(VALUE_SETS[name])["NOTES.txt"]
+    text = notes(VALUE_SETS[name])
 
-    services = re.findall(r"http://([\w-]+)\.obs\.", notes)
-    services += re.findall(r"svc/([\w-]+)", notes)
+    services = re.findall(r"http://([\w-]+)\.obs\.", text)
+    services += re.findall(r"svc/([\w-]+)", text)
     assert services
     for service in services:
         named(name, "Service", service)

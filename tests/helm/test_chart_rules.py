@@ -25,7 +25,8 @@ def test_objects_are_unique_and_of_the_release(name):
     for item in manifests(name):
         assert item["metadata"]["namespace"] == "obs"
         assert item["metadata"]["labels"]["app.kubernetes.io/instance"] == "logs"
-        assert len(item["metadata"]["name"]) <= 63
+        length_max = 52 if item["kind"] == "StatefulSet" else 63
+        assert len(item["metadata"]["name"]) <= length_max
         assert re.fullmatch(r"[a-z0-9]([-a-z0-9.]*[a-z0-9])?", item["metadata"]["name"])
 
 

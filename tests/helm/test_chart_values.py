@@ -1,11 +1,15 @@
 """The values of the chart: which are refused, and that all are used."""
 
+import json
 import re
 
-import jsonschema
 import pytest
-from chart_cases import CHART, CLUSTER, FOLDER, S3, ZONES
-from chart_renderer import ChartFailed, merged
+import yaml
+from chart_cases import CLUSTER, EVERYTHING, S3, ZONES
+from helm_program import FOLDER, HelmFailed, helm, rendered
+
+SCHEMA = json.loads((FOLDER / "values.schema.json").read_text())
+VALUES = yaml.safe_load((FOLDER / "values.yaml").read_text())
 
 BAD_VALUES = {
     "an unknown key": {"replicaCount": 3},
@@ -22,27 +26,26 @@ BAD_VALUES = {
     "root allowed": {"podSecurityContext": {"runAsNonRoot": False}},
     "memory without a bound": {"write": {"resources": {"limits": None}}},
     "a duration without unit": {"ring": {"heartbeatPeriod": "5"}},
+    "a mount without a path": {"read": {"extraVolumeMounts": [{"name": "a"}]}},
     "a zone without nodes": {"ring": {"zones": [{"name": "a"}]}},
 }
 
 
 @pytest.mark.parametrize("what", BAD_VALUES)
 def test_schema_refuses(what):
-    values = merged(CHART.values, BAD_VALUES[what])
+    with pytest.raises(HelmFailed, match="specifications of the schema"):
+        rendered(BAD_VALUES[what])
 
-    assert list(jsonschema.Draft7Validator(CHART.schema).iter_errors(values))
 
-
-def test_schema_is_a_schema_and_accepts_the_defaults():
-    jsonschema.Draft7Validator.check_schema(CHART.schema)
-
-    jsonschema.Draft7Validator(CHART.schema).validate(CHART.values)
+@pytest.mark.parametrize("values", [{}, EVERYTHING], ids=["defaults", "everything"])
+def test_helm_lint_finds_nothing(values):
+    assert "0 chart(s) failed" in helm("lint", "--strict", FOLDER, values=values)
 
 
 def test_schema_knows_every_value_and_values_name_every_key_of_it():
     def keys(schema, values, path=""):
         if "$ref" in schema:
-            schema = CHART.schema["definitions"][schema["$ref"].rpartition("/")[2]]
+            schema = SCHEMA["definitions"][schema["$ref"].rpartition("/")[2]]
         known = schema.get("properties")
         if known is None or not isinstance(values, dict):
             return
@@ -52,7 +55,7 @@ def test_schema_knows_every_value_and_values_name_every_key_of_it():
                 assert key in values, below
             keys(known[key], values.get(key), below)
 
-    keys(CHART.schema, CHART.values)
+    keys(SCHEMA, VALUES)
 
 
 OPTIONAL = {"claims", "initialDelaySeconds", "successThreshold"}
@@ -74,6 +77,7 @@ REFUSALS = {
         "singleBinary": {"replicas": 2},
         "ring": {"zones": ZONES[:2]},
     },
+    "names zone-a twice": {**CLUSTER, "ring": {"zones": [*ZONES, ZONES[0]]}},
     "needs gateway.basicAuth.existingSecret": {
         "gateway": {"enabled": True, "basicAuth": {"enabled": True}}
     },
@@ -87,18 +91,19 @@ REFUSALS = {
 
 @pytest.mark.parametrize("reason", REFUSALS)
 def test_chart_refuses_what_makes_no_store(reason):
-    with pytest.raises(ChartFailed, match=re.escape(reason)):
-        CHART.render(REFUSALS[reason])
+    with pytest.raises(HelmFailed, match=re.escape(reason)):
+        rendered(REFUSALS[reason])
 
 
 def test_chart_and_program_have_the_same_version():
     project = (FOLDER.parents[1] / "pyproject.toml").read_text()
+    chart = yaml.safe_load((FOLDER / "Chart.yaml").read_text())
 
-    assert f'version = "{CHART.about["appVersion"]}"' in project
+    assert f'version = "{chart["appVersion"]}"' in project
 
 
 def test_every_value_is_used():
-    text = "".join(tree.source for tree in CHART.trees.values())
+    text = "".join(path.read_text() for path in (FOLDER / "templates").iterdir())
 
-    for key in CHART.values:
+    for key in VALUES:
         assert f".Values.{key}" in text, key

@@ -1,6 +1,6 @@
 {{/*
-nginx before the program: pushes to those that write, questions to those that
-read, rules to the backend. What is not named here (flush, config, rings, metrics) is not reachable.
+nginx before the program: pushes go to the writers, queries and the web UI to the
+readers, rules to the backend. Other routes (flush, config, rings, metrics) get 404.
 Names are resolved when nginx starts; the addresses of services do not change.
 */}}
 
@@ -16,12 +16,12 @@ upstream {{ .upstream }} {
 }
 {{- end -}}
 
-{{/* Who asks, for one kind of upstream: proxy or grpc. Takes root, kind. */}}
+{{/* Basic authentication, for one kind of upstream: proxy or grpc. Takes root, kind. */}}
 {{- define "loki-py.gatewayUsers" -}}
 {{- if .root.Values.gateway.basicAuth.enabled -}}
 auth_basic "logs";
 auth_basic_user_file /etc/loki-py/gateway-users/.htpasswd;
-# Who asked is known here; the password goes no further.
+# The user is known here; the password goes no further.
 {{ .kind }}_set_header Authorization "";
 {{- if .root.Values.gateway.basicAuth.tenantIsUser }}
 {{ .kind }}_set_header X-Scope-OrgID $remote_user;
@@ -58,7 +58,8 @@ http {
     proxy_http_version 1.1;
     proxy_request_buffering off;
     proxy_read_timeout {{ int .Values.gateway.readTimeoutSeconds }}s;
-    proxy_set_header Host $host;
+    # With its port: the program compares it with the Origin that a browser sends.
+    proxy_set_header Host $http_host;
     proxy_set_header Upgrade $http_upgrade;
     proxy_set_header Connection $connection_wanted;
     {{- with include "loki-py.gatewayUsers" (dict "root" $ "kind" "proxy") }}
@@ -80,6 +81,9 @@ http {
     location /prometheus/api/v1/ { proxy_pass http://backend; }
     location /loki/api/ { proxy_pass http://read; }
     location /api/prom/ { proxy_pass http://read; }
+    location = / { proxy_pass http://read; }
+    location /ui/ { proxy_pass http://read; }
+    location = /session { proxy_pass http://read; }
     location / { return 404; }
   }
   # OpenTelemetry over gRPC.

@@ -32,7 +32,7 @@
 {{/* What selects every pod of the release. */}}
 {{- define "loki-py.releaseLabels" -}}
 app.kubernetes.io/name: {{ include "loki-py.name" . }}
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{/* What selects a component's pods. Takes root, component. */}}

@@ -7,7 +7,7 @@ empty where there are no zones), data (the volume at /var/loki-py: "claim" or
 {{- define "loki-py.podLabels" -}}
 {{ include "loki-py.labels" . }}
 {{- with .zone }}
-loki-py/zone: {{ .name }}
+loki-py/zone: {{ .name | quote }}
 {{- end }}
 {{- with .values.podLabels }}
 {{ toYaml . }}
@@ -92,6 +92,9 @@ volumeMounts:
   {{- if .root.Values.etcd.external.tls.enabled }}
   - {name: etcd-tls, mountPath: /etc/loki-py/etcd-tls, readOnly: true}
   {{- end }}
+  {{- with .values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
 {{- end -}}
 
 {{- define "loki-py.args" -}}
@@ -167,6 +170,9 @@ volumeMounts:
 - name: etcd-tls
   secret: {secretName: {{ .existingSecret }}, defaultMode: 0440}
 {{- end }}
+{{- end }}
+{{- with .values.extraVolumes }}
+{{ toYaml . }}
 {{- end }}
 {{- end -}}
 

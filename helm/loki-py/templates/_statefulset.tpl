@@ -8,7 +8,7 @@ takes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}{{ with .zone }}-{{ .name }}{{ end }}
+  name: {{ include "loki-py.statefulSetName" . }}
   namespace: {{ .root.Release.Namespace }}
   labels:
     {{- include "loki-py.labels" . | nindent 4 }}
@@ -29,7 +29,7 @@ spec:
     matchLabels:
       {{- include "loki-py.selectorLabels" . | nindent 6 }}
       {{- with .zone }}
-      loki-py/zone: {{ .name }}
+      loki-py/zone: {{ .name | quote }}
       {{- end }}
   template:
     {{- include "loki-py.podTemplate" . | nindent 4 }}
@@ -42,6 +42,24 @@ spec:
     {{- include "loki-py.claim" (dict "name" "wal" "claim" .values.persistence.wal) | nindent 4 }}
     {{- end }}
   {{- end }}
+{{- end -}}
+
+{{/*
+A StatefulSet gets no pods if its name is longer than 52 characters: Kubernetes adds
+11 to it for a label. Only such names are shortened, since claims go by the name. The
+hash keeps them apart. Takes root, component, zone.
+*/}}
+{{- define "loki-py.statefulSetName" -}}
+{{- $name := include "loki-py.componentName" . -}}
+{{- $suffix := "" -}}
+{{- with .zone -}}
+{{- $suffix = printf "-%s" .name -}}
+{{- end -}}
+{{- if gt (len (print $name $suffix)) 52 -}}
+{{- $suffix = printf "-%s%s" (sha256sum $name | trunc 6) $suffix -}}
+{{- $name = trunc (sub 52 (len $suffix) | int) $name | trimSuffix "-" -}}
+{{- end -}}
+{{- print $name $suffix -}}
 {{- end -}}
 
 {{/* A claim template. Takes name, claim. */}}

@@ -33,6 +33,13 @@
 {{- if and $zones (gt $factor $zones) -}}
 {{- fail (printf "loki.replicationFactor is %d: there are only %d zones" $factor $zones) -}}
 {{- end -}}
+{{- $zoneNames := list -}}
+{{- range .Values.ring.zones -}}
+{{- if has .name $zoneNames -}}
+{{- fail (printf "ring.zones names %s twice" .name) -}}
+{{- end -}}
+{{- $zoneNames = append $zoneNames .name -}}
+{{- end -}}
 {{- if and .Values.gateway.enabled .Values.gateway.basicAuth.enabled (not .Values.gateway.basicAuth.existingSecret) -}}
 {{- fail "gateway.basicAuth.enabled needs gateway.basicAuth.existingSecret" -}}
 {{- end -}}

@@ -72,6 +72,9 @@ spec:
             {{- if $values.basicAuth.enabled }}
             - {name: users, mountPath: /etc/loki-py/gateway-users, readOnly: true}
             {{- end }}
+            {{- with $values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
@@ -80,6 +83,9 @@ spec:
         {{- if $values.basicAuth.enabled }}
         - name: users
           secret: {secretName: {{ $values.basicAuth.existingSecret }}, defaultMode: 0440}
+        {{- end }}
+        {{- with $values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- include "loki-py.partPlacement" $part | nindent 6 }}
 ---

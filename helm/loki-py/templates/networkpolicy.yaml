@@ -52,7 +52,7 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
-    {{- with $policy.egress.ports }}
+    {{- with include "loki-py.egressPorts" . | fromJsonArray }}
     - ports:
         {{- range $port := . }}
         - port: {{ int $port }}

@@ -1,0 +1,25 @@
+{{/*
+The TCP ports outside the release that the program connects to, as a JSON list: those
+of networkPolicy.egress.ports, and those of the addresses in the values.
+*/}}
+
+{{- define "loki-py.egressPorts" -}}
+{{- $addresses := concat .Values.etcd.external.endpoints .Values.memcached.external.addresses -}}
+{{- if eq .Values.storage.type "s3" -}}
+{{- $s3 := .Values.storage.s3 -}}
+{{- $scheme := contains "://" $s3.endpoint | ternary "" ($s3.insecure | ternary "http://" "https://") -}}
+{{- $addresses = append $addresses (print $scheme $s3.endpoint) -}}
+{{- end -}}
+{{- /* Alertmanagers, receivers of remote writes, proxies, identity providers. The URLs below `server` are not connected to. */ -}}
+{{- $settings := list (omit .Values.loki.config "server") .Values.loki.limits .Values.loki.overrides | toJson -}}
+{{- $addresses = concat $addresses (regexFindAll `https?://[^/?#,"\s]+` $settings -1) -}}
+{{- $ports := list -}}
+{{- range .Values.networkPolicy.egress.ports -}}
+{{- $ports = append $ports (int .) -}}
+{{- end -}}
+{{- range $address := $addresses -}}
+{{- $port := regexFind `:[0-9]+(/|$)` $address | trimAll ":/" -}}
+{{- $ports = append $ports (default (hasPrefix "http://" $address | ternary 80 443) $port | int) -}}
+{{- end -}}
+{{- uniq $ports | toJson -}}
+{{- end -}}

@@ -1,0 +1,126 @@
+"""The gateway's configuration in a real nginx, before a real store."""
+
+import base64
+import json
+import re
+import time
+
+import grpc
+import httpx
+import pytest
+from fakes.nginx_server import running_nginx
+from helm_program import rendered
+from opentelemetry.proto.collector.logs.v1 import (
+    logs_service_pb2,
+    logs_service_pb2_grpc,
+)
+from websockets.sync.client import connect
+
+from bench.ports import free_port
+from bench.server import Server
+
+pytestmark = pytest.mark.slow
+
+USERS = {"enabled": True, "existingSecret": "users", "tenantIsUser": True}
+STORE = "logs-loki-py.obs.svc.cluster.local"
+
+
+def credentials(user):
+    return "Basic " + base64.b64encode(f"{user}:secret".encode()).decode()
+
+
+@pytest.fixture(scope="module")
+def ports(tmp_path_factory):
+    """The gateway's ports for HTTP and gRPC."""
+    objects = rendered({"gateway": {"enabled": True, "basicAuth": USERS}})
+    [config] = [
+        i["data"]["nginx.conf"] for i in objects if "nginx.conf" in i.get("data", {})
+    ]
+    folder = tmp_path_factory.mktemp("gateway")
+    (folder / ".htpasswd").write_text("team-a:{PLAIN}secret\nteam-b:{PLAIN}secret\n")
+    http_port, grpc_port, otlp_port = free_port(), free_port(), free_port()
+    settings = {"auth_enabled": "true", "otlp.grpc_listen_port": str(otlp_port)}
+    with Server(settings) as server:
+        server.start()
+        replacements = {
+            " /tmp/": f" {folder}/",
+            "/etc/loki-py/gateway-users": str(folder),
+            f"{STORE}:3100": f"127.0.0.1:{server.port}",
+            f"{STORE}:4317": f"127.0.0.1:{otlp_port}",
+            "listen 8080": f"listen 127.0.0.1:{http_port}",
+            "listen 4317": f"listen 127.0.0.1:{grpc_port}",
+        }
+        with running_nginx(config, replacements, folder, http_port):
+            yield http_port, grpc_port
+
+
+@pytest.fixture
+def browser(ports):
+    """Sends what a browser does over plain HTTP: Origin, and no Sec-Fetch-Site."""
+    url = f"http://127.0.0.1:{ports[0]}"
+    headers = {"Origin": url, "Authorization": credentials("team-a")}
+    with httpx.Client(base_url=url, headers=headers, trust_env=False, timeout=30) as c:
+        yield c
+
+
+def push(browser, app, headers=None):
+    streams = [{"stream": {"app": app}, "values": [[str(time.time_ns()), "hello"]]}]
+    return browser.post("/loki/api/v1/push", json={"streams": streams}, headers=headers)
+
+
+def values_of(browser, label, user):
+    path = f"/loki/api/v1/label/{label}/values"
+    response = browser.get(path, headers={"Authorization": credentials(user)})
+    return response.raise_for_status().json().get("data", [])
+
+
+def test_the_web_ui_loads_with_all_its_files(browser):
+    page = browser.get("/").raise_for_status()
+
+    files = re.findall(r'(?:src|href)="(ui/[^"]+)"', page.text)
+    assert {browser.get(f"/{file}").status_code for file in files} == {200}
+    assert browser.get("/session").json()["needs_tenant"]
+
+
+def test_the_web_ui_may_push_and_other_sites_may_not(browser):
+    assert push(browser, "own").status_code == 204
+    assert push(browser, "other", {"Origin": "http://127.0.0.1"}).status_code == 403
+
+
+def test_a_tail_passes(browser, ports):
+    push(browser, "tailed").raise_for_status()
+    url = f"ws://127.0.0.1:{ports[0]}/loki/api/v1/tail?query=%7Bapp=%22tailed%22%7D"
+    headers = {name: browser.headers[name] for name in ("Origin", "Authorization")}
+
+    with connect(url, additional_headers=headers, proxy=None) as tail:
+        [stream] = json.loads(tail.recv(30))["streams"]
+
+    assert stream["values"][0][1] == "hello"
+
+
+def test_the_user_is_the_tenant_whatever_the_request_says(browser):
+    push(browser, "of-a", {"X-Scope-OrgID": "team-b"}).raise_for_status()
+
+    assert "of-a" in values_of(browser, "app", "team-a")
+    assert "of-a" not in values_of(browser, "app", "team-b")
+    assert browser.get("/", headers={"Authorization": ""}).status_code == 401
+
+
+@pytest.mark.parametrize("path", ["/flush", "/config", "/metrics", "/ui/%2E%2E/config"])
+def test_administration_is_not_behind_it(browser, path):
+    assert browser.get(path).status_code == 404
+
+
+def test_otlp_over_grpc_passes(browser, ports):
+    request = logs_service_pb2.ExportLogsServiceRequest()
+    logs = request.resource_logs.add()
+    logs.resource.attributes.add(key="service.name").value.string_value = "by-grpc"
+    logs.scope_logs.add().log_records.add().body.string_value = "hello"
+    direct = [("grpc.enable_http_proxy", 0)]
+
+    with grpc.insecure_channel(f"127.0.0.1:{ports[1]}", direct) as channel:
+        logs_service_pb2_grpc.LogsServiceStub(channel).Export(
+            request, timeout=30, metadata=[("authorization", credentials("team-b"))]
+        )
+
+    assert values_of(browser, "service_name", "team-b") == ["by-grpc"]

@@ -1,0 +1,180 @@
+"""The chart on a real API server with its controllers. No node runs the pods."""
+
+import contextlib
+import json
+import ssl
+import subprocess
+import time
+
+import httpx
+import pytest
+from chart_cases import SCALABLE, VALUE_SETS, each_set, of_kind
+from fakes.certificates import Authority
+from fakes.etcd_server import EtcdServer
+from fakes.programs import start_listening
+from fakes.required import require
+from helm_program import FOLDER, HelmFailed, helm, merged
+
+from bench.ports import free_port
+
+pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
+
+TOKEN = "token-of-the-test"
+WAIT_S_MAX = 120
+CONTROLLERS = "statefulset,deployment,replicaset,garbagecollector,serviceaccount"
+PODS = "/api/v1/namespaces/obs/pods"
+CLAIMS = "/api/v1/namespaces/obs/persistentvolumeclaims"
+RESTRICTED = {"pod-security.kubernetes.io/enforce": "restricted"}
+SERVICE_MONITORS = {
+    "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
+    "spec": {
+        "group": "monitoring.coreos.com",
+        "scope": "Namespaced",
+        "names": {"kind": "ServiceMonitor", "plural": "servicemonitors"},
+        "versions": [
+            {
+                "name": "v1",
+                "served": True,
+                "storage": True,
+                "schema": {
+                    "openAPIV3Schema": {
+                        "type": "object",
+                        "x-kubernetes-preserve-unknown-fields": True,
+                    }
+                },
+            }
+        ],
+    },
+}
+"""Stands for the definition of the Prometheus operator; it accepts any content."""
+
+
+class Kubernetes:
+    def __init__(self, api, kubeconfig):
+        self.api, self.kubeconfig = api, kubeconfig
+
+    def helm(self, verb, release, values):
+        helm(verb, release, FOLDER, values=values, kubeconfig=self.kubeconfig)
+
+    def create(self, path, item):
+        self.api.post(path, json=item).raise_for_status()
+
+    def pods(self, release):
+        """Return the release's pods by their unique ids."""
+        params = {"labelSelector": f"app.kubernetes.io/instance={release}"}
+        items = self.api.get(PODS, params=params).json()["items"]
+        return {item["metadata"]["uid"]: item["metadata"] for item in items}
+
+
+def until(condition, what):
+    deadline_s = time.monotonic() + WAIT_S_MAX
+    while not condition():
+        assert time.monotonic() < deadline_s, what
+        time.sleep(0.5)
+
+
+@pytest.fixture(scope="module")
+def kubernetes(tmp_path_factory):
+    folder, port = tmp_path_factory.mktemp("kubernetes"), free_port()
+    url, authority = f"https://localhost:{port}", Authority(folder)
+    certificate, key = authority.issue("api")
+    (folder / "tokens").write_text(f"{TOKEN},admin,1,system:masters\n")
+    kubeconfig = folder / "kubeconfig"
+    cluster = {"server": url, "certificate-authority": str(authority.file)}
+    settings = {
+        "clusters": [{"name": "test", "cluster": cluster}],
+        "users": [{"name": "test", "user": {"token": TOKEN}}],
+        "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+        "current-context": "test",
+    }
+    kubeconfig.write_text(json.dumps(settings))
+    etcd = EtcdServer(folder)
+    with contextlib.ExitStack() as stack:
+        etcd.start()
+        stack.callback(etcd.stop)
+        api_server = [
+            require("kube-apiserver"),
+            f"--etcd-servers=http://{etcd.endpoint}",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",  # it refuses loopback
+            f"--secure-port={port}",
+            f"--tls-cert-file={certificate}",
+            f"--tls-private-key-file={key}",
+            f"--token-auth-file={folder}/tokens",
+            "--authorization-mode=RBAC",
+            f"--service-account-issuer={url}",
+            f"--service-account-key-file={certificate}",
+            f"--service-account-signing-key-file={key}",
+            "--service-cluster-ip-range=10.0.0.0/24",
+        ]
+        stack.callback(
+            stack.enter_context(start_listening(lambda: (api_server, port))).kill
+        )
+        api = httpx.Client(
+            base_url=url,
+            headers={"Authorization": f"Bearer {TOKEN}"},
+            verify=ssl.create_default_context(cafile=authority.file),
+            trust_env=False,
+            timeout=WAIT_S_MAX,
+        )
+        stack.enter_context(api)
+        until(lambda: api.get("/readyz").is_success, "the API server is not ready")
+        controllers = [
+            require("kube-controller-manager"),
+            f"--kubeconfig={kubeconfig}",
+            f"--controllers={CONTROLLERS}",
+            "--leader-elect=false",
+            "--secure-port=0",
+        ]
+        process = subprocess.Popen(controllers, stderr=subprocess.DEVNULL)
+        stack.callback(stack.enter_context(process).kill)
+        yield prepared(Kubernetes(api, kubeconfig))
+
+
+def prepared(kubernetes):
+    """Add the namespace, and what the values expect to exist."""
+    for path, item in {
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions": SERVICE_MONITORS,
+        "/api/v1/namespaces": {"metadata": {"name": "obs", "labels": RESTRICTED}},
+        "/api/v1/namespaces/obs/serviceaccounts": {"metadata": {"name": "given"}},
+    }.items():
+        kubernetes.create(path, item)
+    return kubernetes
+
+
+def pods_count(name):
+    workloads = of_kind(name, "StatefulSet", "Deployment")
+    return sum(item["spec"].get("replicas", 1) for item in workloads)
+
+
+@each_set
+def test_every_pod_is_created(kubernetes, name):
+    kubernetes.helm("install", name, VALUE_SETS[name])
+
+    until(lambda: len(kubernetes.pods(name)) == pods_count(name), "pods are missing")
+
+
+def test_claim_templates_grow_as_the_readme_says_and_the_pods_stay(kubernetes):
+    larger = merged(SCALABLE, {"write": {"persistence": {"size": "100Gi"}}})
+    writers = "/apis/apps/v1/namespaces/obs/statefulsets/grown-loki-py-write"
+    kubernetes.helm("install", "grown", SCALABLE)
+    until(lambda: len(kubernetes.pods("grown")) == pods_count("scalable"), "no pods")
+    before = kubernetes.pods("grown")
+    with pytest.raises(HelmFailed, match="updates to statefulset spec"):
+        kubernetes.helm("upgrade", "grown", larger)
+
+    kubernetes.api.delete(writers, params={"propagationPolicy": "Orphan"})
+    until(lambda: kubernetes.api.get(writers).status_code == 404, "it is not deleted")
+    kubernetes.helm("upgrade", "grown", larger)
+
+    def status():
+        return kubernetes.api.get(writers).json()["status"]
+
+    until(lambda: status().get("updatedReplicas") == 3, "the pods are not adopted")
+    assert kubernetes.pods("grown").keys() == before.keys()
+    selector = "app.kubernetes.io/instance=grown,app.kubernetes.io/component=write"
+    claims = kubernetes.api.get(CLAIMS, params={"labelSelector": selector}).json()
+    assert [claim["metadata"]["name"] for claim in claims["items"]] == [
+        f"data-grown-loki-py-write-{number}" for number in range(3)
+    ]
