@@ -12,13 +12,13 @@ FOLDER = ROOT / "tests" / "clients"
 PROGRAMS = [
     *FOLDER.glob("programs/*.py"),
     *FOLDER.glob("node/*.js"),
-    FOLDER / "syslog-ng.conf",
+    *FOLDER.glob("*.conf"),
 ]
 SNIPPETS = re.findall(r"(?ms)^```\w*\n(.*?)^```", PAGE)
 
 
 @pytest.mark.parametrize(
-    "snippet", SNIPPETS, ids=lambda text: text.split("(")[0].strip()
+    "snippet", SNIPPETS, ids=lambda text: re.split("[({]", text)[0].strip()
 )
 def test_snippets_are_parts_of_programs_that_tests_run(snippet):
     assert any(snippet in program.read_text() for program in PROGRAMS)

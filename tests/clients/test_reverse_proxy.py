@@ -1,0 +1,55 @@
+"""The nginx configuration of docs/clients.md, before a real store."""
+
+import json
+import ssl
+import time
+from pathlib import Path
+
+import httpx
+from fakes.certificates import Authority
+from fakes.nginx_server import running_nginx
+from websockets.sync.client import connect
+
+from bench.ports import free_port
+from bench.server import Server
+
+CONFIG = (Path(__file__).parent / "nginx.conf").read_text()
+
+
+def test_users_push_query_and_tail_as_their_own_tenant_and_administer_nothing(tmp_path):
+    authority, port = Authority(tmp_path), free_port()
+    certificate, key = authority.issue("proxy")
+    (tmp_path / "users").write_text("team-a:{PLAIN}secret\nteam-b:{PLAIN}secret\n")
+    server = Server({"auth_enabled": "true"})
+    replacements = {
+        "FOLDER": str(tmp_path),
+        "listen 443": f"listen 127.0.0.1:{port}",
+        "/etc/ssl/logs.crt": str(certificate),
+        "/etc/ssl/logs.key": str(key),
+        "/etc/nginx/logs.htpasswd": str(tmp_path / "users"),
+        "http://127.0.0.1:3100": server.url,
+    }
+    tls = ssl.create_default_context(cafile=authority.file)
+    address = f"team-a:secret@localhost:{port}"
+    client = httpx.Client(
+        base_url=f"https://{address}", verify=tls, trust_env=False, timeout=30
+    )
+    streams = [{"stream": {"app": "web"}, "values": [[str(time.time_ns()), "hello"]]}]
+    apps = "/loki/api/v1/label/app/values"
+    tail_url = f"wss://{address}/loki/api/v1/tail?query=%7Bapp=%22web%22%7D"
+
+    with server, client, running_nginx(CONFIG, replacements, tmp_path, port):
+        server.start()
+        client.post(
+            "/loki/api/v1/push",
+            json={"streams": streams},
+            headers={"Origin": f"https://localhost:{port}", "X-Scope-OrgID": "team-b"},
+        ).raise_for_status()
+
+        assert client.get(apps).json()["data"] == ["web"]
+        assert not client.get(apps, auth=("team-b", "secret")).json().get("data")
+        with connect(tail_url, ssl=tls, proxy=None) as tail:
+            assert json.loads(tail.recv(30))["streams"][0]["values"][0][1] == "hello"
+        assert client.get("/").status_code == 200
+        assert client.get("/", auth=("team-a", "wrong")).status_code == 401
+        assert client.post("/flush").status_code == 404
