@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -42,6 +42,13 @@ class Series(msgspec.Struct):
 
     labels: dict[str, str] = msgspec.field(name="metric")
     samples: list[tuple[float, str]] = msgspec.field(name="values")
+
+
+class SampleAnswer(NamedTuple):
+    """The series of an answer to a metric query."""
+
+    series: list[Series]
+    warnings: list[str]
 
 
 class _VectorSeries(msgspec.Struct):
@@ -185,7 +192,7 @@ def _rows_of(streams: msgspec.Raw, flags: list[str]) -> Rows:
     return rows
 
 
-def decode_samples(body: bytes) -> tuple[list[Series], list[str]]:
+def decode_samples(body: bytes) -> SampleAnswer:
     """Return series and warnings of an answer to a metric query.
 
     Raises: WrongKind.
@@ -204,7 +211,7 @@ def decode_samples(body: bytes) -> tuple[list[Series], list[str]]:
             series = [Series({}, [(at_ms / 1000, value)])]
         case kind:
             raise WrongKind(f"the answer is {kind}; log queries are for query")
-    return series, answer.warnings
+    return SampleAnswer(series, answer.warnings)
 
 
 def decode_list(body: bytes) -> list[Any]:

@@ -349,3 +349,14 @@ def test_names_of_labels_are_encoded_into_paths(store, client):
 def test_an_address_that_is_none_is_refused():
     with pytest.raises(ValueError, match="not an address such as"):
         Client("store:3100")
+
+
+def test_samples_are_made_of_an_answer_or_of_its_parts():
+    from loki_py.client import Samples
+    from loki_py.client.answers import SampleAnswer, Series
+
+    answer = SampleAnswer([Series({"a": "b"}, [(1.5, "2")])], ["partial"])
+
+    for samples in (Samples(answer), Samples(answer=answer), Samples(*answer)):
+        assert list(samples) == [({"a": "b"}, [(1_500_000_000, 2.0)])]
+        assert samples.warnings == ["partial"]
