@@ -1,0 +1,56 @@
+"""The oldest versions that `pyproject.toml` allows run the store."""
+
+import re
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+TEST_TOOLS = ("httpx", "hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
+TESTS = (
+    "tests/api/test_otlp_grpc.py",
+    "tests/api/test_tokens.py",
+    "tests/cli/test_client_commands.py",
+    "tests/config",
+    "tests/e2e/test_conformance_http.py",
+    "tests/e2e/test_path_prefix.py",
+    "tests/e2e/test_request_bounds.py",
+    "tests/e2e/test_stop.py",
+    "tests/e2e/test_stored_data.py",
+    "tests/transport",
+)
+"""Together they use every dependency that needs no other server."""
+
+
+def requirements():
+    return tomllib.loads((ROOT / "pyproject.toml").read_text())["project"][
+        "dependencies"
+    ]
+
+
+def test_every_dependency_has_a_lower_bound():
+    assert [each for each in requirements() if ">=" not in each] == []
+
+
+@pytest.mark.nightly
+@pytest.mark.timeout(3600)
+def test_store_works_with_the_lower_bounds(tmp_path):
+    lowest = [
+        re.sub(r">=([\d.]+)(,<[\d.]+)?", r"==\1", each) for each in requirements()
+    ]
+    python = tmp_path / "venv" / "bin" / "python"
+    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    install = [python, "-m", "pip", "install", "--quiet", "--no-compile"]
+    subprocess.run([*install, *lowest, *TEST_TOOLS, "--editable", ROOT], check=True)
+
+    done = subprocess.run(
+        [python, "-m", "pytest", "--tb=short", "-p", "no:cacheprovider", *TESTS],
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+    )
+
+    assert done.returncode == 0, done.stdout[-5_000:]
