@@ -41,9 +41,10 @@ struct totals { u32 cells, value_bytes, names, name_bytes, is_full; };
 
 /* The arguments of every parser kernel. */
 struct extraction {
-    const u8 *text;
-    const i64 *offset; /* rows + 1; `text` begins at the first of them */
+    const struct view *line;
     u32 rows, first_row;
+    const u8 *text; /* the part of the lines' buffer from `text_start` on */
+    u32 text_start;
     const u8 *given_names; /* each ends with a zero byte */
     u32 given_count;
     const struct step *steps;
@@ -74,7 +75,7 @@ enum { NONE = -1u, REPLACEMENT_START = 0xEF };
 /* The state of a call. It is static, so that no register has to point to it. */
 static struct extraction job;
 static struct totals total;
-static u64 name_sizes;      /* a bit for each size that a name has, modulo 64 */
+static u64 name_sizes;      /* a bit for each size that a name may have, modulo 64 */
 static u32 row, first_cell; /* the current row, and its first cell */
 
 /* ---- Searching within a line. Nothing at or after `end` is ever a result. */
@@ -157,26 +158,30 @@ static inline struct span narrowed(u8 *to, struct span key) {
     return narrow;
 }
 
-/* Whether a key is printable ASCII without spaces and backslashes, as nearly all are. */
-static inline bool is_plain(struct span key) {
-    for (const u8 *at = key.at; at < key.end; at += STEP) {
-        v128_t bytes = wasm_v128_load(at);
-        u32 other = bits_of(wasm_i8x16_le(bytes, all(' ')) | wasm_i8x16_eq(bytes, all('\\')));
-        if (other)
-            return at + __builtin_ctz(other) >= key.end;
+/* Nearly all keys are plain: printable ASCII without space, `"` and `extra`. Return the
+ * first other byte, or `end`. */
+static inline const u8 *plain_end(const u8 *at, const u8 *end, u8 extra) {
+    for (; at < end; at += STEP) {
+        v128_t low_or_high = wasm_i8x16_lt(wasm_v128_load(at), all('!'));
+        u32 found = bits_of(low_or_high | equal(at, all('"')) | equal(at, all(extra)));
+        if (found)
+            return earlier(at + __builtin_ctz(found), end);
     }
-    return true;
+    return end;
 }
 
 /* Where a key that is not plain is decoded: after `path_end` and room for a separator. */
 static inline u8 *key_scratch(u8 *path_end) { return path_end + 2 * STEP; }
 
-/* Append a plain key to `job.path`, which ends at `to`, and return the new end. Keys are
- * joined by `_`, which also replaces all but letters and digits, and precedes a first digit. */
+/* Keys are joined by `_`, which also precedes a name's first digit. */
+static inline bool needs_underscore(const u8 *path_end, struct span key) {
+    return size_of(key) && (path_end != job.path || is_digit(*key.at));
+}
+
+/* Append a plain or narrowed key to `job.path`, which ends at `to`; return the new end.
+ * All but letters and digits becomes `_`. */
 static inline u8 *append_key(u8 *to, struct span key) {
-    if (!size_of(key))
-        return to;
-    if (to != job.path || is_digit(*key.at))
+    if (needs_underscore(to, key))
         *to++ = '_';
     for (u32 i = 0; i < size_of(key); i += STEP) {
         v128_t bytes = wasm_v128_load(key.at + i);
@@ -230,11 +235,13 @@ static inline bool is_in_row(u32 name) {
     return job.name[name].cell - first_cell < total.cells - first_cell;
 }
 
-/* The number of the name in `job.path`; NONE if the current row needs no value for it. */
-static inline u32 wanted_name(const u8 *path_end) {
-    u32 size = path_end - job.path;
-    if (!size || (!job.adds_names && !(name_sizes >> size % 64 & 1)))
+/* The number of the name that a key has in the object that `job.path` names up to
+ * `path_end`; NONE if the current row needs no value for it. */
+__attribute__((always_inline)) static inline u32 wanted_name(u8 *path_end, struct span key) {
+    u32 size = path_end - job.path + needs_underscore(path_end, key) + size_of(key);
+    if (!(name_sizes >> size % 64 & 1) || !size)
         return NONE;
+    append_key(path_end, key);
     u32 *slot = slot_of(job.path, size);
     if (*slot == NONE && job.adds_names)
         add_name(slot, job.path, size);
@@ -301,7 +308,7 @@ __attribute__((always_inline)) static inline void
 for_each_line(const struct extraction *given, enum error parse(struct span line)) {
     job = *given;
     total = (struct totals){0};
-    name_sizes = 0;
+    name_sizes = job.adds_names ? ~0ull : 0;
     __builtin_memset(job.slot, 0xFF, 2 * job.names_max * sizeof *job.slot);
     for (const u8 *at = job.given_names; total.names < job.given_count && !total.is_full;) {
         u32 size = 0;
@@ -310,11 +317,11 @@ for_each_line(const struct extraction *given, enum error parse(struct span line)
         add_name(slot_of(at, size), at, size);
         at += size + 1;
     }
-    struct span line = {job.text, job.text};
     for (row = 0; row < job.rows && !total.is_full; row++) {
-        line = (struct span){line.end, job.text + (job.offset[row + 1] - job.offset[0])};
+        const struct view *view = &job.line[row];
+        const u8 *at = view->size > INLINE_BYTES ? job.text + (view->start - job.text_start) : view->text;
         first_cell = total.cells;
-        job.error[row] = parse(line);
+        job.error[row] = parse((struct span){at, at + view->size});
     }
     *job.totals = total;
 }

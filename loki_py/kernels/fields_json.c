@@ -134,44 +134,39 @@ static inline u8 *write_unescaped(struct span text) {
     return end ? without_replacements(end) : value_start();
 }
 
-/* Read a key without its quotes. */
-static inline enum error read_key(struct span *rest, struct span *key) {
+struct key {
+    struct span text; /* without quotes and escapes */
+    bool is_plain;
+};
+
+/* Read a key. If it has escapes, it is decoded at `scratch`. */
+__attribute__((always_inline)) static inline enum error
+read_key(struct span *rest, u8 *scratch, struct key *key) {
     if (!accept(rest, '"'))
         return OPEN_OBJECT;
-    *key = (struct span){rest->at, closing_quote(rest->at, rest->end)};
-    if (key->end == rest->end)
+    const u8 *start = rest->at, *end = plain_end(start, rest->end, '\\');
+    key->is_plain = end < rest->end && *end == '"';
+    if (!key->is_plain && (end = closing_quote(end, rest->end)) == rest->end)
         return MALFORMED;
-    rest->at = key->end + 1;
-    return OK;
-}
-
-static inline bool unescape_key(u8 *to, struct span *key) {
-    *key = (struct span){to, unescape(to, *key)};
-    return key->end;
+    rest->at = end + 1;
+    key->text = (struct span){start, end};
+    if (!key->is_plain)
+        key->text = (struct span){scratch, unescape(scratch, key->text)};
+    return key->text.end ? OK : BAD_ESCAPE;
 }
 
 /* ---- The members of an object. */
 
 struct member {
-    struct span key; /* as it is written */
-    u8 *path_end;    /* `job.path` with the key appended */
+    u8 *path_end; /* `job.path` names the member's object up to here */
+    struct key key;
     value value;
 };
 
-/* Read `"key": value` in the object that `job.path` names up to `path_end`. */
-__attribute__((always_inline)) static inline enum error
-read_member(struct span *rest, u8 *path_end, struct member *member) {
-    enum error error = read_key(rest, &member->key);
-    if (error)
-        return error;
-    struct span key = member->key;
-    if (!is_plain(key)) {
-        if (!unescape_key(key_scratch(path_end), &key))
-            return BAD_ESCAPE;
-        key = narrowed(key_scratch(path_end), key);
-    }
-    member->path_end = append_key(path_end, key);
-    return accept(rest, ':') ? read_value(rest, &member->value) : MALFORMED;
+/* The key as a part of a name. This overwrites a decoded key. */
+static inline struct span name_part(const struct member *member) {
+    struct key key = member->key;
+    return key.is_plain ? key.text : narrowed(key_scratch(member->path_end), key.text);
 }
 
 /* Call `visit` for each member, until one fails or the row is complete. Which error is
@@ -184,8 +179,10 @@ for_each_member(struct span rest, u8 *path_end, u32 depth,
     if (!has_more(&rest))
         return MALFORMED;
     while (*rest.at != '}') {
-        struct member member;
-        enum error error = read_member(&rest, path_end, &member);
+        struct member member = {.path_end = path_end};
+        enum error error = read_key(&rest, key_scratch(path_end), &member.key);
+        if (!error)
+            error = accept(&rest, ':') ? read_value(&rest, &member.value) : MALFORMED;
         if (error || (error = visit(&member, depth)) || is_row_complete())
             return error;
         if (!has_more(&rest))
@@ -217,10 +214,13 @@ __attribute__((always_inline)) static inline enum error
 flatten_member(const struct member *member, u32 depth) {
     u8 kind = *member->value.at;
     if (kind == '{') {
-        bool is_read = depth < DEPTH_MAX && is_worth_reading(member->path_end);
-        return is_read ? flatten(member->value, member->path_end, depth + 1) : OK;
+        u8 *path_end = append_key(member->path_end, name_part(member));
+        bool is_read = depth < DEPTH_MAX && is_worth_reading(path_end);
+        return is_read ? flatten(member->value, path_end, depth + 1) : OK;
     }
-    u32 name = kind == '[' || kind == 'n' ? NONE : wanted_name(member->path_end);
+    if (kind == '[' || kind == 'n')
+        return OK;
+    u32 name = wanted_name(member->path_end, name_part(member));
     if (name != NONE)
         add_named_cell(name, kind == '"' ? write_unescaped(content_of(member->value))
                                          : copy_value(member->value));
@@ -241,22 +241,18 @@ KERNEL(json_fields, struct extraction)(struct extraction *given) {
 
 enum { ENTRY }; /* the number of the name under which the line is returned */
 
-static bool is_entry(struct span key) {
-    return unescape_key(value_start(), &key) && is_word(key, "_entry", 6);
-}
-
 static inline enum error unpack_member(const struct member *member, u32 depth) {
     (void)depth;
     if (*member->value.at != '"')
         return OK;
-    if (is_entry(member->key)) {
+    if (is_word(member->key.text, "_entry", 6)) {
         u8 *end = unescape(value_start(), content_of(member->value));
         if (!end)
             return BAD_ESCAPE;
         add_named_cell(ENTRY, end);
         return OK;
     }
-    u32 name = wanted_name(member->path_end);
+    u32 name = wanted_name(member->path_end, name_part(member));
     if (name != NONE)
         add_named_cell(name, write_unescaped(content_of(member->value)));
     return OK;
@@ -297,11 +293,11 @@ static bool go_to_member(struct span *rest, const u8 *wanted, u32 size) {
     if (!accept(rest, '{'))
         return false;
     do {
-        struct span key;
-        if (read_key(rest, &key) || !accept(rest, ':'))
+        struct key key;
+        enum error error = read_key(rest, job.path, &key);
+        if ((error && error != BAD_ESCAPE) || !accept(rest, ':'))
             return false;
-        if (size_of(key) >= size && (is_plain(key) || unescape_key(job.path, &key))
-            && size_of(key) == size && same_bytes(key.at, wanted, size))
+        if (!error && size_of(key.text) == size && same_bytes(key.text.at, wanted, size))
             return true;
     } while (skip_item(rest));
     return false;

@@ -67,12 +67,14 @@ static inline enum error unexpected(u8 byte) {
 
 /* Read the pair that `rest` starts with. After an error, `rest` starts at its position. */
 static inline enum error read_pair(struct span *rest, struct pair *pair) {
-    *pair = (struct pair){.key = {rest->at, word_end(rest->at, rest->end, false)}};
+    const u8 *key_end = plain_end(rest->at, rest->end, '=');
+    bool is_plain = key_end == rest->end || *key_end < 0x80;
+    *pair = (struct pair){.key = {rest->at, is_plain ? key_end : word_end(key_end, rest->end, false)}};
     rest->at = pair->key.end;
     u8 stop = rest->at < rest->end ? *rest->at : ' ';
     if (stop == '"' || !size_of(pair->key))
         return unexpected(stop);
-    if (!is_plain(pair->key)) {
+    if (!is_plain) {
         if (find_replacement(pair->key.at, pair->key.end) != pair->key.end)
             return BAD_KEY;
         pair->key = narrowed(key_scratch(job.path), pair->key);
@@ -90,7 +92,7 @@ static inline enum error read_pair(struct span *rest, struct pair *pair) {
 static inline void add_pair(const struct pair *pair) {
     if (!size_of(pair->value) && !job.keeps_empty)
         return;
-    u32 name = wanted_name(append_key(job.path, pair->key));
+    u32 name = wanted_name(job.path, pair->key);
     if (name == NONE)
         return;
     u8 *end = pair->is_decoded ? (u8 *)pair->value.end : copy_value(pair->value);

@@ -107,7 +107,8 @@ def columns_of(lines):
     """Return the lines in each layout that a stage may get."""
     arrow = pa.array(['"a":1} a=1', *lines, '"} b'], pa.large_string())[1:-1]
     halves = [pl.Series(half, dtype=pl.String) for half in (lines[:9], lines[9:])]
-    return [arrow, pl.Series(arrow), pl.concat(halves)]
+    spread = pl.Series(pa.array([x for line in lines for x in (line, "{" * 999)]))
+    return [arrow, pl.Series(arrow), pl.concat(halves), spread.gather_every(2)]
 
 
 def check_seed(seed):

@@ -65,12 +65,15 @@ class Converted:
 
 def floats_of(texts: pl.Series) -> Converted:
     """Return Go's strconv.ParseFloat of each text."""
-    numbers = texts.cast(pl.Float64, strict=False)
-    plain = (texts.str.strip_chars(_NUMBER_CHARS) == "") & numbers.is_finite()
-    values = numbers.fill_null(np.nan).to_numpy()
-    return _converted(
-        texts, values, plain.fill_null(value=False).to_numpy(), parse_value
-    )
+    values, plain = scaled_numbers(texts, {"": 1.0})
+    longer = ~plain & present_in(texts)
+    if longer.any():
+        rest = texts.filter(pl.Series(longer))
+        numbers = rest.cast(pl.Float64, strict=False)
+        is_plain = (rest.str.strip_chars(_NUMBER_CHARS) == "") & numbers.is_finite()
+        values[longer] = numbers.fill_null(np.nan).to_numpy()
+        plain[longer] = is_plain.fill_null(value=False).to_numpy()
+    return _converted(texts, values, plain, parse_value)
 
 
 def parse_value(text: str) -> float:

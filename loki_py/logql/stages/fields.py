@@ -17,9 +17,9 @@ import pyarrow as pa
 from loki_py.kernels.sandbox import Output, run
 from loki_py.logql.patterns import Capture, PatternPart
 from loki_py.logql.template.bounds import check_labels
-from loki_py.model.batch import bytes_of, joined_arrays, offsets_of
+from loki_py.model.batch import joined_arrays
 from loki_py.model.label_cells import Cells, Mask
-from loki_py.model.views import is_viewed, lengths_of
+from loki_py.model.views import INLINE_BYTES, Views, as_views, lengths_of, views_of
 
 Lines: TypeAlias = "pl.Series | pa.Array"
 Path: TypeAlias = tuple[str | int, ...]
@@ -33,6 +33,8 @@ SLICE_BYTES = 2 << 20
 
 _ROW_BYTES = 64
 """What a row counts in a slice besides its line, for the size of its results."""
+_SPREAD_MAX = 2
+"""Lines are copied with the gaps between them if that is at most so many times more."""
 _NAMES_FIRST = 1 << 10
 """The size of the table of names in a first try; it grows if a slice needs more."""
 _NAME_BYTES = 64
@@ -223,16 +225,38 @@ def _extract(
     return extraction.fields()
 
 
-def _slices_of(lines: Lines) -> Iterator["pa.LargeStringArray"]:
-    """Yield the lines in at least one slice, whose bytes are contiguous."""
-    if isinstance(lines, pl.Series):
-        lines = lines.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
-    sizes = lengths_of(lines) if is_viewed(lines) else np.diff(offsets_of(lines))
-    ends = np.cumsum(sizes + _ROW_BYTES)
-    total = int(ends[-1]) if len(ends) else 0
-    cuts = ends.searchsorted(np.arange(SLICE_BYTES, total, SLICE_BYTES)).tolist()
-    for start, end in pairwise([0, *sorted({*cuts} - {0}), len(lines)]):
-        yield lines[start:end].cast(pa.large_string())
+class _Slice(NamedTuple):
+    """Some lines: their views, and the part of their one buffer from `start` on."""
+
+    views: Views
+    text: memoryview
+    start: int
+
+    @classmethod
+    def of(cls, lines: "pa.StringViewArray") -> "_Slice":
+        """Refer to the lines where they lie; gather them if they are scattered."""
+        views = views_of(lines)
+        is_long = views[:, 0] > INLINE_BYTES
+        size, _, buffer, start = (views if is_long.all() else views[is_long]).T
+        if not len(size):
+            return cls(views, memoryview(b""), 0)
+        first, end = int(start.min()), int((start + size).max())
+        if (buffer != buffer[0]).any() or end - first > _SPREAD_MAX * int(size.sum()):
+            gathered = as_views(lines.cast(pa.large_string()))
+            return cls(views_of(gathered), memoryview(gathered.buffers()[2]), 0)
+        return cls(views, memoryview(lines.buffers()[2 + buffer[0]])[first:end], first)
+
+
+def _slices_of(lines: Lines) -> Iterator[_Slice]:
+    """Yield the lines in at least one slice."""
+    if not len(lines):
+        yield _Slice(np.zeros((0, 4), np.uint32), memoryview(b""), 0)
+        return
+    column = pl.Series(lines).rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+    ends = np.cumsum(lengths_of(column) + _ROW_BYTES)
+    cuts = ends.searchsorted(np.arange(SLICE_BYTES, ends[-1], SLICE_BYTES)).tolist()
+    for start, end in pairwise(sorted({0, *cuts, len(column)})):
+        yield _Slice.of(column[start:end])
 
 
 def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32], bytes]:
@@ -272,7 +296,7 @@ class _Extraction:
         self._columns: list[list[npt.NDArray[Any]]] = []
         self._buffers: list[pa.Buffer] = []
 
-    def add(self, lines: "pa.LargeStringArray") -> None:
+    def add(self, lines: _Slice) -> None:
         while True:
             names, row, name, views, values, error, error_at, totals = self._run(lines)
             cells, value_bytes, names_count, name_bytes, is_full = totals.tolist()
@@ -283,14 +307,15 @@ class _Extraction:
         found = row[:cells], name[:cells], views.reshape(-1, 4)[:cells], error, error_at
         self._columns.append([each.copy() for each in found])
         self._buffers.append(pa.py_buffer(values[:value_bytes].copy()))
-        self._rows += len(lines)
+        self._rows += len(lines.views)
 
-    def _run(self, lines: "pa.LargeStringArray") -> list[npt.NDArray[Any]]:
-        text, rows, names_max = bytes_of(lines), len(lines), self._names_max
-        name_bytes, value_bytes = names_max * _NAME_BYTES, len(text) * self._copies
+    def _run(self, lines: _Slice) -> list[npt.NDArray[Any]]:
+        rows, names_max = len(lines.views), self._names_max
+        line_bytes = int(lines.views[:, 0].sum())
+        name_bytes, value_bytes = names_max * _NAME_BYTES, line_bytes * self._copies
         cells = rows * self._names_count
         if self._options.adds_names:
-            cells = len(text) // 2 + rows  # the shortest pair is a letter and a space
+            cells = line_bytes // 2 + rows  # the shortest pair is a letter and a space
         held = sum(buffer.size for buffer in self._buffers)
         check_labels(
             held + name_bytes + value_bytes + _CELL_BYTES * cells,
@@ -298,12 +323,12 @@ class _Extraction:
         )
         return run(
             self._kernel,
-            *(text, offsets_of(lines), rows, self._rows),
+            *(lines.views.ravel(), rows, self._rows, lines.text, lines.start),
             *(self._names, self._names_count, *self._steps, *self._options),
             *(names_max, name_bytes, _HASH_SEED, len(self._buffers)),
             Output(np.uint32, 2 * names_max),
             Output(np.uint32, 3 * names_max),
-            Output(np.uint8, len(text)),
+            Output(np.uint8, line_bytes),
             Output(np.uint8, name_bytes),
             *(Output(np.uint32, cells), Output(np.uint32, cells)),
             *(Output(np.uint32, 4 * cells), Output(np.uint8, value_bytes)),
