@@ -51,6 +51,16 @@ def compiled(pattern):
         return None
 
 
+PATTERNS += [
+    ".*",
+    ".*?a.*?",
+    "(?i).*B.*",
+    r".*a\.*",
+    r"a\\.*",
+    ".*a|b.*",
+    "a|.*",
+    ".*^b",
+]
 VALID = [pattern for pattern in PATTERNS if compiled(pattern) is not None]
 
 

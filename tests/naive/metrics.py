@@ -12,6 +12,8 @@ from naive.stages import COMPARE, label_passes, passes
 from naive.values import covers, duration_ns, matches, number, size_bytes
 
 from loki_py.logql import ast
+from loki_py.logql.stages.pipeline import hints_of
+from loki_py.logql.stages.unwrap import unwrapped
 
 FAILING = ast.JsonParser | ast.LogfmtParser | ast.UnpackParser
 FIELD = re.compile(r"[ ({]\.[a-zA-Z_]")
@@ -181,6 +183,10 @@ def sample_of(row, node):
     stages = log_range.query.stages
     grouping = node.grouping
     by_label = grouping is not None and grouping.labels and not grouping.without
+    if by_label:
+        also = unwrapped(unwrap)[1] if unwrap else frozenset()
+        hints = hints_of(stages, grouping=frozenset(grouping.labels), also=also)
+        row.required = hints.required
     if not passes(row, stages, ahead=not by_label):
         return None
     if unwrap is None:

@@ -29,6 +29,11 @@ class Row:
         self.error = None
         self.details = None
         self.preserved = False
+        self.required = None
+
+    def is_complete(self):
+        """Return whether parsers have set all labels that the query requires."""
+        return bool(self.required) and self.required <= self.parsed.keys()
 
     def get(self, name):
         """Return a label by plain name, None where it is missing."""

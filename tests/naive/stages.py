@@ -73,11 +73,13 @@ def term_hits(line, kind, term):
 
 def parse(row, stage, stages):
     has_expressions = bool(getattr(stage, "extractions", ()))
+    if has_expressions and row.is_complete():
+        return True
     new, stopped = {}, None
     try:
         for name, value in labels_found(row, stage):
             final = row.name_for(name)
-            if value is None and (final != name or keeps_earlier(row, stage, name)):
+            if value is None and (final != name or name in row.parsed):
                 continue
             if has_expressions or final not in row.parsed:
                 new.setdefault(final, value or "")
@@ -89,16 +91,13 @@ def parse(row, stage, stages):
     for name, test in first_filters(stages).items():
         if name in new and not has_expressions and not label_passes(row, test):
             return False
-    if stopped is not None:
+    # Loki leaves a line once it has all required labels, and misses later errors.
+    reads_on = has_expressions or stage_is(stage, "Unpack") or not row.is_complete()
+    if stopped is not None and reads_on:
         kind = "LogfmtParserErr" if stage_is(stage, "Logfmt") else "JSONParserErr"
         row.fail(kind, stopped.details)
         row.preserved = True
     return True
-
-
-def keeps_earlier(row, stage, name):
-    """A missing JSON path leaves an earlier label; a missing logfmt key empties it."""
-    return stage_is(stage, "Json") and name in row.parsed
 
 
 def stage_is(stage, word):
@@ -110,7 +109,7 @@ def labels_found(row, stage):
         case ast.JsonParser() if stage.extractions:
             return json_extracted(row.line, {e.name: e.path for e in stage.extractions})
         case ast.JsonParser():
-            return json_labels(row.line)
+            return json_labels(row.line, row.required or ())
         case ast.LogfmtParser() if stage.extractions:
             keys = {one.name: one.key for one in stage.extractions}
             return logfmt_extracted(row.line, keys, strict=stage.strict)

@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-import numpy as np
 import polars as pl
 
 from loki_py.logql import ast
@@ -184,16 +183,11 @@ def _set_errors(
         return
     frame.set_error(failed, error, fields.error_details())
     if wants.hints.preserve_error:
-        frame.preserved = (
-            failed if frame.preserved is None else frame.preserved | failed
-        )
+        frame.preserved = _either(frame.preserved, failed)
 
 
 def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
-    """Set a label for each path. A missing value sets "" if the row has no such label.
-
-    Empty lines and lines that do not start like JSON get no labels.
-    """
+    """Set a label for each path, unless the line does not even start like JSON."""
     paths = {
         one.name: one.path
         for one in stage.extractions
@@ -205,9 +199,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
         fields = json_paths(frame.lines, paths)
         skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
         for name in paths:
-            old = frame.parsed_value(name)
-            keeps = skipped if old is None else skipped | present_in(old)
-            _set_expression(frame, name, fields.column(name), keeps=keeps, done=done)
+            _set_expression(frame, name, fields.column(name), _either(done, skipped))
         if _reads_errors(wants):
             _set_errors(frame, fields, wants, JSON_ERROR, ignored=done)
 
@@ -215,7 +207,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
 
 
 def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
-    """Set a label for each named key: its last value, or ""."""
+    """Set a label for each named key, to its last value."""
     keys = {o.name: o.key for o in stage.extractions if is_wanted_stem(o.name, wants)}
     # Other keys are no label names, so no pair has them.
     names = sorted({key for key in keys.values() if key.isidentifier()})
@@ -223,9 +215,8 @@ def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
     def apply(frame: Frame) -> None:
         done = rows_with_all(frame, wants.hints.required)
         fields = logfmt_keys(frame.lines, names, strict=stage.strict)
-        keeps = np.zeros(len(frame), np.bool_)
         for name, key in keys.items():
-            _set_expression(frame, name, fields.column(key), keeps=keeps, done=done)
+            _set_expression(frame, name, fields.column(key), done)
         if _reads_errors(wants):
             _set_errors(frame, fields, wants, LOGFMT_ERROR, ignored=done)
 
@@ -233,18 +224,27 @@ def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
 
 
 def _set_expression(
-    frame: Frame, name: str, values: pl.Series, *, keeps: Mask, done: Mask | None
+    frame: Frame, name: str, values: pl.Series, skipped: Mask | None
 ) -> None:
     """Set what an expression found, also over the label of an earlier parser.
 
-    Args:
-        keeps: rows where a missing value does not set "", as where the name is taken.
-        done: rows that stay as they are.
+    Where it found nothing it sets "", unless the row has a label of that name.
     """
     if values.null_count():
-        taken = taken_mask(frame, name)
-        unset = ~present_in(values) & (keeps if taken is None else keeps | taken)
-        values = with_nulls(values.fill_null(""), unset)
+        old = frame.parsed_value(name)
+        exists = _either(
+            taken_mask(frame, name), None if old is None else present_in(old)
+        )
+        missing = ~present_in(values)
+        values = values.fill_null("")
+        if exists is not None:
+            values = with_nulls(values, missing & exists)
     for label, part in [*by_label(frame, name, values)]:
         if part.null_count() < len(part):
-            frame.set_parsed(label, part, None if done is None else ~done)
+            frame.set_parsed(label, part, None if skipped is None else ~skipped)
+
+
+def _either(a: Mask | None, b: Mask | None) -> Mask | None:
+    if a is None or b is None:
+        return b if a is None else a
+    return a | b

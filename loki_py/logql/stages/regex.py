@@ -40,6 +40,12 @@ _GROUP = re.compile(
 )
 """What starts a capturing group, and the places where a parenthesis is literal."""
 
+_ANY_AT_EDGES = re.compile(
+    r"(?P<flags>(?:\(\?[ims]+\))?)(?:\.\*\??)?(?P<rest>(?:\\.|[^\\])*?)(?:\.\*\??)?",
+    re.DOTALL,
+)
+"""`.*` around a pattern changes no search, but keeps the engine from skipping ahead."""
+
 _PERL = {
     "d": "0-9",
     "w": "0-9A-Za-z_",
@@ -86,15 +92,16 @@ class Regex:
     def __init__(self, pattern: str) -> None:
         self.pattern = pattern
         self._rust = rust_pattern(pattern)
+        self._trimmed = self._rust and _without_any_at_edges(self._rust)
 
     def found_in(self, values: pl.Series) -> Mask:
         """Return where the pattern matches somewhere in the value; null is false."""
-        if self._rust is not None:
+        if self._trimmed is not None:
             try:
-                found = values.str.contains(self._rust, strict=True)
+                found = values.str.contains(self._trimmed, strict=True)
             except pl.exceptions.ComputeError:
                 # The engines differ in how large a compiled pattern may be.
-                self._rust = None
+                self._rust = self._trimmed = None
             else:
                 return _mask(found)
         matched = pc.match_substring_regex(values.to_arrow(), self.pattern)
@@ -110,6 +117,11 @@ class Regex:
         pattern = _capturing_only(self.pattern, names)
         groups = pc.extract_regex(values.to_arrow(), pattern)
         return [pl.Series(groups.field(name)).fill_null("") for name in names]
+
+
+def _without_any_at_edges(pattern: str) -> str:
+    parts = _ANY_AT_EDGES.fullmatch(pattern)
+    return pattern if parts is None else parts["flags"] + parts["rest"]
 
 
 def _capturing_only(pattern: str, names: Sequence[str]) -> str:
