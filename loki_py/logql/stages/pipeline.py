@@ -95,13 +95,7 @@ STAGES: dict[type, StageKind] = {
 
 _EXTRACTING = ast.JsonParser | ast.LogfmtParser | ast.UnpackParser
 _PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
-_BY_LINE = (
-    ast.LineFormat
-    | ast.LabelFormat
-    | ast.UnpackParser
-    | ast.Decolorize
-    | ast.RegexpParser
-)
+_BY_LINE = ast.LineFormat | ast.LabelFormat | ast.Decolorize | ast.RegexpParser
 """Stages that may take long for a line: they look at each one, or try a pattern."""
 
 
