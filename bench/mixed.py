@@ -32,7 +32,7 @@ from bench import delay_proxy
 from bench.bodies import bodies_in
 from bench.ports import free_port
 from bench.queries import Query, expected_of, queries_of
-from bench.server import Server, cpu_s_of, settled_cpu_s_of
+from bench.server import Server, runnable_s_of, settled_cpu_s_of
 from bench.stores import TENANTS, Loki, Store, VictoriaLogs
 from bench.targets import PRUNED, targets_of
 from bench.workload import DAY_NS, Workload
@@ -138,7 +138,10 @@ def measure_disk(run: Run) -> None:
 
 
 def measure_gil(run: Run, store: Store) -> None:
-    """Repeat the scans while py-spy samples whether any thread holds the GIL."""
+    """Repeat the scans while py-spy samples whether any thread holds the GIL.
+
+    A thread keeps the GIL while it waits for a core, so such waits count as busy.
+    """
     py_spy = shutil.which("py-spy")
     if py_spy is None:
         return
@@ -148,20 +151,21 @@ def measure_gil(run: Run, store: Store) -> None:
     ]  # fmt: skip
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as sampler:
         sampler.stdout.readline()  # it has begun
-        before_s = cpu_s_of(store.pid)
+        before = runnable_s_of(store.pid)
         try:
             for query in run.queries:
                 if query.kind == "scan":
                     with contextlib.suppress(RuntimeError, OSError):  # reported above
                         store.send(query)
         finally:
-            cpu_s = cpu_s_of(store.pid) - before_s
+            after = runnable_s_of(store.pid)
             sampler.send_signal(signal.SIGINT)
         counts = re.search(r"Samples: (\d+) Errors: (\d+)", sampler.stdout.read())
     if counts:  # An error is a stack that changed while it was read: the GIL was held.
         held_s = sum(map(int, counts.groups())) / GIL_SAMPLES_PER_S
+        busy_s = sum(s - before.get(thread, 0) for thread, s in after.items())
         run.report(
-            measured="gil", state="compacted", held_s=held_s, cpu_s=round(cpu_s, 2)
+            measured="gil", state="compacted", held_s=held_s, busy_s=round(busy_s, 2)
         )
 
 

@@ -209,6 +209,16 @@ def cpu_ms_of(pid: int) -> float:
     return time.clock_gettime_ns(clock) / 1e6
 
 
+def runnable_s_of(pid: int) -> dict[str, float]:
+    """Return for each thread the seconds that it ran or waited for a core."""
+    found = {}
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # a thread that has ended
+            ran_ns, waited_ns, _ = (task / "schedstat").read_text().split()
+            found[task.name] = (int(ran_ns) + int(waited_ns)) / 1e9
+    return found
+
+
 def memory_of(pid: int) -> dict[str, float]:
     """Return resident memory now and at its highest, in MiB.
 

@@ -72,8 +72,8 @@ def targets_of(all_records: Sequence[dict]) -> Iterator[dict]:
     yield from _against_peers(records)
     yield from _reads(records)
     yield from _writes(records)
-    gil = {r["state"]: 100 * r["held_s"] / r["cpu_s"] for r in records.find("gil")}
-    yield _target("CPU time of scans that holds the GIL, %", gil, max, None, 15)
+    gil = {r["state"]: 100 * r["held_s"] / r["busy_s"] for r in records.find("gil")}
+    yield _target("thread time of scans that holds the GIL, %", gil, max, None, 15)
     ours = records.find("query", store="this")
     memory = {f"{r['name']}, {r['state']}": r["memory_mib"] for r in ours}
     yield _target("highest resident memory during a query, MiB", memory, max, None)
