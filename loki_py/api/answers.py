@@ -80,7 +80,7 @@ async def encoded_result(
         case Streams():
             count = len(data) + total_bytes_of(data.line) // 1_000
         case Matrix():
-            count = data.values.size + len(data.labels)
+            count = data.points_count + len(data.labels)
         case Vector():
             count = len(data.labels)
         case _:

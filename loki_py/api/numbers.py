@@ -18,7 +18,7 @@ _EXACT_MAX = 2.0**53
 _SAMPLE_VALUES = 512
 
 POINTS_AT_ONCE = 1 << 16
-"""Points that the kernel `answer_json.c` prints per call, in whole series."""
+"""About how many points the kernel `answer_json.c` prints per call, in whole series."""
 
 _POINT_BYTES_MAX = len(f',[-9223372036.854,"{2**53}"]')
 _NO_TEXTS = pa.array([], pa.large_string())
@@ -86,10 +86,16 @@ def seconds_of(timestamp_ns: Indices) -> list[int | float]:
 def points_of(matrix: Matrix) -> Iterator[memoryview]:
     """Yield the points of each series as JSON: `[time,"value"],[time,"value"]`."""
     times = msgspec.json.encode(seconds_of(matrix.timestamp_ns))[1:-1] + b","
-    count = max(POINTS_AT_ONCE // max(len(matrix.timestamp_ns), 1), 1)
+    steps_count = len(matrix.timestamp_ns)
+    count = max(POINTS_AT_ONCE // max(steps_count, 1), 1)
     for first in range(0, len(matrix.labels), count):
-        present = matrix.present[first : first + count]
-        code, texts = _coded(matrix.values[first : first + count][present])
+        offsets = matrix.offsets[first : first + count + 1]
+        own = slice(offsets[0], offsets[-1])
+        present = np.zeros((len(offsets) - 1, steps_count), np.bool_)
+        present[np.arange(len(present)).repeat(np.diff(offsets)), matrix.step[own]] = (
+            True
+        )
+        code, texts = _coded(matrix.value[own])
         longest = int(value_bytes_of(texts).max(initial=0))
         printed, end = run(
             "print_points",

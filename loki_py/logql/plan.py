@@ -21,7 +21,7 @@ from loki_py.logql.exec.range_plan import (
     with_pushed_groupings,
 )
 from loki_py.logql.exec.table import SlicedTable
-from loki_py.logql.exec.tree import data_of
+from loki_py.logql.exec.tree import data_of, result_range_of
 from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
 from loki_py.logql.stages.pipeline import plain_label_needles
@@ -225,7 +225,11 @@ def _metric_plan(
     leaves = []
     for aggregation in ranges:
         windows = windows_of(aggregation, grid)
-        evaluator = evaluator_of(aggregation, windows)
+        # If the range's series are the result's, too many end the query at once.
+        is_result = aggregation == result_range_of(grouped)
+        evaluator = evaluator_of(
+            aggregation, windows, series_max=series_max if is_result else 0
+        )
         leaves.append(Leaf(scan_of(aggregation, windows, evaluator), evaluator))
 
     def data(tables: list[SlicedTable]) -> Data:

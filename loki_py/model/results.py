@@ -6,6 +6,7 @@ labels may hold empty values: a parser stage can set a label to "".
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import TypeAlias
 
 import numpy as np
@@ -61,22 +62,24 @@ class Streams:
         return len(self.timestamp_ns)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Matrix:
-    """The result of a metric query over a range: s series on one grid of p points.
+    """The result of a metric query over a range: n points of s series on p steps.
 
     Attributes:
         labels: s distinct label sets, in label order.
-        timestamp_ns: int64[p], the evaluation times.
-        values: float64[s, p]; NaN and infinities are values.
-        present: bool[s, p]; where false the series has no point. Every series
-            has at least one.
+        timestamp_ns: int64[p], the time of each step.
+        offsets: int64[s + 1]; points [offsets[i], offsets[i + 1]) are those of series
+            i, at least one, oldest first.
+        step: int64[n], of each point.
+        value: float64[n]; NaN and infinities are values.
     """
 
     labels: Sequence[Labels]
     timestamp_ns: Indices
-    values: Floats
-    present: Mask
+    offsets: Indices
+    step: Indices
+    value: Floats
 
     @classmethod
     def of_grid(
@@ -87,11 +90,26 @@ class Matrix:
         present: Mask,
     ) -> "Matrix":
         """Return the matrix of float64[s, p] values that count where present."""
-        return cls(labels, timestamp_ns, values, present)
+        offsets = np.append(0, present.sum(axis=1).cumsum())
+        return cls(labels, timestamp_ns, offsets, present.nonzero()[1], values[present])
 
     @property
     def points_count(self) -> int:
-        return int(self.present.sum())
+        return len(self.value)
+
+    @cached_property
+    def present(self) -> Mask:
+        """bool[s, p], true where there is a point; only for small matrices."""
+        present = np.zeros((len(self.labels), len(self.timestamp_ns)), np.bool_)
+        present[np.arange(len(present)).repeat(np.diff(self.offsets)), self.step] = True
+        return present
+
+    @cached_property
+    def values(self) -> Floats:
+        """float64[s, p], 0 where there is no point; only for small matrices."""
+        values = np.zeros(self.present.shape)
+        values[self.present] = self.value
+        return values
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,10 +4,10 @@ They read the same sources as queries do, and wait in the same queues.
 """
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from uuid import UUID
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.logql import ast
+from loki_py.logql.literals import TextInvalid, parse_float
 from loki_py.logql.parser import parse
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -44,6 +45,9 @@ from loki_py.runtime.clock import Clock
 SPLIT_GAP_NS = 1_000_000
 """The timestamp of an interval is this long before the next interval, as in Loki."""
 
+_BOOLEANS = frozenset("01")
+_HYPHENED = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_UUID = re.compile(rf"(?ai)(?:urn:uuid:)?{_HYPHENED}|\{{{_HYPHENED}\}}|[0-9a-f]{{32}}")
 _KEPT_LABELS = {"cluster", "namespace", "instance", "pod"}
 _IN_PLACE = Columns(in_place=True)
 WITHOUT_LINES = Columns(line=False)
@@ -168,7 +172,9 @@ class IndexQuerier:
             total = sizes.sum(axis=1).astype(np.float64)
             return Vector(labels, request.end_ns, total), cost
         times_ns = np.append(edges_ns[1:] - SPLIT_GAP_NS, request.end_ns)
-        return Matrix(labels, times_ns, sizes.astype(np.float64), sizes > 0), cost
+        return Matrix.of_grid(
+            labels, times_ns, sizes.astype(np.float64), sizes > 0
+        ), cost
 
     async def detected_labels(
         self, tenant: str, request: MetadataRequest
@@ -297,14 +303,13 @@ def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:
 
 def is_told(name: str, values: set[str]) -> bool:
     """Return whether a label is useful for filtering: not all its values are ids."""
-    return name in _KEPT_LABELS or not all(map(_is_id, values))
+    return name in _KEPT_LABELS or values <= _BOOLEANS or not all(map(_is_id, values))
 
 
 def _is_id(value: str) -> bool:
-    for read in (float, UUID):
-        try:
-            read(value)
-        except ValueError:
-            continue
-        return True
-    return False
+    """Return whether Go reads the value as a number or as a UUID."""
+    try:
+        parse_float(value)
+    except TextInvalid:
+        return _UUID.fullmatch(value) is not None
+    return True

@@ -402,7 +402,7 @@ def _rows_of(data: Data) -> int:
         case Streams():
             return len(data)
         case Matrix():
-            return int(data.present.sum())
+            return data.points_count
         case Vector():
             return len(data.values)
         case _:

@@ -29,7 +29,7 @@ VERSION = 1
 _HEAD = struct.Struct("<2sHI")
 _ENCODER = msgspec.json.Encoder()
 
-PLANS = "1"
+PLANS = "2"
 """The version of plans and partial results; it changes with the meaning of either.
 Peers with the same version can evaluate queries for each other."""
 

@@ -86,7 +86,7 @@ def test_markup_and_line_separators_are_escaped():
 
 
 def test_matrix_leaves_absent_points_out():
-    matrix = Matrix(
+    matrix = Matrix.of_grid(
         labels=[(), (("a", "b"),)],
         timestamp_ns=np.array([1 * S, 2 * S, 3 * S]),
         values=np.array([[1.0, 2.5, 3.0], [4.0, 5.0, 6.0]]),

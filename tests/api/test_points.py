@@ -17,7 +17,7 @@ S = 1_000_000_000
 def matrix_of(values, present, start_ns, step_ns):
     labels = [(("row", str(row)),) for row in range(len(values))]
     times = start_ns + step_ns * np.arange(values.shape[1])
-    return Matrix(labels, times, values, present)
+    return Matrix.of_grid(labels, times, values, present)
 
 
 def by_the_book(matrix):
@@ -70,7 +70,7 @@ def test_points_are_as_by_the_book_where_values_repeat(distinct, absent):
 
 def test_labels_of_a_matrix_are_escaped_and_points_are_not_looked_at():
     """The answer is the same JSON as that of any other value."""
-    matrix = Matrix(
+    matrix = Matrix.of_grid(
         [(("a", "<&>"),), ()],
         np.array([S, 2 * S]),
         np.array([[1.5, 2.0], [0.25, 0.0]]),

@@ -13,7 +13,8 @@ sys.path.insert(0, str(Path(__file__).parent))
 from engine import ask, batch, points
 
 from loki_py.logql.exec.grid import Windows, range_grid
-from loki_py.logql.exec.whole_windows import _OVERLAP_MAX, _run_sums, quantiles
+from loki_py.logql.exec.reductions import COUNT
+from loki_py.logql.exec.whole_windows import _OVERLAP_MAX, quantiles
 
 A = {"app": "a"}
 
@@ -145,7 +146,7 @@ def test_sums_of_runs_are_of_their_own_values(longest):
     lows = np.arange(300)
     highs = np.minimum(lows + rng.integers(0, longest + 1), 300)
 
-    found = _run_sums(values, lows, highs)
+    found = COUNT.of_runs((values,), lows, highs)[0]
 
     for low, high, got in zip(lows, highs, found, strict=True):
         assert got == pytest.approx(values[low:high].sum(), rel=1e-15), low

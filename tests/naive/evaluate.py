@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from naive.metrics import Evaluation, QueryFailed, selected
 from naive.rows import Row
 from naive.stages import passes
+from naive.stream_hash import stream_hash
 
 from loki_py.logql import ast
-from loki_py.logql.exec.stream_hash import stream_hash
 from loki_py.model.labels import LabelSet
 
 __all__ = ["QueryFailed", "Question", "answer"]

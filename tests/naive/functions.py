@@ -60,8 +60,8 @@ VECTOR = {
     "count": lambda values: float(len(values)),
     "min": extreme(min),
     "max": extreme(max),
-    "stdvar": variance,
-    "stddev": lambda values: math.sqrt(variance(values)),
+    "stdvar": lambda values: variance(values) if len(values) > 1 else 0.0,
+    "stddev": lambda values: math.sqrt(variance(values)) if len(values) > 1 else 0.0,
 }
 
 

@@ -198,6 +198,13 @@ def test_detected_labels_leave_out_those_whose_values_are_ids(ask):
     assert is_told("pod", {"1"})
 
 
+def test_detected_labels_include_flags_and_what_only_python_reads_as_a_number():
+    for values in {"0", "1"}, {"0"}, {"1_000"}, {" 7"}, {"٣"}, {"-".join("a" * 32)}:
+        assert is_told("label", values), values
+    for values in {"0", "1", "2"}, {"1", "2"}, {"0x1p4"}, {"a" * 32}:
+        assert not is_told("label", values), values
+
+
 def test_detected_fields_come_from_the_newest_lines(ask):
     request = FieldsRequest('{app="api"}', NOW, NOW + 20 * S, 10, 1000)
 

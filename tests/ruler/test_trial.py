@@ -38,8 +38,8 @@ class Store:
         values = np.array([[self.values.get(m, 0.0) for m in minutes]])
         present = np.array([[m in self.values for m in minutes]])
         if not present.any():
-            return Matrix([], times, values[:0], present[:0])
-        return Matrix([LABELS], times, values, present)
+            return Matrix.of_grid([], times, values[:0], present[:0])
+        return Matrix.of_grid([LABELS], times, values, present)
 
     async def cost(self, tenant, query, *, at_ns):
         return RunCost(1, 2, (at_ns - START) // M)

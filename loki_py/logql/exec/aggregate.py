@@ -1,124 +1,121 @@
-"""Aggregations over series: tables in, a table out.
+"""Aggregations over series: slices of a table in, a table out."""
 
-The input may come in slices, each with some of the series.
-"""
-
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 
 import numpy as np
 
 from loki_py.logql import ast
 from loki_py.logql.ast import Grouping, VectorFunction
-from loki_py.logql.exec.frame import Mask
-from loki_py.logql.exec.grid import Fields
+from loki_py.logql.exec.grid import Fields, Ints
+from loki_py.logql.exec.label_keys import Key, grouped_keys, numbered
 from loki_py.logql.exec.reductions import AGGREGATIONS
-from loki_py.logql.exec.table import Table, check_size, stacked, with_values
-from loki_py.model.results import Floats, Labels
+from loki_py.logql.exec.table import Table, check_size, stacked
+from loki_py.model.checkpoints import checkpoint
 
-_TOP = {VectorFunction.TOPK, VectorFunction.APPROX_TOPK, VectorFunction.BOTTOMK}
+TOPS = {VectorFunction.TOPK, VectorFunction.APPROX_TOPK, VectorFunction.BOTTOMK}
 SORTS = {VectorFunction.SORT, VectorFunction.SORT_DESC}
-
-
-def grouped_labels(labels: Labels, grouping: Grouping | None) -> Labels:
-    """Return the labels of the group that a series belongs to."""
-    if grouping is None:
-        return ()
-    named = set(grouping.labels)
-    if grouping.without:
-        return tuple(pair for pair in with_values(labels) if pair[0] not in named)
-    return tuple(pair for pair in labels if pair[0] in named)
+ONE_GROUP = Grouping(labels=())
 
 
 def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
-    """Return the aggregation of the series of all tables.
+    """Return the aggregation of the series of one or more tables.
 
-    Args:
-        tables: one or more, in label order.
-
-    Raises: LimitExceeded if they are too many to be held.
+    Raises: LimitExceeded if the result has too many points.
     """
     if node.function in SORTS:
         return _sorted(tables, descending=node.function is VectorFunction.SORT_DESC)
-    if node.function in _TOP:
+    if node.function in TOPS:
         best: list[Table] = []
         for table in tables:
             best = [_top_of(stacked([*best, table]) if best else table, node)]
         return best[0]
     function = AGGREGATIONS[node.function]
     reduction = function.reduction
-    ids: dict[Labels, int] = {}
-    state: Fields = ()
-    points = 0
-    # Rounding depends on the order, so use label order and not storage order.
-    for table in map(Table.sorted, tables):
-        points = table.values.shape[1]
-        group = np.array(
-            [
-                ids.setdefault(grouped_labels(labels, node.grouping), len(ids))
-                for labels in table.labels
-            ],
-            dtype=np.int64,
+    groups: dict[Key, int] = {}
+    parts: list[tuple[Ints, Fields]] = []
+    for table in tables:
+        group = numbered(grouped_keys(table.keys, node.grouping or ONE_GROUP), groups)
+        states = reduction.begin(table.value, table.start, table.value)
+        parts.append(
+            _spread(table.cells(group), table.length, states, reduction.by_key)
         )
-        check_size(len(ids), points)
-        cells = len(ids) * points
-        there = table.present
-        cell = ((group * points).reshape(-1, 1) + np.arange(points))[there]
-        samples = table.values[there]
-        with np.errstate(all="ignore"):
-            more = reduction.fold(cell, cells, reduction.begin(samples, cell, samples))
-            if state:
-                before = tuple(np.append(f, np.zeros(cells - len(f))) for f in state)
-                more = reduction.combine(before, more)
-        state = more
+        if len(parts) > 1:
+            parts = [reduction.by_key(*_joined(parts))]
+            check_size(len(parts[0][0]))
+    ((cell, states),) = parts
     with np.errstate(all="ignore"):
-        values = function.value(state, 1.0)
-    shape = (len(ids), points)
-    present = (state[0] > 0).reshape(shape)
-    return Table(list(ids), values.reshape(shape), present).with_points()
+        values = function.value(states, 1.0)
+    return Table.of_points(list(groups), table.steps_count, cell, values)
+
+
+def _spread(
+    cell: Ints,
+    length: Ints,
+    fields: Fields,
+    merge: Callable[[Ints, Fields], tuple[Ints, Fields]],
+) -> tuple[Ints, Fields]:
+    """Return what `merge` makes of the points of runs, without listing all of them.
+
+    A run consists of spans of 2**k steps, one for each bit of its length. From the
+    longest spans down, those that start in the same cell are merged and then halved.
+    The cost is (runs + points of the result) * log(length).
+    """
+    spans: list[tuple[Ints, Fields]] = []
+    for bit in reversed(range(int(length.max(initial=1)).bit_length())):
+        checkpoint()
+        size = 1 << bit
+        spans += [(start + size, states) for start, states in spans]
+        has = (length & size) > 0
+        runs = slice(None) if has.all() else has.nonzero()[0]
+        start = cell[runs] + (length[runs] & -2 * size)
+        spans.append((start, tuple(field[runs] for field in fields)))
+        spans = [merge(*_joined(spans))]
+        check_size(len(spans[0][0]))
+    return spans[0]
+
+
+def _joined(parts: list[tuple[Ints, Fields]]) -> tuple[Ints, Fields]:
+    if len(parts) == 1:
+        return parts[0]
+    cells, fields = zip(*parts, strict=True)
+    return np.concatenate(cells), tuple(map(np.concatenate, zip(*fields, strict=True)))
 
 
 def _top_of(table: Table, node: ast.VectorAggregation) -> Table:
-    """Keep the k largest (or smallest) of each group at each time.
+    """Keep the k largest (or smallest) of each group at each step.
 
-    Ties go to the series that is first in label order, whatever was read first.
+    NaN is the worst value. Ties go to the series that is first in label order.
     """
-    largest = node.function is not VectorFunction.BOTTOMK
     assert node.parameter is not None
     table = table.sorted()
-    groups: dict[Labels, list[int]] = {}
-    for row, labels in enumerate(table.labels):
-        groups.setdefault(grouped_labels(labels, node.grouping), []).append(row)
-    present = np.zeros_like(table.present)
-    for rows in groups.values():
-        present[rows] = _best(
-            table.values[rows], table.present[rows], node.parameter, largest=largest
-        )
-    return Table(table.labels, table.values, present).with_points()
+    group = numbered(grouped_keys(table.keys, node.grouping or ONE_GROUP), {})
+    largest = node.function is not VectorFunction.BOTTOMK
+    order = (-table.value if largest else table.value).argsort(kind="stable")
+    cell, (rank,) = _spread(
+        table.cells(group)[order],
+        table.length[order],
+        (np.arange(len(order), dtype=np.float64),),
+        partial(_lowest_ranks, k=min(node.parameter, len(table)), bound=len(order) + 1),
+    )
+    run, steps_count = order[rank.astype(np.int64)], table.steps_count
+    cell = table.series[run] * steps_count + cell % steps_count
+    return Table.of_points(table.keys, steps_count, cell, table.value[run])
 
 
-def _best(values: Floats, present: Mask, k: int, *, largest: bool) -> Mask:
-    """Return where a value is among the k best present ones of its column.
-
-    NaN is the worst value. Of equal ones the upper rows' are better.
-    """
-    count = len(values)
-    if count <= k:
-        return present
-    unknown = present & np.isnan(values)
-    there = present & ~unknown
-    rank = np.where(there, values if largest else -values, -np.inf)
-    last = np.partition(rank, count - k, axis=0)[count - k]
-    best: Mask = rank > last
-    for others in ((rank == last) & there, unknown):
-        if others.any():
-            room = k - best.sum(axis=0)
-            best |= others & (np.cumsum(others, axis=0) <= room)
-    return best
+def _lowest_ranks(
+    cell: Ints, fields: Fields, *, k: int, bound: int
+) -> tuple[Ints, Fields]:
+    """Keep the k lowest ranks of each cell; all ranks are below `bound`."""
+    cell, rank = np.divmod(np.sort(cell * bound + fields[0].astype(np.int64)), bound)
+    keep = np.ones(len(cell), np.bool_)
+    keep[k:] = cell[k:] != cell[: max(len(cell) - k, 0)]
+    return cell[keep], (rank[keep].astype(np.float64),)
 
 
 def _sorted(tables: Iterable[Table], *, descending: bool) -> Table:
-    """Order the series by their (only) value; NaN comes last."""
+    """Order the series by their first value; NaN comes last."""
     table = stacked(tables)
-    column = table.values[:, 0] if table.values.shape[1] else np.zeros(len(table))
-    order = np.argsort(-column if descending else column, kind="stable")
-    return table.take(order)
+    first = table.value[table.series.searchsorted(np.arange(len(table)))]
+    order = (-first if descending else first).argsort(kind="stable")
+    return table.reordered(order.argsort())

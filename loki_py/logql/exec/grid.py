@@ -6,7 +6,6 @@ window is then a run of whole buckets, all runs are equally long, and entries
 are summed up once per bucket however many windows they are in.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TypeAlias
@@ -16,7 +15,6 @@ import numpy.typing as npt
 
 Ints: TypeAlias = npt.NDArray[np.int64]
 Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]
-Combine: TypeAlias = Callable[[Fields, Fields], Fields]
 
 
 @dataclass(frozen=True)
@@ -122,48 +120,15 @@ class Windows:
         first = self.grid.start_ns - self.offset_ns - self._whole * self._step_ns
         return first + self._step_ns * np.arange(self.buckets + 1, dtype=np.int64)
 
-    def slide(self, fields: Fields, combine: Combine) -> Fields:
-        """Return for each window the combination of its buckets, [s, count].
+    @property
+    def overlap_max(self) -> int:
+        """The most windows that contain one timestamp."""
+        return min(self._whole + 1, self.grid.count)
 
-        Args:
-            fields: arrays [s, buckets].
-            combine: associative, earlier buckets on the left.
-        """
-        count = self.grid.count
-        if self._whole == 0:
-            return fields
-        if self._part_ns == 0:
-            return _slide(
-                fields, combine, span=self._whole, first=0, stride=1, count=count
-            )
-        span = 2 * self._whole + 1
-        return _slide(fields, combine, span=span, first=1, stride=2, count=count)
-
-
-def _slide(
-    fields: Fields, combine: Combine, *, span: int, first: int, stride: int, count: int
-) -> Fields:
-    """Combine runs of `span` buckets that begin at `first` and every `stride`.
-
-    Runs of 1, 2, 4, … buckets are combined from runs of half their length; a
-    run of `span` is made of those that `span` has in binary. The cost grows
-    with the buckets and the logarithm of `span`.
-    """
-    behind = first + stride * (count - 1) + 1
-    runs = fields
-    length = 1
-    taken = 0
-    out: Fields | None = None
-    while True:
-        if span & length:
-            starts = slice(first + taken, behind + taken, stride)
-            part = tuple(field[:, starts] for field in runs)
-            out = part if out is None else combine(out, part)
-            taken += length
-        if 2 * length > span:
-            assert out is not None
-            return out
-        left = tuple(field[:, :-length] for field in runs)
-        right = tuple(field[:, length:] for field in runs)
-        runs = combine(left, right)
-        length *= 2
+    def steps_of(self, bucket: Ints) -> tuple[Ints, Ints]:
+        """Return the windows [first, end) that contain each bucket."""
+        if self._whole and self._part_ns:
+            first, end = bucket // 2 - self._whole, (bucket + 1) // 2
+        else:
+            first, end = bucket + 1 - max(self._whole, 1), bucket + 1
+        return first.clip(0, self.grid.count), end.clip(0, self.grid.count)

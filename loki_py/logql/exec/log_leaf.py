@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
+from loki_py.logql.exec.label_keys import Hashes, keys_of, labels_of, numbered, ranks_of
 from loki_py.logql.exec.portions import in_portions
 from loki_py.logql.exec.series import (
     all_labels,
@@ -18,14 +19,21 @@ from loki_py.logql.exec.series import (
     parsed_labels,
     stream_labels,
 )
-from loki_py.logql.exec.stream_table import Hashes, StreamTable, StreamTables
+from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.stages.pipeline import Pipeline, behind_line_filters, hints_of
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
 from loki_py.model import views
-from loki_py.model.batch import EntryBatch, array_of, concat
+from loki_py.model.batch import (
+    EntryBatch,
+    StreamIndex,
+    array_of,
+    concat,
+    joined,
+    joined_arrays,
+)
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.labels import LabelSet
-from loki_py.model.pieces import next_piece
 from loki_py.model.results import Categories, Labels, Streams
 from loki_py.model.scan import Columns
 from loki_py.model.units import no_rows
@@ -40,7 +48,7 @@ QUICK_BYTES_MAX = 1 << 20
 _STREAMS_UNUSED_MAX = 16
 """To leave out so few streams costs more than to look at them."""
 
-_PIECE_ROWS = 10_000
+_FRAME_ROWS_MAX = 10_000
 """Rows of the result that go through the whole pipeline together."""
 
 
@@ -175,38 +183,34 @@ class LogEvaluator:
         return [LogPartial(*each) for each in zip(batches, kept, strict=False)]
 
     def finish(self) -> Streams:
-        if self._held_rows > self._limit and not self._whole.is_empty:
-            self._cut_back()  # Else what is too much costs less than this.
+        if self._held_rows > self._limit:
+            self._cut_back()
         # Arrival decides between equal times, and the newest unit was read first.
-        return self._result(self._held if self._forward else self._held[::-1])
-
-    def _result(self, held: Sequence[EntryBatch]) -> Streams:
+        held = self._held if self._forward else self._held[::-1]
         if not held:
             none = _NO_ROWS.timestamp_ns
             categories = categories_of((), none) if self._categorize else None
             return Streams([], np.zeros(1, np.int64), none, _NO_ROWS.line, categories)
+        # One batch for all sources: each run of the pipeline has a fixed cost.
+        batch = joined([with_used_streams(each) for each in _joined_batches(held)])
+        table = StreamTable(batch.streams)
         frames = []
-        made = Held(sum(map(len, held)))
+        made = Held(len(batch))
         labels_bytes = 0
-        batches = _joined_batches(held)
-        for batch in map(with_used_streams, batches):
-            table = StreamTable(batch.streams)
-            for start in range(0, len(batch), _PIECE_ROWS):
-                next_piece()
-                part = batch.slice(start, min(start + _PIECE_ROWS, len(batch)))
-                frame = self._whole.run(part, table)
-                made.add(frame.made_besides())
-                labels_bytes += frame.count_labels()
-                check_labels(labels_bytes, lines=made.lines)
-                frames.append(frame)
-        return self._streams_of(frames, batches)
+        for start in range(0, len(batch), _FRAME_ROWS_MAX):
+            checkpoint()
+            part = batch.slice(start, min(start + _FRAME_ROWS_MAX, len(batch)))
+            frame = self._whole.run(part, table)
+            made.add(frame.made_besides())
+            labels_bytes += frame.count_labels()
+            check_labels(labels_bytes, lines=made.lines)
+            frames.append(frame)
+        return self._streams_of(frames, batch)
 
-    def _streams_of(
-        self, frames: Sequence[Frame], batches: Sequence[EntryBatch]
-    ) -> Streams:
-        labels_of = stream_labels if self._categorize else all_labels
-        labels, index = _merged([labels_of(frame) for frame in frames])
-        times = _joined([frame.timestamp_ns for frame in frames])
+    def _streams_of(self, frames: Sequence[Frame], batch: EntryBatch) -> Streams:
+        distinct = stream_labels if self._categorize else all_labels
+        labels, index = _merged([distinct(frame) for frame in frames])
+        times = joined_arrays([frame.timestamp_ns for frame in frames])
         order = self._query_order(frames, times, labels, index)
         if self._interval_ns:
             order = _spaced(order, times, self._interval_ns)
@@ -221,7 +225,7 @@ class LogEvaluator:
             labels=[labels[i] for i in used.tolist()],
             offsets=np.concatenate(([0], counts[used].cumsum())),
             timestamp_ns=times[grouped],
-            line=_lines_of(frames, batches, grouped),
+            line=_lines_of(frames, batch, grouped),
             categories=categories_of(frames, grouped) if self._categorize else None,
         )
 
@@ -254,7 +258,8 @@ class LogEvaluator:
         order = np.lexsort((arrival, index, when))
         tied = np.zeros(len(times), np.bool_)
         # Arrival alone decides between rows of one stream with the same labels.
-        kind = _numbered_streams(frames) * len(labels) + index
+        stream = joined_arrays([frame.stream for frame in frames])
+        kind = stream.astype(np.int64) * len(labels) + index
         # Lines of several streams that are shown as one; all where some are left out.
         seen = same_time & (
             self._interval_ns > 0 or index[order[1:]] == index[order[:-1]]
@@ -266,7 +271,7 @@ class LogEvaluator:
             if np.ptp(kind[at_limit]):
                 tied |= at_limit
         if tied.any():
-            streams, texts = _places(frames, labels, index, tied)
+            streams, texts = _places(frames[0].table, stream, labels, index, tied)
             order = np.lexsort((arrival, texts, streams, when))
         return order[:limit]
 
@@ -322,11 +327,11 @@ def surviving(pipeline: Pipeline, batch: EntryBatch, table: StreamTable) -> Rows
 
 
 def _lines_of(
-    frames: Sequence[Frame], batches: Sequence[EntryBatch], rows: Rows
+    frames: Sequence[Frame], batch: EntryBatch, rows: Rows
 ) -> "pa.LargeStringArray":
-    """Return some lines of the frames, or of their batches if frames have none."""
+    """Return some lines of the frames, or of their batch if frames have none."""
     if frames[0].line is None:
-        stored = views.joined([batch.line for batch in batches])
+        stored = batch.line
         if views.is_viewed(stored):
             return views.taken(stored, rows).cast(pa.large_string())
         return pc.call_function("array_take", [stored, array_of(pa.int64(), rows)])
@@ -377,56 +382,38 @@ def categories_of(frames: Sequence[Frame], rows: Rows) -> Categories:
     return Categories(metadata, metadata_index[rows], parsed, parsed_index[rows])
 
 
-def _merged(parts: Sequence[tuple[list[Labels], Rows]]) -> tuple[list[Labels], Rows]:
+def _merged(
+    parts: Sequence[tuple[Sequence[Labels], Rows]],
+) -> tuple[list[Labels], Rows]:
     """Return the distinct label sets of all parts, sorted, and each row's position."""
-    every = sorted(dict.fromkeys(one for labels, _ in parts for one in labels))
-    place_of = {one: place for place, one in enumerate(every)}
+    keys = [keys_of(labels) for labels, _ in parts]
+    every = sorted(set().union(*keys))
+    place_of = {key: place for place, key in enumerate(every)}
     indices = [
-        np.array([place_of[one] for one in labels], np.int64)[index]
-        for labels, index in parts
+        numbered(own, place_of)[index]
+        for own, (_, index) in zip(keys, parts, strict=True)
     ]
-    return every, _joined(indices)
-
-
-def _joined(parts: Sequence[Rows]) -> Rows:
-    if len(parts) == 1:
-        return parts[0]
-    return np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)
-
-
-def _ranks(values: Sequence[str]) -> Rows:
-    """Return the rank of each value in sorted order."""
-    order = sorted(range(len(values)), key=values.__getitem__)
-    ranks = np.empty(len(values), dtype=np.int64)
-    ranks[order] = np.arange(len(values))
-    return ranks
-
-
-def _numbered_streams(frames: Sequence[Frame]) -> Rows:
-    """Return a number by row that differs between streams, and between frames."""
-    parts, first = [], 0
-    for frame in frames:
-        parts.append(frame.stream.astype(np.int64) + first)
-        first += frame.table.count
-    return _joined(parts)
+    return list(map(labels_of, every)), joined_arrays(
+        indices or [np.zeros(0, np.int64)]
+    )
 
 
 def _places(
-    frames: Sequence[Frame], labels: Sequence[Labels], index: Rows, tied: Mask
+    table: StreamTable,
+    stream: StreamIndex,
+    labels: Sequence[Labels],
+    index: Rows,
+    tied: Mask,
 ) -> tuple[Hashes, Rows]:
     """Return by row the hash of its stream and the place of its labels' text.
 
     Both are 0 where a row is not tied.
     """
     streams = np.zeros(len(tied), np.uint64)
-    at = 0
-    for frame in frames:
-        own = tied[at : at + len(frame)]
-        streams[at : at + len(frame)][own] = frame.table.hashes(frame.stream[own])
-        at += len(frame)
+    streams[tied] = table.hashes(stream[tied])
     used, place = np.unique(index[tied], return_inverse=True)
     texts = np.zeros(len(tied), np.int64)
-    texts[tied] = _ranks([LabelSet(labels[i]).text for i in used.tolist()])[place]
+    texts[tied] = ranks_of([LabelSet(labels[i]).text for i in used.tolist()])[place]
     return streams, texts
 
 

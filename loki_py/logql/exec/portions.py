@@ -5,7 +5,7 @@ from typing import TypeVar
 
 from loki_py.logql.template.bounds import TemplatesTooLarge
 from loki_py.model.batch import EntryBatch
-from loki_py.model.pieces import next_piece
+from loki_py.model.checkpoints import checkpoint
 
 T = TypeVar("T")
 
@@ -21,7 +21,7 @@ def in_portions(
     while waiting:
         start, end = waiting.pop()
         part = batch if end - start == len(batch) else batch.slice(start, end)
-        next_piece()
+        checkpoint()
         try:
             result = evaluated(part)
         except TemplatesTooLarge:

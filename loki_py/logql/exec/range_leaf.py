@@ -1,8 +1,8 @@
 """Range aggregations: samples into (series, bucket) states, states into windows."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import TypeAlias
 
@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.errors import LimitExceeded, QueryInvalid
-from loki_py.logql.ast import RangeAggregation, RangeFunction
+from loki_py.logql.ast import Grouping, RangeAggregation, RangeFunction
 from loki_py.logql.exec.frame import (
     DUPLICATE_SUFFIX,
     LINE,
@@ -19,11 +19,18 @@ from loki_py.logql.exec.frame import (
     metadata_sources,
 )
 from loki_py.logql.exec.grid import Fields, Ints, Windows
+from loki_py.logql.exec.label_keys import Key, KeyedLabels, key_of, numbered
 from loki_py.logql.exec.portions import in_portions
-from loki_py.logql.exec.series import combined, series_of
+from loki_py.logql.exec.series import (
+    combined,
+    distinct_labels,
+    label_hashes,
+    series_names,
+    series_of,
+)
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.logql.exec.summaries import Block, summary_of
-from loki_py.logql.exec.table import SlicedTable, label_order
+from loki_py.logql.exec.summaries import Block, hash_field, summary_of
+from loki_py.logql.exec.table import SlicedTable, Table, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.promoted import AskedFields, TalliedField
@@ -36,16 +43,16 @@ from loki_py.model.runs import TimeRuns
 from loki_py.model.tallies import LEVEL, Tallies
 
 _SERIES_MAX = 1_000_000
-"""Series that a range may have: about 0.5 GB of label sets."""
+"""Distinct label sets that a range may have; hashed series do not count."""
 
-_SERIES_BYTES = 500
-"""About what a series' label set takes in memory, besides long values."""
+_SERIES_BYTES = 200
+"""About what a label set takes in memory, besides the bytes of its key."""
 
 _SAMPLE_BYTES = 48
 """About what a sample or state takes, until its window has its value."""
 
 _LABEL_BYTES_MAX = 512 * 1024 * 1024
-"""What the values of their labels may take together."""
+"""What the keys of a range's label sets may take together."""
 
 _WIDE_ROWS_MAX = 4096
 """Rows whose labels are all extracted at a time: each name that one of them has
@@ -53,11 +60,28 @@ is a column for all of them."""
 
 
 @dataclass(frozen=True, slots=True)
+class ProjectedRange(RangeAggregation):
+    """A range aggregation of whose series the query reads only some labels.
+
+    Attributes:
+        shown: the labels that are read.
+        merges: whether series that are equal in those may be one series. If not, a
+            hash of all their labels tells them apart.
+    """
+
+    shown: Grouping = Grouping(labels=())  # noqa: RUF009  it is frozen
+    merges: bool = False
+
+    def shows(self, name: str) -> bool:
+        return (name in self.shown.labels) != self.shown.without
+
+
+@dataclass(frozen=True, slots=True)
 class RangePartial:
     """The samples of one batch.
 
     Attributes:
-        labels: the batch's series.
+        labels: the label sets that `block.series` refers to.
         block: what the summary takes.
         kept: entries that survived the pipeline.
         failure: an error to raise, where a sample has one.
@@ -71,23 +95,40 @@ class RangePartial:
     made: int = 0
 
 
+class _LabelSets:
+    """Numbers the label sets of partial results, in order of arrival."""
+
+    def __init__(self) -> None:
+        self.keys: dict[Key, int] = {}
+        self._tuples: dict[Labels, int] = {}
+
+    def renumbered(self, partial: RangePartial) -> Block:
+        """Return the block with these numbers; unused label sets get none."""
+        labels, block = partial.labels, partial.block
+        used = np.bincount(block.series, minlength=len(labels)).nonzero()[0].tolist()
+        numbers = np.zeros(len(labels), np.int64)
+        if isinstance(labels, KeyedLabels):
+            numbers[used] = numbered([labels.keys[i] for i in used], self.keys)
+        else:
+            numbers[used] = [self._number_of(labels[i]) for i in used]
+        return replace(block, series=numbers[block.series])
+
+    def _number_of(self, labels: Labels) -> int:
+        number = self._tuples.get(labels)
+        if number is None:
+            number = self.keys.setdefault(key_of(labels), len(self.keys))
+            self._tuples[labels] = number
+        return number
+
+
 def joined(partials: Sequence[RangePartial]) -> RangePartial:
     """Return one partial result with the effect of all, added in order."""
-    ids: dict[Labels, int] = {}
-    series = []
-    for each in partials:
-        places = [ids.setdefault(labels, len(ids)) for labels in each.labels]
-        series.append(np.array(places, np.int64)[each.block.series])
-    blocks = [each.block for each in partials]
-    fields = zip(*(block.fields for block in blocks), strict=True)
-    block = Block(
-        np.concatenate(series),
-        np.concatenate([block.when for block in blocks]),
-        tuple(map(np.concatenate, fields)),
-    )
+    label_sets = _LabelSets()
+    block = Block.joined([label_sets.renumbered(each) for each in partials])
     failures = (each.failure for each in partials if each.failure is not None)
     kept = sum(each.kept for each in partials)
-    return RangePartial(list(ids), block, kept, next(failures, None))
+    labels = KeyedLabels(list(label_sets.keys))
+    return RangePartial(labels, block, kept, next(failures, None))
 
 
 Samples: TypeAlias = Callable[[Frame], Floats]
@@ -109,6 +150,7 @@ class RangeEvaluator:
 
     Args:
         pipeline: the aggregation's stages.
+        series_max: `add` fails as soon as there are more label sets; 0 for no limit.
 
     Attributes:
         fields: what suffices of lines; None where they are needed.
@@ -122,6 +164,8 @@ class RangeEvaluator:
         windows: Windows,
         pipeline: Pipeline,
         samples: Samples,
+        *,
+        series_max: int = 0,
     ) -> None:
         self.columns = pipeline.columns
         self.rows_kept = 0
@@ -129,14 +173,18 @@ class RangeEvaluator:
         self._pipeline = pipeline
         self._samples = samples
         self._windows = windows
-        self._summary = summary_of(aggregation, windows)
+        self._series_max = series_max
+        self._hashed = (
+            isinstance(aggregation, ProjectedRange) and not aggregation.merges
+        )
+        self._summary = summary_of(aggregation, windows, hashed=self._hashed)
         self._aggregation = aggregation
         self._grouping = grouping = aggregation.grouping
         self._tables = StreamTables()
         self.fields = None
         if pipeline.promoted is not None:
             self.fields = AskedFields(pipeline.promoted, self._tables)
-        self._ids: dict[Labels, int] = {}
+        self._label_sets = _LabelSets()
         self._label_bytes = 0
         # Tallies by a field may have what the stages need of lines.
         stages = aggregation.range.query.stages
@@ -287,14 +335,20 @@ class RangeEvaluator:
             frame.filter(inside)
             values = values[inside]
         failure = pipeline_failure(frame)
-        unwrap = self._aggregation.range.unwrap
-        without = None if unwrap is None else unwrap.label
-        labels, series = series_of(frame, self._grouping, without_label=without)
+        aggregation, unwrap = self._aggregation, self._aggregation.range.unwrap
+        unwrapped = None if unwrap is None else unwrap.label
+        names = series_names(frame, self._grouping, unwrapped=unwrapped)
+        fields: Fields = (values,)
+        if self._hashed:
+            fields = (values, hash_field(label_hashes(frame, names)))
+        if isinstance(aggregation, ProjectedRange):
+            names = list(filter(aggregation.shows, names))
+        labels, series = distinct_labels(frame, names)
         ranks = values
         if self._summary.ranks:
             ranks = frame.table.hashes(frame.stream).astype(np.float64)
-        block = self._summary.block_of(series, frame.timestamp_ns, values, ranks)
-        made = value_bytes(labels) if frame.made.keys() - {LINE} else 0
+        block = self._summary.block_of(Block(series, frame.timestamp_ns, fields), ranks)
+        made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
         return RangePartial(labels, block, kept, failure, made)
 
     def add(self, partials: Sequence[RangePartial]) -> None:
@@ -314,17 +368,18 @@ class RangeEvaluator:
         self.rows_kept += partial.kept
         if not len(partial.block.series):
             return
-        ids = self._ids
-        known = len(ids)
-        places = [ids.setdefault(one, len(ids)) for one in partial.labels]
-        if len(ids) > _SERIES_MAX:
+        keys = self._label_sets.keys
+        known = len(keys)
+        block = self._label_sets.renumbered(partial)
+        check_series(len(keys), self._series_max)
+        if len(keys) > _SERIES_MAX:
             raise LimitExceeded(
                 f"a range of the query has more than {_SERIES_MAX} series; consider "
                 "more specific stream selectors, a shorter time range, or fewer "
                 "labels to group by",
                 status=400,
             )
-        self._label_bytes += value_bytes(islice(reversed(ids), len(ids) - known))
+        self._label_bytes += sum(map(len, islice(reversed(keys), len(keys) - known)))
         if self._label_bytes > _LABEL_BYTES_MAX:
             raise LimitExceeded(
                 f"the labels of a range's series have {self._label_bytes} or more "
@@ -332,43 +387,36 @@ class RangeEvaluator:
                 "labels, or fewer to group by",
                 status=400,
             )
-        series = np.array(places, dtype=np.int64)[partial.block.series]
-        self._summary.add(series, partial.block)
+        self._summary.add(block)
 
     @property
     def held_bytes(self) -> int:
         """About what the series and their samples take in memory."""
-        labels = len(self._ids) * _SERIES_BYTES + self._label_bytes
+        labels = len(self._label_sets.keys) * _SERIES_BYTES + self._label_bytes
         return labels + self._summary.held * _SAMPLE_BYTES
 
     def bytes_of(self, partial: Sequence[RangePartial]) -> int:
         """Return about what a partial result takes in memory."""
         series = sum(len(each.labels) for each in partial)
         samples = sum(len(each.block.series) for each in partial)
-        made = sum(each.made for each in partial)
-        return series * _SERIES_BYTES + samples * _SAMPLE_BYTES + made
+        keys = sum(_key_bytes(each.labels) for each in partial)
+        return series * _SERIES_BYTES + samples * _SAMPLE_BYTES + keys
 
     def finish(self) -> SlicedTable:
         """Return the series with a value wherever a window has samples."""
-        width = max(self._windows.buckets, self._windows.grid.count)
-        labels = list(self._ids)
-        order = label_order(labels)
-        place = np.empty_like(order)
-        place[order] = np.arange(len(order))
-        valued = self._summary.finish(place)
-        table = SlicedTable([labels[i] for i in order.tolist()], width, valued)
+        table = self._summary.finish(list(self._label_sets.keys))
         if self._aggregation.function is RangeFunction.ABSENT_OVER_TIME:
             return _absence(table, self._aggregation.range.query.matchers)
         return table
 
 
-def value_bytes(series: Iterable[Labels]) -> int:
-    """Return how long the values of all labels are together."""
-    return sum(len(value) for labels in series for _, value in labels)
+def _key_bytes(labels: Sequence[Labels]) -> int:
+    """Return the size of the keys; plain tuples share their strings with streams."""
+    return sum(map(len, labels.keys)) if isinstance(labels, KeyedLabels) else 0
 
 
 def _absence(table: SlicedTable, matchers: Sequence[Matcher]) -> SlicedTable:
-    """Return the one series that is 1 wherever none of the table has a point.
+    """Return the one series that is 1 wherever the table's only series has no point.
 
     It has the labels that a missing stream would have.
     """
@@ -379,12 +427,13 @@ def _absence(table: SlicedTable, matchers: Sequence[Matcher]) -> SlicedTable:
         if matcher.type is MatchType.EQUAL and counts[matcher.name] == 1
     )
 
-    def valued(start: int, end: int) -> tuple[Floats, Mask]:
-        slices = (each.present.any(axis=0) for each in table.slices())
-        nowhere: Mask = ~np.logical_or.reduce(list(slices)).reshape(1, -1)
-        return np.ones(nowhere.shape)[start:end], nowhere[start:end]
+    def slices() -> Iterator[Table]:
+        (found,) = table.slices()
+        steps = np.setdiff1d(np.arange(found.steps_count), found.points().start)
+        keys = [key_of(tuple(labels))]
+        yield Table.of_points(keys, found.steps_count, steps, np.ones(len(steps)))
 
-    return SlicedTable([tuple(labels)], table.width, valued)
+    return SlicedTable(slices)
 
 
 def pipeline_failure(frame: Frame) -> QueryInvalid | None:
@@ -395,7 +444,7 @@ def pipeline_failure(frame: Frame) -> QueryInvalid | None:
     if not failed.any():
         return None
     frame = frame.copy()
-    frame.filter(failed)
+    frame.filter(np.arange(len(frame)) == failed.argmax())
     labels, index = series_of(frame, None)
     pairs = labels[int(index[0])]
     kind = dict(pairs).get("__error__", "")

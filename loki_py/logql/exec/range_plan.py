@@ -1,17 +1,25 @@
 """From a range aggregation to its scan and evaluator."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from typing import NamedTuple
 
 from loki_py.logql import ast
-from loki_py.logql.ast import RangeFunction, VectorFunction
+from loki_py.logql.ast import Grouping, RangeFunction, VectorFunction
+from loki_py.logql.exec.aggregate import ONE_GROUP, SORTS, TOPS
 from loki_py.logql.exec.frame import ERROR
 from loki_py.logql.exec.grid import Grid, Windows
-from loki_py.logql.exec.range_leaf import RangeEvaluator, Samples, entries, line_bytes
+from loki_py.logql.exec.range_leaf import (
+    ProjectedRange,
+    RangeEvaluator,
+    Samples,
+    entries,
+    line_bytes,
+)
 from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, plain_label_needles
-from loki_py.logql.stages.stage import Wants
+from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
 from loki_py.model.scan import Scan
 
@@ -23,36 +31,111 @@ _SUMMABLE = {
     RangeFunction.SUM_OVER_TIME,
 }
 _OF_BYTES = {RangeFunction.BYTES_OVER_TIME, RangeFunction.BYTES_RATE}
+_IDEMPOTENT = {
+    VectorFunction.MAX: RangeFunction.MAX_OVER_TIME,
+    VectorFunction.MIN: RangeFunction.MIN_OVER_TIME,
+}
+"""The greatest of several series' greatest samples is the greatest of all samples."""
+
+
+class _Use(NamedTuple):
+    """What a query reads of a range's series; see `ProjectedRange`. None is all."""
+
+    shown: Grouping | None
+    merges: bool = False
 
 
 def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
     """Return an equal expression whose ranges are grouped as early as possible.
 
-    `sum by (a) (rate(…))` sums what it counts, so counting by `a` at once is
-    the same and makes few series of many.
+    `sum by (a) (rate(…))` sums what it counts, so counting by `a` at once is the same
+    and makes few series of many; the same holds for `max` of `max_over_time`. Where
+    series must stay apart, as in `avg by (a) (avg_over_time(…))`, only `a` is built.
     """
+    expr = _rewritten(expr, _with_pushed_sum)
+    uses: dict[ast.MetricExpr, set[_Use]] = {}
+    for aggregation, use in _uses_in(expr, None):
+        uses.setdefault(aggregation, set()).add(use)
+    return _rewritten(
+        expr,
+        lambda node: (
+            _projected(node, uses[node])
+            if isinstance(node, ast.RangeAggregation)
+            else node
+        ),
+    )
+
+
+def _rewritten(
+    expr: ast.MetricExpr, rewrite: Callable[[ast.MetricExpr], ast.MetricExpr]
+) -> ast.MetricExpr:
+    """Return the expression with every node rewritten, operands first."""
     match expr:
-        case ast.VectorAggregation(VectorFunction.SUM, operand, _, grouping):
-            if (
-                isinstance(operand, ast.RangeAggregation)
-                and operand.function in _SUMMABLE
-                and operand.grouping is None
-            ):
-                by_all = ast.Grouping(labels=())
-                return replace(
-                    expr, operand=replace(operand, grouping=grouping or by_all)
-                )
-            return replace(expr, operand=with_pushed_groupings(operand))
         case ast.VectorAggregation() | ast.LabelReplace():
-            return replace(expr, operand=with_pushed_groupings(expr.operand))
+            expr = replace(expr, operand=_rewritten(expr.operand, rewrite))
         case ast.BinaryOperation(_, left, right):
-            return replace(
-                expr,
-                left=with_pushed_groupings(left),
-                right=with_pushed_groupings(right),
-            )
-        case _:
-            return expr
+            left, right = _rewritten(left, rewrite), _rewritten(right, rewrite)
+            expr = replace(expr, left=left, right=right)
+    return rewrite(expr)
+
+
+def _with_pushed_sum(expr: ast.MetricExpr) -> ast.MetricExpr:
+    match expr:
+        case ast.VectorAggregation(
+            VectorFunction.SUM, ast.RangeAggregation(grouping=None) as operand
+        ) if operand.function in _SUMMABLE:
+            grouping = expr.grouping or ONE_GROUP
+            return replace(expr, operand=replace(operand, grouping=grouping))
+    return expr
+
+
+def _uses_in(
+    expr: ast.MetricExpr, shown: Grouping | None
+) -> Iterator[tuple[ast.RangeAggregation, _Use]]:
+    """Yield the ranges of an expression of which the labels `shown` are read."""
+    match expr:
+        case ast.RangeAggregation():
+            yield expr, _Use(shown)
+        case ast.VectorAggregation(function, operand) if function in TOPS | SORTS:
+            yield from _uses_in(operand, None)  # ties go by all labels
+        case ast.VectorAggregation(function, ast.RangeAggregation() as operand):
+            merges = _IDEMPOTENT.get(function) is operand.function
+            yield operand, _Use(expr.grouping or ONE_GROUP, merges)
+        case ast.VectorAggregation():
+            yield from _uses_in(expr.operand, expr.grouping or ONE_GROUP)
+        case ast.LabelReplace() if shown is not None and not shown.without:
+            yield from _uses_in(expr.operand, Grouping((*shown.labels, expr.source)))
+        case ast.LabelReplace():
+            yield from _uses_in(expr.operand, None)
+        case ast.BinaryOperation(_, left, right):
+            is_scalar = isinstance(left, ast.Literal) or isinstance(right, ast.Literal)
+            for side in left, right:
+                yield from _uses_in(side, shown if is_scalar else None)
+
+
+def _projected(node: ast.RangeAggregation, uses: set[_Use]) -> ast.RangeAggregation:
+    """Return one range for all its uses, so that its lines are read once."""
+    groupings = [use.shown for use in uses if use.shown is not None]
+    if len(groupings) < len(uses) or node.function is RangeFunction.ABSENT_OVER_TIME:
+        return node
+    named = {name for each in groupings if not each.without for name in each.labels}
+    excluded = [set(each.labels) for each in groupings if each.without]
+    if excluded:
+        named = set.intersection(*excluded) - named
+    shown = Grouping(tuple(sorted(named)), without=bool(excluded))
+    if _shows_all(shown, node.grouping or Grouping((), without=True)):
+        return node
+    merges = all(use.merges for use in uses)
+    return ProjectedRange(
+        node.function, node.range, node.parameter, node.grouping, shown, merges
+    )
+
+
+def _shows_all(shown: Grouping, own: Grouping) -> bool:
+    """Return whether `shown` includes every label that series grouped by `own` have."""
+    if own.without:
+        return shown.without and set(shown.labels) <= set(own.labels)
+    return all((name in shown.labels) != shown.without for name in own.labels)
 
 
 def all_ranges_of(expr: ast.Expr) -> Iterator[ast.RangeAggregation]:
@@ -76,10 +159,12 @@ def windows_of(aggregation: ast.RangeAggregation, grid: Grid) -> Windows:
     return Windows(grid, aggregation.range.range_ns, aggregation.range.offset_ns)
 
 
-def evaluator_of(aggregation: ast.RangeAggregation, windows: Windows) -> RangeEvaluator:
+def evaluator_of(
+    aggregation: ast.RangeAggregation, windows: Windows, *, series_max: int
+) -> RangeEvaluator:
     if aggregation.function is RangeFunction.ABSENT_OVER_TIME:
         # Only the presence of samples matters, so one series is enough.
-        aggregation = replace(aggregation, grouping=ast.Grouping(labels=()))
+        aggregation = replace(aggregation, grouping=ONE_GROUP)
     unwrap = aggregation.range.unwrap
     samples: Samples = entries
     also: frozenset[str] = frozenset()
@@ -87,7 +172,10 @@ def evaluator_of(aggregation: ast.RangeAggregation, windows: Windows) -> RangeEv
         samples, also = unwrapped(unwrap)
     elif aggregation.function in _OF_BYTES:
         samples = line_bytes
-    return RangeEvaluator(aggregation, windows, _pipeline(aggregation, also), samples)
+    pipeline = _pipeline(aggregation, also)
+    return RangeEvaluator(
+        aggregation, windows, pipeline, samples, series_max=series_max
+    )
 
 
 def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeline:
@@ -96,10 +184,15 @@ def _pipeline(aggregation: ast.RangeAggregation, also: frozenset[str]) -> Pipeli
     names = None
     if grouping is not None and not grouping.without:
         names = frozenset(grouping.labels)
+    # Hints change what parsers find, so they follow the grouping that Loki knows.
+    hints = hints_of(stages, grouping=names, also=also)
+    if isinstance(aggregation, ProjectedRange) and aggregation.merges:
+        shown = aggregation.shown
+        names = common(names, None if shown.without else frozenset(shown.labels))
     wants = Wants(
         labels=None if names is None else names | also | {ERROR},
         line=aggregation.function in _OF_BYTES,
-        hints=hints_of(stages, grouping=names, also=also),
+        hints=hints,
     )
     return Pipeline(stages, wants)
 

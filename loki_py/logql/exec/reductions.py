@@ -9,12 +9,11 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 import numpy as np
-import numpy.typing as npt
 
 from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.exec.grid import Fields, Ints
+from loki_py.model.results import Floats
 
-Floats: TypeAlias = npt.NDArray[np.float64]
 Fold: TypeAlias = Callable[[Ints, int, Fields], Fields]
 
 
@@ -35,6 +34,41 @@ class Reduction:
     fold: Fold
     combine: Callable[[Fields, Fields], Fields]
     ranks: bool = False
+
+    def by_key(self, key: Ints, states: Fields) -> tuple[Ints, Fields]:
+        """Return the distinct keys in order, and the folded state of each."""
+        size = int(key.max(initial=-1)) + 1
+        with np.errstate(all="ignore"):
+            if size > 2 * len(key) + 4096:
+                distinct, index = np.unique(key, return_inverse=True)
+                return distinct, self.fold(index, len(distinct), states)
+            folded = self.fold(key, size, states)
+        used = np.flatnonzero(folded[0] > 0)
+        return used, tuple(field[used] for field in folded)
+
+    def of_runs(self, states: Fields, lows: Ints, highs: Ints) -> Fields:
+        """Return the combination of each run [lows, highs) of states.
+
+        Spans of 2, 4, … states are combined from spans of half their length, and a run
+        consists of one for each bit of its length. Unlike with prefix sums, an infinite
+        or huge value does not spoil other runs.
+        """
+        length, at = highs - lows, lows.copy()
+        combined = tuple(np.zeros(len(lows)) for _ in states)
+        with np.errstate(all="ignore"):
+            for bit in range(int(length.max(initial=0)).bit_length()):
+                size, half = 1 << bit, 1 << bit >> 1
+                if half:
+                    earlier = tuple(field[:-half] for field in states)
+                    states = self.combine(earlier, tuple(f[half:] for f in states))
+                runs = np.flatnonzero(length & size)
+                span = tuple(field[at[runs]] for field in states)
+                if half:
+                    span = self.combine(tuple(field[runs] for field in combined), span)
+                for field, values in zip(combined, span, strict=True):
+                    field[runs] = values
+                at[runs] += size
+        return combined
 
 
 def _ones(values: Floats) -> Floats:
@@ -117,7 +151,7 @@ MOMENTS = Reduction(
 def _edge(*, last: bool) -> Reduction:
     """Return the reduction to the first or last sample by time, rank and arrival.
 
-    Timestamps are kept as two floats, seconds and nanoseconds, because one
+    Timestamps are stored as two floats, seconds and nanoseconds, because one
     float64 does not hold 2**60 ns exactly.
     """
 
@@ -190,13 +224,19 @@ FUNCTIONS = {
 
 RATE_OF_ENTRIES = Function(COUNT, lambda state, seconds: state[0] / seconds)
 
+
+def _group_variance(state: Fields) -> Floats:
+    """As in Loki, a group of one series has none, even if it is infinite or NaN."""
+    return np.where(state[0] == 1, 0.0, state[2] / state[0])
+
+
 AGGREGATIONS = {
     VectorFunction.SUM: _TOTAL,
     VectorFunction.AVG: _MEAN,
     VectorFunction.COUNT: _COUNT,
     VectorFunction.MIN: _LEAST,
     VectorFunction.MAX: _GREATEST,
-    VectorFunction.STDDEV: _DEVIATION,
-    VectorFunction.STDVAR: _VARIANCE,
+    VectorFunction.STDDEV: Function(MOMENTS, lambda s, _: np.sqrt(_group_variance(s))),
+    VectorFunction.STDVAR: Function(MOMENTS, lambda state, _: _group_variance(state)),
 }
 """Functions of the values that the series of a group have at one time."""

@@ -1,7 +1,7 @@
-"""Rows to series: the distinct label sets of rows, by factorised columns."""
+"""Rows to series: the distinct label sets of a frame's rows, or their hashes."""
 
 from collections.abc import Mapping, Sequence
-from itertools import chain
+from typing import NamedTuple
 
 import numpy as np
 import polars as pl
@@ -15,6 +15,15 @@ from loki_py.logql.exec.frame import (
     Frame,
     Rows,
 )
+from loki_py.logql.exec.label_keys import (
+    Hashes,
+    Key,
+    KeyedLabels,
+    numbered,
+    row_hashes,
+    row_keys,
+)
+from loki_py.model.label_cells import Cells
 from loki_py.model.results import Labels
 from loki_py.model.views import INLINE_BYTES
 from loki_py.model.words import Words
@@ -31,22 +40,16 @@ _MULTIPLIERS = (np.uint64(0x9E3779B97F4A7C15), np.uint64(0xC2B2AE3D27D4EB4F))
 
 def codes_of(values: pl.Series) -> tuple[Rows, int]:
     """Return a code per row, equal where values are equal, and the number of codes."""
-    code, distinct = _coded(values)
-    return code, len(distinct)
-
-
-def _coded(values: pl.Series) -> "tuple[Rows, pa.Array]":
-    """Return which of the distinct values each row has, and these; null is one."""
     if values.null_count() == len(values):
-        return np.zeros(len(values), dtype=np.int64), pa.nulls(1)
+        return np.zeros(len(values), dtype=np.int64), 1
     if len(values) >= _SLOTTED_ROWS_MIN:
         viewed = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
         if found := _codes_of_short(viewed):
             owner, code = found
-            return code, values[pl.Series(owner.astype(np.uint32))].to_arrow()
+            return code, len(owner)
     column = values.to_arrow(compat_level=pl.CompatLevel.oldest())
     encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
-    return encoded.indices.to_numpy().astype(np.int64), encoded.dictionary
+    return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
 
 
 def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, Rows] | None:
@@ -87,6 +90,12 @@ _KEY_MAX = 2**62
 _ROWS_PER_GROUP = 16
 """With this many rows per group, groups that do not occur may be listed."""
 
+_DENSE_NAMES_MAX = 4
+"""Up to this many sparse labels are grouped as columns, which finds equal rows fast."""
+
+_KEY_ROWS_MAX = 8192
+"""Rows whose keys are built at a time; each key repeats the labels of its stream."""
+
 
 def combined(codes: Sequence[tuple[Rows, int]], rows: int) -> tuple[Rows, Rows]:
     """Return a row of each combination of codes, and each row's combination.
@@ -124,99 +133,142 @@ def _by_counting(key: Rows, size: int) -> tuple[Rows, Rows]:
     return row_of[used], position.take(key)
 
 
-def series_of(
-    frame: Frame, grouping: Grouping | None, *, without_label: str | None = None
-) -> tuple[list[Labels], Rows]:
-    """Return the distinct label sets of the frame's rows, and each row's position.
+def series_names(
+    frame: Frame, grouping: Grouping | None, *, unwrapped: str | None = None
+) -> list[str]:
+    """Return the names of the labels that tell the frame's series apart.
 
     Args:
-        grouping: which labels count; None for all.
-        without_label: the unwrapped label, which is no label of the series
-            unless `by` names it.
+        grouping: which labels count; None for all, errors too.
+        unwrapped: this label counts only if `by` names it.
     """
     if grouping is not None and not grouping.without:
-        names = list(dict.fromkeys(grouping.labels))
-        hidden: set[str] = set()
-    else:
-        names = frame.names()
-        hidden = set(grouping.labels) if grouping is not None else set()
-        if without_label is not None:
-            hidden.add(without_label)
-        names = [name for name in names if name not in hidden]
-        names += [name for name in (ERROR, ERROR_DETAILS) if name not in hidden]
-    return distinct_labels(frame, names)
+        return list(dict.fromkeys(grouping.labels))
+    excluded = {unwrapped, *(grouping.labels if grouping else ())}
+    names = dict.fromkeys((*frame.names(), ERROR, ERROR_DETAILS))
+    return [name for name in names if name not in excluded]
 
 
-def distinct_labels(frame: Frame, names: Sequence[str]) -> tuple[list[Labels], Rows]:
+def series_of(frame: Frame, grouping: Grouping | None) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct label sets of the rows under a grouping, and each row's."""
+    return distinct_labels(frame, series_names(frame, grouping))
+
+
+def distinct_labels(
+    frame: Frame, names: Sequence[str]
+) -> tuple[Sequence[Labels], Rows]:
     """Return the distinct combinations of the named labels, and each row's."""
-    own = {*frame.metadata, *frame.parsed, *frame.removed}
-    own |= {ERROR, ERROR_DETAILS}
-    plain = [name for name in names if name not in own]
-    columns = {name: frame.value(name) for name in names if name in own}
-    if ERROR_DETAILS in columns:
-        columns[ERROR_DETAILS] = frame.error_details
-    return distinct_of(frame, plain, columns)
+    return _distinct(frame, _selected(frame, names))
 
 
-def distinct_of(
-    frame: Frame, stream_names: Sequence[str], columns: Mapping[str, pl.Series | None]
-) -> tuple[list[Labels], Rows]:
-    """Return the distinct combinations of stream labels and columns, and each row's.
+def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
+    """Return by row the hash of its named labels."""
+    stream_names, columns, sparse = _selected(frame, names)
+    hashes = frame.table.label_hashes(stream_names).take(frame.stream)
+    return hashes + row_hashes(len(frame), columns, sparse)
+
+
+def all_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct combinations of all labels, errors too, and each row's."""
+    return series_of(frame, None)
+
+
+def stream_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct stream labels that no other category hides."""
+    own = {*frame.metadata, *frame.columns, *frame.removed}
+    names = frame.table.names()
+    columns = {name: frame.visible_stream_value(name) for name in names if name in own}
+    plain = tuple(name for name in names if name not in own)
+    return _distinct(frame, _Selection(plain, _present(columns)))
+
+
+def metadata_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct combinations of structured metadata, and each row's."""
+    return _distinct(frame, _Selection((), frame.metadata))
+
+
+def parsed_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct combinations of parsed labels and errors, and each row's."""
+    errors = {ERROR: frame.error, ERROR_DETAILS: frame.error_details}
+    columns = _present({**frame.columns, **errors})
+    return _distinct(frame, _Selection((), columns, frame.sparse))
+
+
+class _Selection(NamedTuple):
+    """Some labels of a frame: those that depend on the stream alone, and the others."""
+
+    stream_names: tuple[str, ...]
+    columns: Mapping[str, pl.Series]
+    sparse: Sequence[Cells] = ()
+
+
+def _selected(frame: Frame, names: Sequence[str]) -> _Selection:
+    sparse_names = {name for cells in frame.sparse for name in cells.names}
+    own = {*frame.metadata, *frame.columns, *frame.removed, ERROR, ERROR_DETAILS}
+    sparse = []
+    if len(sparse_names.intersection(names)) > _DENSE_NAMES_MAX:
+        unwanted = sparse_names.difference(names)
+        sparse = [cells.without(unwanted) for cells in frame.sparse]
+        names = [name for name in names if name not in sparse_names]
+    else:
+        own |= sparse_names
+    columns = {
+        name: frame.error_details if name == ERROR_DETAILS else frame.value(name)
+        for name in names
+        if name in own
+    }
+    stream_names = tuple(name for name in names if name not in own)
+    return _Selection(stream_names, _present(columns), sparse)
+
+
+def _present(columns: Mapping[str, pl.Series | None]) -> dict[str, pl.Series]:
+    return {
+        name: values
+        for name, values in columns.items()
+        if values is not None and values.null_count() < len(values)
+    }
+
+
+def _distinct(frame: Frame, labels: _Selection) -> tuple[Sequence[Labels], Rows]:
+    """Return the distinct combinations of the labels, and each row's.
 
     Combinations that no row has may be among them.
     """
-    present = {name: c for name, c in columns.items() if c is not None}
-    if not present:
-        _, count = frame.table.codes(tuple(stream_names))
+    if not labels.columns and not labels.sparse:
+        _, count = frame.table.codes(labels.stream_names)
         if count <= max(len(frame) // _ROWS_PER_GROUP, 1):
-            # As good as counting which groups occur, without the counting.
-            return frame.table.groups(tuple(stream_names), frame.stream)
-    coded = list(map(_coded, present.values()))
-    parts = [(code, len(values)) for code, values in coded]
-    first, index = combined([_stream_codes(frame, stream_names), *parts], len(frame))
-    pairs = []
-    for name, (code, values) in zip(present, coded, strict=True):
-        each = [() if text is None else ((name, text),) for text in values.to_pylist()]
-        pairs.append(map(each.__getitem__, code[first].tolist()))
-    streams = frame.stream[first].tolist()
-    names = frozenset(stream_names)
-    of_stream = {
-        i: [pair for pair in frame.table.streams[i].pairs if pair[0] in names]
-        for i in set(streams)
-    }
-    own = zip(map(of_stream.__getitem__, streams), *pairs, strict=True)
-    return [tuple(sorted(chain(*each))) for each in own], index
+            return frame.table.groups(labels.stream_names, frame.stream)
+    rows, index = _representatives(frame, labels)
+    keys: list[Key] = []
+    for start in range(0, len(rows), _KEY_ROWS_MAX):
+        keys += _keys_of(frame, labels, rows[start : start + _KEY_ROWS_MAX])
+    numbers: dict[Key, int] = {}
+    index = numbered(keys, numbers)[index]
+    return KeyedLabels(list(numbers)), index
 
 
-def all_labels(frame: Frame) -> tuple[list[Labels], Rows]:
-    """Return the distinct combinations of all labels, errors too, and each row's."""
-    return distinct_labels(frame, [*frame.names(), ERROR, ERROR_DETAILS])
+def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
+    """Return rows that have all combinations of the labels, and one for each row."""
+    every = np.arange(len(frame))
+    if labels.sparse:
+        return every, every
+    codes = []
+    for values in labels.columns.values():
+        codes.append(codes_of(values))
+        if 2 * codes[-1][1] > len(frame):
+            return every, every  # coding the other columns would save few keys
+    by_stream, count = frame.table.codes(labels.stream_names)
+    codes.append((by_stream[frame.stream] if count > 1 else by_stream, count))
+    return combined(codes, len(frame))
 
 
-def stream_labels(frame: Frame) -> tuple[list[Labels], Rows]:
-    """Return the distinct stream labels that no other category hides."""
-    names = frame.table.names()
-    own = {*frame.metadata, *frame.parsed, *frame.removed}
-    columns: dict[str, pl.Series | None] = {}
-    for name in names:
-        if name in own:
-            columns[name] = frame.visible_stream_value(name)
-    plain = [name for name in names if name not in columns]
-    return distinct_of(frame, plain, columns)
-
-
-def metadata_labels(frame: Frame) -> tuple[list[Labels], Rows]:
-    """Return the distinct combinations of structured metadata, and each row's."""
-    return distinct_of(frame, (), frame.metadata)
-
-
-def parsed_labels(frame: Frame) -> tuple[list[Labels], Rows]:
-    """Return the distinct combinations of parsed labels and errors, and each row's."""
-    errors = {ERROR: frame.error, ERROR_DETAILS: frame.error_details}
-    return distinct_of(frame, (), {**frame.parsed, **errors})
-
-
-def _stream_codes(frame: Frame, names: Sequence[str]) -> tuple[Rows, int]:
-    """Return a code per row; rows with equal named stream labels have equal codes."""
-    by_stream, count = frame.table.codes(tuple(names))
-    return (by_stream[frame.stream] if count > 1 else by_stream), count
+def _keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
+    """Return the keys of some rows, which ascend if there are sparse labels."""
+    at, stream = pl.Series(rows.astype(np.uint32)), pl.Series(frame.stream[rows])
+    columns = {name: values[at] for name, values in labels.columns.items()}
+    for name in labels.stream_names:
+        if (values := frame.table.column(name)) is not None:
+            columns[name] = values[stream]
+    keep = np.zeros(len(frame), np.bool_)
+    keep[rows] = True
+    return row_keys(len(rows), columns, [cells.filter(keep) for cells in labels.sparse])

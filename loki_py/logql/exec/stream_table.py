@@ -9,7 +9,7 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.logql.exec.stream_hash import stream_hash
+from loki_py.logql.exec.label_keys import Hashes, hashes_of, row_hashes
 from loki_py.model import stream_list
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
@@ -18,7 +18,6 @@ from loki_py.model.stream_list import MISSING, HeldStreams, StreamList
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Rows: TypeAlias = npt.NDArray[np.int64]
-Hashes: TypeAlias = npt.NDArray[np.uint64]
 
 
 _CELLS_PER_STREAM = 4
@@ -26,7 +25,7 @@ _CELLS_PER_STREAM = 4
 
 
 class StreamTable:
-    """The label sets of a source as columns, made once and kept by the plan."""
+    """The label sets of a source as columns, cached for one query."""
 
     def __init__(self, streams: Sequence[LabelSet]) -> None:
         self.streams = streams
@@ -39,7 +38,7 @@ class StreamTable:
         self._columns: dict[str, pl.Series | None] = {}
         self._names: list[str] | None = None
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
-        self._hashes: dict[int, int] = {}
+        self._label_hashes: dict[tuple[str, ...], Hashes] = {}
         self._has: dict[str, Mask | None] = {}
         self._codes: dict[tuple[str, ...], tuple[Rows, int]] = {}
 
@@ -111,13 +110,22 @@ class StreamTable:
             self._groups[names] = labels, codes.astype(np.uint32)
         return self._groups[names]
 
+    def label_hashes(self, names: tuple[str, ...]) -> Hashes:
+        """Return by stream the hash of its named labels; see `label_keys`."""
+        if names not in self._label_hashes:
+            columns = {n: c for n in names if (c := self.column(n)) is not None}
+            self._label_hashes[names] = row_hashes(self.count, columns)
+        return self._label_hashes[names]
+
     def hashes(self, stream: StreamIndex) -> Hashes:
-        """Return per row the hash by which streams with equal times are ordered."""
+        """Return by row the hash by which Loki orders streams at equal timestamps.
+
+        Clients see it in `first_over_time` and `last_over_time`, and in which lines a
+        limit keeps. It is XXH64 of all names and values, each followed by 0xff.
+        """
         used, at = np.unique(stream, return_inverse=True)
-        for i in used.tolist():
-            if i not in self._hashes:
-                self._hashes[i] = stream_hash(self.streams[i])
-        return np.array([self._hashes[i] for i in used.tolist()], np.uint64)[at]
+        parts = (chain(*self.streams[i].pairs, ("",)) for i in used.tolist())
+        return hashes_of([b"\xff".join(map(str.encode, each)) for each in parts])[at]
 
     def names(self) -> list[str]:
         """Return every label name that occurs; the caller must not change it."""

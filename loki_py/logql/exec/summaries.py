@@ -1,333 +1,324 @@
-"""Summaries: collect samples by series, and compute each window's value at the end."""
+"""Summaries: collect samples by series, and compute the windows' values at the end."""
 
-import itertools
-from dataclasses import dataclass
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Protocol
+from itertools import pairwise
+from typing import NamedTuple
 
 import numpy as np
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction
-from loki_py.logql.exec.frame import Mask
 from loki_py.logql.exec.grid import Fields, Ints, Windows
+from loki_py.logql.exec.label_keys import Hashes, Key, ranks_of
 from loki_py.logql.exec.reductions import COUNT, FUNCTIONS, RATE_OF_ENTRIES, Function
-from loki_py.logql.exec.table import SeriesValues
-from loki_py.logql.exec.whole_windows import (
-    Valued,
-    WindowRuns,
-    counter_rates,
-    group_quantiles,
-    quantiles,
-)
+from loki_py.logql.exec.table import SlicedTable, Table, expanded
+from loki_py.logql.exec.whole_windows import counter_rates, quantiles
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.results import Floats
+
+SLICE_CELLS = 250_000
+"""The buckets with samples, of whole series, whose windows are computed at a time."""
 
 _HELD_STATES_MAX = 1_000_000
 """States are folded when they exceed this, and twice what the last fold left."""
 
 _SAMPLES_MAX = 30_000_000
-"""The limit on a range's distinct states, or samples if all are kept: up to 1.4 GB."""
+"""The limit on a range's distinct states, or samples if all are needed: 1.4 GB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """What one batch adds to a summary.
+    """Samples or states, as columns.
 
     Attributes:
-        series: of each sample or state, by the batch's own count.
+        series: the position of each one's label set.
         when: its timestamp or bucket.
-        fields: the sample or state.
+        fields: the sample or state. If series are hashed, the last field tells apart
+            those that have the same label set: see `hash_field`.
     """
 
     series: Ints
     when: Ints
     fields: Fields
 
+    @classmethod
+    def joined(cls, blocks: Sequence["Block"]) -> "Block":
+        """Return one or more blocks, whose series are numbered alike, as one."""
+        if len(blocks) == 1:
+            return blocks[0]
+        columns = ((block.series, block.when, *block.fields) for block in blocks)
+        series, when, *fields = map(np.concatenate, zip(*columns, strict=True))
+        return cls(series, when, tuple(fields))
 
-class Summary(Protocol):
-    """What is kept of samples until all are seen.
+
+def hash_field(hashes: Hashes) -> Floats:
+    """Return 62 bits of each hash as a finite float, which travels like any field."""
+    return (hashes >> np.uint64(2)).view(np.float64)
+
+
+class Runs(NamedTuple):
+    """Runs of steps whose windows hold the same samples or states [lows, highs)."""
+
+    series: Ints
+    start: Ints
+    length: Ints
+    lows: Ints
+    highs: Ints
+
+
+Valued = Callable[[Runs], tuple[Runs, Floats]]
+"""Return the runs, split if their value varies, and the value of each."""
+
+
+class Summary(ABC):
+    """What is retained of samples until all are seen.
 
     Attributes:
         ranks: whether samples of equal time must come with ranks.
-        counts: whether only the number of samples matters; a block
-            may then hold counts by bucket as its one field.
-        held: how many samples or states are kept.
+        counts: whether only the number of samples matters; a block may then hold
+            counts by bucket as its one field.
+        held: how many samples or states are retained.
     """
-
-    ranks: bool
-    counts: bool
-    held: int
-
-    def block_of(
-        self, series: Ints, timestamp_ns: Ints, values: Floats, ranks: Floats
-    ) -> Block:
-        """Return what a batch adds; thread-safe, because it changes nothing."""
-        ...
-
-    def add(self, series: Ints, block: Block) -> None:
-        """Add a block; `series` are numbers that are valid for the whole query."""
-        ...
-
-    def finish(self, place: Ints) -> SeriesValues:
-        """Return the function that computes series; call after the last `add`.
-
-        Args:
-            place: int64, by series, its place in the order in which they are asked for.
-        """
-        ...
-
-
-def summary_of(aggregation: ast.RangeAggregation, windows: Windows) -> Summary:
-    match aggregation.function:
-        case RangeFunction.QUANTILE_OVER_TIME:
-            quantile = aggregation.parameter
-            assert quantile is not None
-            if windows.are_disjoint and 0 <= quantile <= 1:
-                return QuantileSummary(windows, quantile)
-            return SampleSummary(
-                windows, lambda w: quantiles(quantile, w.values, w.lows, w.highs)
-            )
-        case RangeFunction.RATE_COUNTER:
-            return SampleSummary(windows, counter_rates)
-        case RangeFunction.ABSENT_OVER_TIME:
-            present = Function(COUNT, lambda state, _: np.ones_like(state[0]))
-            return StateSummary(windows, present)
-        case RangeFunction.RATE if aggregation.range.unwrap is None:
-            return StateSummary(windows, RATE_OF_ENTRIES)
-        case function:
-            return StateSummary(windows, FUNCTIONS[function])
-
-
-class StateSummary:
-    """States of a reduction by series and bucket."""
-
-    def __init__(self, windows: Windows, function: Function) -> None:
-        self.ranks = function.reduction.ranks
-        self.counts = function.reduction is COUNT
-        self._windows = windows
-        self._function = function
-        self._keys: list[Ints] = []
-        self._states: list[Fields] = []
-        self.held = 0
-        self._folded_to = 0
-
-    def block_of(
-        self, series: Ints, timestamp_ns: Ints, values: Floats, ranks: Floats
-    ) -> Block:
-        reduction = self._function.reduction
-        bucket = self._windows.bucket_of(timestamp_ns)
-        key, states = self._folded(
-            series * self._windows.buckets + bucket,
-            reduction.begin(values, timestamp_ns, ranks),
-        )
-        at, bucket = np.divmod(key, self._windows.buckets)
-        return Block(at, bucket, states)
-
-    def add(self, series: Ints, block: Block) -> None:
-        self._keys.append(series * self._windows.buckets + block.when)
-        self._states.append(block.fields)
-        self.held += len(series)
-        if self.held > max(2 * self._folded_to, _HELD_STATES_MAX):
-            self._compact()
-            _check_samples(self.held)
-
-    def _compact(self) -> None:
-        states = tuple(map(np.concatenate, zip(*self._states, strict=True)))
-        key, states = self._folded(np.concatenate(self._keys), states)
-        self._keys, self._states = [key], [states]
-        self.held = len(key)
-        self._folded_to = len(key)
-
-    def _folded(self, key: Ints, states: Fields) -> tuple[Ints, Fields]:
-        """Return the distinct keys in order, and the state of each."""
-        fold = self._function.reduction.fold
-        size = int(key.max()) + 1 if len(key) else 0
-        if size <= 2 * len(key) + 4096:
-            state = fold(key, size, states)
-            used = np.flatnonzero(state[0] > 0)
-            return used, tuple(field[used] for field in state)
-        distinct, index = np.unique(key, return_inverse=True)
-        return distinct, fold(index, len(distinct), states)
-
-    def finish(self, place: Ints) -> SeriesValues:
-        if not self._keys:
-            return _nothing(self._windows.grid.count)
-        self._compact()
-        series, bucket = np.divmod(self._keys[0], self._windows.buckets)
-        key = place[series] * self._windows.buckets + bucket
-        # Runs of a series, each in order, are sorted quickly.
-        order = np.argsort(key, kind="stable")
-        key, states = key[order], tuple(field[order] for field in self._states[0])
-
-        return partial(self._windowed, key, states)
-
-    def _windowed(
-        self, key: Ints, states: Fields, start: int, end: int
-    ) -> tuple[Floats, Mask]:
-        buckets = self._windows.buckets
-        low, high = np.searchsorted(key, (start * buckets, end * buckets))
-        at = key[low:high] - start * buckets
-        dense = []
-        for field in states:
-            cells = np.zeros((end - start) * buckets)
-            cells[at] = field[low:high]
-            dense.append(cells.reshape(end - start, buckets))
-        state = self._windows.slide(tuple(dense), self._function.reduction.combine)
-        with np.errstate(all="ignore"):
-            values = self._function.value(state, self._windows.range_ns / 1e9)
-        return values, state[0] > 0
-
-
-class _Samples:
-    """Samples as they come, with their times or buckets."""
 
     ranks = False
     counts = False
+    _steps_per_cell = 1
+    """How many runs a bucket with samples may become, roughly."""
 
-    def __init__(self, windows: Windows) -> None:
-        self._windows = windows
-        self._series: list[Ints] = []
-        self._when: list[Ints] = []
-        self._values: list[Floats] = []
+    def __init__(self, windows: Windows, *, hashed: bool) -> None:
         self.held = 0
+        self._windows = windows
+        self._hashed = hashed
+        self._blocks: list[Block] = []
 
-    def add(self, series: Ints, block: Block) -> None:
-        self._series.append(series)
-        self._when.append(block.when)
-        self._values.append(block.fields[0])
-        self.held += len(series)
-        _check_samples(self.held)
+    @abstractmethod
+    def block_of(self, samples: Block, ranks: Floats) -> Block:
+        """Return what samples with their timestamps add; thread-safe."""
 
+    @abstractmethod
+    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+        """Return the cells with samples, in order, and the function to value runs.
 
-class SampleSummary(_Samples):
-    """All samples, for functions that must see a window's samples together."""
+        A cell is series * buckets + bucket; the runs will be runs of these cells.
+        """
 
-    def __init__(self, windows: Windows, valued: Valued) -> None:
-        super().__init__(windows)
-        self._valued = valued
+    def add(self, block: Block) -> None:
+        """Add a block whose series are numbered for the whole query."""
+        self._blocks.append(block)
+        self.held += len(block.series)
+        self._compact()
 
-    def block_of(
-        self,
-        series: Ints,
-        timestamp_ns: Ints,
-        values: Floats,
-        ranks: Floats,  # noqa: ARG002
-    ) -> Block:
-        return Block(series, timestamp_ns, (values,))
-
-    def finish(self, place: Ints) -> SeriesValues:
-        if not self._series:
-            return _nothing(self._windows.grid.count)
-        series = place[np.concatenate(self._series)]
-        times = np.concatenate(self._when)
-        samples = np.concatenate(self._values)
-        order = np.lexsort((times, series))
-        edges = np.searchsorted(series[order], np.arange(len(place) + 1))
-        times, samples = times[order], samples[order]
-
-        def valued(start: int, end: int) -> tuple[Floats, Mask]:
-            mine = edges[start : end + 1]
-            a, b = int(mine[0]), int(mine[-1])
-            return self._windowed(times[a:b], samples[a:b], mine - a)
-
-        return valued
-
-    def _windowed(
-        self, times: Ints, samples: Floats, edges: Ints
-    ) -> tuple[Floats, Mask]:
-        """Return the values of the series whose samples lie between the edges."""
-        ends = self._windows.grid.times_ns - self._windows.offset_ns
-        lows = np.empty((len(edges) - 1, len(ends)), dtype=np.int64)
-        highs = np.empty_like(lows)
-        for i, (low, high) in enumerate(itertools.pairwise(edges.tolist())):
-            own = times[low:high]
-            lows[i] = low + np.searchsorted(
-                own, ends - self._windows.range_ns, side="right"
+    def _compact(self) -> None:
+        if self.held > _SAMPLES_MAX:
+            raise LimitExceeded(
+                f"a range of the query has more than {_SAMPLES_MAX} samples by series "
+                "and time; consider fewer streams, a shorter time range, or fewer "
+                "labels to group by",
+                status=400,
             )
-            highs[i] = low + np.searchsorted(own, ends, side="right")
-        present = highs > lows
-        values = np.zeros(present.shape)
-        runs = WindowRuns(
-            times_ns=times,
-            values=samples,
-            lows=lows[present],
-            highs=highs[present],
-            ends_ns=np.broadcast_to(ends, present.shape)[present],
-            range_ns=self._windows.range_ns,
-        )
-        with np.errstate(all="ignore"):
-            values[present] = self._valued(runs)
-        return values, present
+
+    def finish(self, keys: Sequence[Key]) -> SlicedTable:
+        """Return the series, ordered by labels or hash; `keys` by `Block.series`."""
+        if not self._blocks:
+            none = np.zeros(0, np.int64)
+            empty = Table([], self._windows.grid.count, none, none, none, np.zeros(0))
+            return SlicedTable(lambda: iter([empty]))
+        block = Block.joined(self._blocks)
+        self._blocks = [block]
+        if self._hashed:
+            block, labels, _ = _by_hash(block)
+        else:
+            rank = ranks_of(keys)
+            block, labels = replace(block, series=rank[block.series]), rank.argsort()
+        series_keys = np.array(keys, object)[labels].tolist()
+        return SlicedTable(partial(self._slices, series_keys, *self._by_cell(block)))
+
+    def _slices(self, keys: list[Key], cell: Ints, valued: Valued) -> Iterator[Table]:
+        buckets, steps_count = self._windows.buckets, self._windows.grid.count
+        counts = np.bincount(cell // buckets, minlength=len(keys))
+        weights = (counts * self._steps_per_cell).clip(max=counts.clip(steps_count))
+        slice_of = (weights.cumsum() - weights) // SLICE_CELLS
+        cuts = [0, *(np.diff(slice_of).nonzero()[0] + 1).tolist(), len(keys)]
+        for first, end in pairwise(cuts):
+            checkpoint()
+            low, high = cell.searchsorted((first * buckets, end * buckets))
+            runs = _runs_of(self._windows, cell[low:high] - first * buckets)
+            runs = runs._replace(lows=runs.lows + low, highs=runs.highs + low)
+            with np.errstate(all="ignore"):
+                runs, values = valued(runs)
+            columns = runs.series, runs.start, runs.length, values
+            yield Table(keys[first:end], steps_count, *columns).without_empty_series()
 
 
-class QuantileSummary(_Samples):
-    """All samples by series and window, if no sample is in two windows."""
+def _by_hash(block: Block) -> tuple[Block, Ints, Floats]:
+    """Number the series in hash order; also return each one's label set and hash."""
+    hashes, series = np.unique(block.fields[-1].view(np.int64), return_inverse=True)
+    labels = np.empty(len(hashes), np.int64)
+    labels[series] = block.series
+    return Block(series, block.when, block.fields[:-1]), labels, hashes.view(np.float64)
 
-    def __init__(self, windows: Windows, quantile: float) -> None:
-        super().__init__(windows)
+
+def _runs_of(windows: Windows, cell: Ints) -> Runs:
+    """Return the runs of ascending cells: a run ends where a cell enters or leaves."""
+    series, bucket = np.divmod(cell, windows.buckets)
+    if windows.are_disjoint:
+        each = np.arange(len(cell))
+        return Runs(series, bucket, np.ones_like(each), each, each + 1)
+    width = windows.grid.count + 1
+    events = np.concatenate([series * width + s for s in windows.steps_of(bucket)])
+    order = events.argsort(kind="stable")
+    events, highs = events[order], np.cumsum(order < len(cell), dtype=np.int64)
+    lows, length = np.arange(1, len(order) + 1) - highs, np.diff(events)
+    at = np.flatnonzero((length > 0) & (highs > lows)[:-1])
+    series, start = np.divmod(events[at], width)
+    return Runs(series, start, length[at], lows[at], highs[at])
+
+
+def summary_of(
+    aggregation: ast.RangeAggregation, windows: Windows, *, hashed: bool = False
+) -> Summary:
+    """Return an empty summary; `hashed` says that blocks end with a `hash_field`."""
+    match aggregation.function:
+        case RangeFunction.QUANTILE_OVER_TIME:
+            assert aggregation.parameter is not None
+            return QuantileSummary(windows, aggregation.parameter, hashed=hashed)
+        case RangeFunction.RATE_COUNTER:
+            return SampleSummary(windows, hashed=hashed)
+        case RangeFunction.ABSENT_OVER_TIME:
+            function = FUNCTIONS[RangeFunction.COUNT_OVER_TIME]
+        case RangeFunction.RATE if aggregation.range.unwrap is None:
+            function = RATE_OF_ENTRIES
+        case other:
+            function = FUNCTIONS[other]
+    return StateSummary(windows, function, hashed=hashed)
+
+
+class StateSummary(Summary):
+    """The states of a reduction, by series and bucket."""
+
+    def __init__(self, windows: Windows, function: Function, *, hashed: bool) -> None:
+        super().__init__(windows, hashed=hashed)
+        self.ranks = function.reduction.ranks
+        self.counts = function.reduction is COUNT
+        self._function = function
+        self._folded_count = 0
+
+    def block_of(self, samples: Block, ranks: Floats) -> Block:
+        values, *hashes = samples.fields
+        states = self._function.reduction.begin(values, samples.when, ranks)
+        bucket = self._windows.bucket_of(samples.when)
+        return self._folded(Block(samples.series, bucket, (*states, *hashes)))
+
+    def _compact(self) -> None:
+        if self.held > max(2 * self._folded_count, _HELD_STATES_MAX):
+            self._blocks = [self._folded(Block.joined(self._blocks))]
+            self.held = self._folded_count = len(self._blocks[0].series)
+            super()._compact()
+
+    def _folded(self, block: Block) -> Block:
+        """Return one state for each series and bucket."""
+        if self._hashed:
+            block, labels, hashes = _by_hash(block)
+        cell, states = self._states_of(block)
+        series, bucket = np.divmod(cell, self._windows.buckets)
+        if self._hashed:
+            return Block(labels[series], bucket, (*states, hashes[series]))
+        return Block(series, bucket, states)
+
+    def _states_of(self, block: Block) -> tuple[Ints, Fields]:
+        cell = block.series * self._windows.buckets + block.when
+        return self._function.reduction.by_key(cell, block.fields)
+
+    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+        cell, states = self._states_of(block)
+        function, range_s = self._function, self._windows.range_ns / 1e9
+
+        def valued(runs: Runs) -> tuple[Runs, Floats]:
+            own, lows, highs = _sliced(states, runs.lows, runs.highs)
+            combined = function.reduction.of_runs(own, lows, highs)
+            return runs, function.value(combined, range_s)
+
+        return cell, valued
+
+
+class QuantileSummary(Summary):
+    """All samples, with their buckets."""
+
+    def __init__(self, windows: Windows, quantile: float, *, hashed: bool) -> None:
+        super().__init__(windows, hashed=hashed)
         self._quantile = quantile
 
-    def block_of(
-        self,
-        series: Ints,
-        timestamp_ns: Ints,
-        values: Floats,
-        ranks: Floats,  # noqa: ARG002
-    ) -> Block:
-        return Block(series, self._windows.bucket_of(timestamp_ns), (values,))
+    def block_of(self, samples: Block, ranks: Floats) -> Block:  # noqa: ARG002
+        return replace(samples, when=self._windows.bucket_of(samples.when))
 
-    def finish(self, place: Ints) -> SeriesValues:
-        if not self._series:
-            return _nothing(self._windows.buckets)
-        count = len(place)
-        series = place[np.concatenate(self._series)]
-        key = series * self._windows.buckets + np.concatenate(self._when)
-        samples = np.concatenate(self._values)
-        in_order: list[tuple[Ints, Floats]] = []
+    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+        cell = block.series * self._windows.buckets + block.when
+        if cell.max(initial=0) < 1 << 16:
+            order = cell.astype(np.uint16).argsort(kind="stable")  # a radix sort
+        else:
+            order = cell.argsort()
+        samples = block.fields[0][order]
+        cell, offsets = _distinct_cells(cell[order])
 
-        def valued(start: int, end: int) -> tuple[Floats, Mask]:
-            if start == 0 and end == count:
-                return self._windowed(key, samples, count)
-            if not in_order:
-                order = np.argsort(key, kind="stable")
-                in_order.append((key[order], samples[order]))
-            ((keys, values),) = in_order
-            first = start * self._windows.buckets
-            ends = np.searchsorted(keys, (first, end * self._windows.buckets))
-            mine = slice(*ends.tolist())
-            return self._windowed(keys[mine] - first, values[mine], end - start)
+        def valued(runs: Runs) -> tuple[Runs, Floats]:
+            (own,), *bounds = _sliced(
+                (samples,), offsets[runs.lows], offsets[runs.highs]
+            )
+            return runs, quantiles(self._quantile, own, *bounds)
 
-        return valued
-
-    def _windowed(self, key: Ints, samples: Floats, count: int) -> tuple[Floats, Mask]:
-        cells = count * self._windows.buckets
-        values = np.zeros(cells)
-        present = np.zeros(cells, dtype=np.bool_)
-        present[key] = True
-        used = np.flatnonzero(present)
-        group = np.empty(cells, dtype=np.int64)
-        group[used] = np.arange(len(used))
-        values[used] = group_quantiles(self._quantile, group[key], samples, len(used))
-        shape = (count, self._windows.buckets)
-        return values.reshape(shape), present.reshape(shape)
+        return cell, valued
 
 
-def _check_samples(held: int) -> None:
-    if held > _SAMPLES_MAX:
-        raise LimitExceeded(
-            f"a range of the query has more than {_SAMPLES_MAX} samples by series and "
-            "time; consider fewer streams, a shorter time range, or fewer labels "
-            "to group by",
-            status=400,
-        )
+class SampleSummary(Summary):
+    """All samples, with their timestamps: for `rate_counter`."""
+
+    def __init__(self, windows: Windows, *, hashed: bool) -> None:
+        super().__init__(windows, hashed=hashed)
+        self._steps_per_cell = windows.overlap_max
+
+    def block_of(self, samples: Block, ranks: Floats) -> Block:  # noqa: ARG002
+        return samples
+
+    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+        windows = self._windows
+        order = np.lexsort((block.when, block.series))
+        samples = block.when[order], block.fields[0][order]
+        cell = block.series[order] * windows.buckets + windows.bucket_of(samples[0])
+        cell, offsets = _distinct_cells(cell)
+
+        def valued(runs: Runs) -> tuple[Runs, Floats]:
+            # The rate depends on the window's edges, unless it has a single sample.
+            varies = offsets[runs.highs] - offsets[runs.lows] > 1
+            run, within = expanded(np.where(varies, runs.length, 1))
+            runs = runs._replace(length=np.where(varies, 1, runs.length))
+            runs = Runs(*(column[run] for column in runs))
+            runs = runs._replace(start=runs.start + within)
+            own, lows, highs = _sliced(samples, offsets[runs.lows], offsets[runs.highs])
+            ends_ns = windows.grid.times_ns[runs.start] - windows.offset_ns
+            return runs, counter_rates(
+                own[0],
+                own[1],
+                (lows, highs),
+                ends_ns=ends_ns,
+                range_ns=windows.range_ns,
+            )
+
+        return cell, valued
 
 
-def _nothing(points: int) -> SeriesValues:
-    """Return the `SeriesValues` of series without samples."""
+def _distinct_cells(cell: Ints) -> tuple[Ints, Ints]:
+    """Return the distinct ones of sorted cells, and the offsets of their samples."""
+    starts = np.flatnonzero(np.diff(cell, prepend=-1))
+    return cell[starts], np.append(starts, len(cell))
 
-    def valued(start: int, end: int) -> tuple[Floats, Mask]:
-        shape = (end - start, points)
-        return np.zeros(shape), np.zeros(shape, np.bool_)
 
-    return valued
+def _sliced(
+    columns: Sequence[np.ndarray], lows: Ints, highs: Ints
+) -> tuple[tuple[np.ndarray, ...], Ints, Ints]:
+    """Return the part of the columns that ascending runs cover, and the runs in it."""
+    low, high = (lows[0], highs[-1]) if len(lows) else (0, 0)
+    return tuple(column[low:high] for column in columns), lows - low, highs - low

@@ -1,170 +1,184 @@
-"""Tables: series on one grid, as metric arithmetic sees them."""
+"""Tables: series on one grid, as metric arithmetic sees them.
+
+A table stores runs of steps with one value, so its size follows the samples and not
+series times steps: a lone sample is one run, however many windows contain it.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import TypeAlias
+from dataclasses import dataclass, replace
+from itertools import compress
 
 import numpy as np
 
 from loki_py.errors import LimitExceeded, QueryInvalid
-from loki_py.logql.exec.frame import Mask
-from loki_py.model.pieces import next_piece
-from loki_py.model.results import Floats, Labels
+from loki_py.logql.exec.grid import Ints
+from loki_py.logql.exec.label_keys import Key, numbered, ranks_of
+from loki_py.model.results import Floats, Mask
 
 VALUES_MAX = 10_000_000
-"""Values, of all series at all times, that one table may have: 90 MB."""
-
-SLICE_VALUES = 2_000_000
-"""Values that are computed at a time, if the expression allows slices."""
-
-SeriesValues: TypeAlias = Callable[[int, int], tuple[Floats, Mask]]
-"""Series [start, end) to their values and presence, [end - start, p]."""
+"""The runs, or points, that one table may have: 320 MB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """s series on p evaluation times.
+    """Series with values at some of `steps_count` steps, as runs.
 
     Attributes:
-        labels: s label sets, in any order. Equal ones, which label_replace may
-            make, are series of their own until `distinct`.
-        values: float64[s, p]; meaningless where not present.
-        present: bool[s, p].
+        keys: the labels of each series; every series has a run. Series with equal keys
+            differ in labels that the query does not show, or label_replace made them
+            equal; they stay separate until `distinct`.
+        series, start, length, value: of each run, ordered by series and start.
     """
 
-    labels: Sequence[Labels]
-    values: Floats
-    present: Mask
+    keys: Sequence[Key]
+    steps_count: int
+    series: Ints
+    start: Ints
+    length: Ints
+    value: Floats
+
+    @classmethod
+    def of_points(
+        cls, keys: Sequence[Key], steps_count: int, cell: Ints, value: Floats
+    ) -> "Table":
+        """Return the table of points in any order; see `cells`."""
+        order = cell.argsort(kind="stable")
+        series, step = np.divmod(cell[order], steps_count)
+        table = cls(keys, steps_count, series, step, np.ones_like(step), value[order])
+        return table.without_empty_series()
+
+    @classmethod
+    def constant(cls, value: float, steps_count: int) -> "Table":
+        """Return one series without labels that always has the value."""
+        zero, length = np.zeros(1, np.int64), np.array([steps_count])
+        return cls([b""], steps_count, zero, zero, length, np.array([value], float))
 
     def __len__(self) -> int:
-        return len(self.labels)
+        return len(self.keys)
 
-    def take(self, rows: "np.typing.NDArray[np.int64]") -> "Table":
-        labels = [self.labels[i] for i in rows.tolist()]
-        return Table(labels, self.values[rows], self.present[rows])
+    def cells(self, group: Ints) -> Ints:
+        """Return group * steps_count + start of each run, for groups by series."""
+        return group[self.series] * self.steps_count + self.start
 
-    def with_points(self) -> "Table":
-        """Return the series that have at least one point."""
-        has = self.present.any(axis=1)
-        return self if has.all() else self.take(np.flatnonzero(has))
+    def filter(self, keep: Mask) -> "Table":
+        """Return some of the runs."""
+        return self if keep.all() else self._runs(keep).without_empty_series()
+
+    def without_empty_series(self) -> "Table":
+        is_used = np.bincount(self.series, minlength=len(self)) > 0
+        if is_used.all():
+            return self
+        keys = list(compress(self.keys, is_used.tolist()))
+        return replace(self, keys=keys, series=(is_used.cumsum() - 1)[self.series])
+
+    def _runs(self, which: Ints | Mask) -> "Table":
+        places = self.series[which], self.start[which], self.length[which]
+        return Table(self.keys, self.steps_count, *places, self.value[which])
+
+    def points(self) -> "Table":
+        """Return the same table with runs of one step.
+
+        Raises: LimitExceeded if they are more than VALUES_MAX.
+        """
+        count = int(self.length.sum())
+        if count == len(self.length):
+            return self
+        check_size(count)
+        run, within = expanded(self.length)
+        table = self._runs(run)
+        return replace(table, start=table.start + within, length=np.ones_like(run))
+
+    def reordered(self, rank: Ints) -> "Table":
+        """Return the table with each series at the position of its rank."""
+        if (rank[1:] > rank[:-1]).all():
+            return self
+        keys = [self.keys[i] for i in rank.argsort().tolist()]
+        table = self._runs(rank[self.series].argsort(kind="stable"))
+        return replace(table, keys=keys, series=rank[table.series])
 
     def sorted(self) -> "Table":
-        order = label_order(self.labels)
-        if (order[1:] > order[:-1]).all():
-            return self
-        return self.take(order)
+        """Return the series in label order."""
+        return self.reordered(ranks_of(self.keys))
 
     def distinct(self) -> "Table":
-        """Return the table with the series of equal labels as one.
+        """Return the points, with series of equal labels as one.
 
-        Raises: QueryInvalid if two of them have a point at one time.
+        Raises: QueryInvalid if two of them have a point at the same step.
         """
-        ids: dict[Labels, int] = {}
-        row = [ids.setdefault(one, len(ids)) for one in self.labels]
-        if len(ids) == len(row):
-            return self
-        values = np.zeros((len(ids), self.values.shape[1]))
-        count = np.zeros(values.shape, np.int64)
-        np.add.at(count, row, self.present)
-        if (count > 1).any():
+        table = self.points()
+        numbers: dict[Key, int] = {}
+        number = numbered(self.keys, numbers)
+        if len(numbers) == len(self):
+            return table
+        cell = table.cells(number)
+        if has_duplicates(cell):
             raise QueryInvalid("vector cannot contain metrics with the same labelset")
-        np.add.at(values, row, np.where(self.present, self.values, 0.0))
-        return Table(list(ids), values, count > 0)
-
-
-def with_values(labels: Labels) -> Labels:
-    """Return the labels less those with an empty value, which count as missing.
-
-    Series keep such labels until something compares or changes their labels.
-    """
-    if all(value for _, value in labels):
-        return labels
-    return tuple(pair for pair in labels if pair[1])
-
-
-def label_order(labels: Sequence[Labels]) -> "np.typing.NDArray[np.int64]":
-    """Return the positions of label sets in their order."""
-    return np.array(sorted(range(len(labels)), key=labels.__getitem__), np.int64)
+        return Table.of_points(list(numbers), self.steps_count, cell, table.value)
 
 
 @dataclass(frozen=True, slots=True)
 class SlicedTable:
-    """A table that is computed in slices, because it may have many series.
+    """A table that is computed in slices of whole series, because it may be large.
 
     Attributes:
-        labels: s distinct label sets, in order.
-        width: values needed to compute one series, p or more.
-        valued: computes a slice.
+        slices: yields at least one table, in an order that depends only on the
+            series; may be called again.
     """
 
-    labels: Sequence[Labels]
-    width: int
-    valued: SeriesValues
+    slices: Callable[[], Iterator[Table]]
 
-    def slices(self) -> Iterator[Table]:
-        """Yield the series that have a point, in order; one table at least."""
-        at_once = max(SLICE_VALUES // max(self.width, 1), 1)
-        for start in range(0, max(len(self.labels), 1), at_once):
-            next_piece()
-            end = min(start + at_once, len(self.labels))
-            yield Table(self.labels[start:end], *self.valued(start, end)).with_points()
+
+def expanded(length: Ints) -> tuple[Ints, Ints]:
+    """Return for each element of runs its run, and its position in that run."""
+    run = np.arange(len(length)).repeat(length)
+    return run, np.arange(len(run)) - (length.cumsum() - length)[run]
+
+
+def has_duplicates(cell: Ints) -> bool:
+    ordered = np.sort(cell)
+    return bool((ordered[1:] == ordered[:-1]).any())
 
 
 def stacked(tables: Iterable[Table], *, series_max: int = 0) -> Table:
-    """Return the series of all tables, one or more, in order.
+    """Return the series of one or more tables, in order.
 
-    Args:
-        series_max: limit on series, checked if there are several tables; 0 for none.
-
-    Raises: LimitExceeded for more, and for more than VALUES_MAX values.
+    Raises: LimitExceeded for more than `series_max` series, unless that is 0, and for
+        more than VALUES_MAX runs.
     """
-    held: list[Table] = []
-    series = 0
+    parts: list[Table] = []
+    keys: list[Key] = []
+    runs_count = 0
     for table in tables:
-        held.append(table)
-        series += len(table)
-        points = table.values.shape[1]
-        if len(held) > 1 and series > series_max > 0:
-            raise too_many_series(series_max)
-        check_size(series, points)
-    if len(held) == 1:
-        return held[0]
-    return Table(
-        [labels for table in held for labels in table.labels],
-        np.concatenate([table.values for table in held]),
-        np.concatenate([table.present for table in held]),
-    )
+        parts.append(replace(table, series=table.series + len(keys)))
+        keys += table.keys
+        runs_count += len(table.series)
+        check_series(len(keys), series_max)
+        check_size(runs_count)
+    if len(parts) == 1:
+        return parts[0]
+    columns = ((part.series, part.start, part.length, part.value) for part in parts)
+    joined = map(np.concatenate, zip(*columns, strict=True))
+    return Table(keys, parts[0].steps_count, *joined)
 
 
-def check_size(series: int, points: int) -> None:
+def check_size(values_count: int) -> None:
     """Raise LimitExceeded if a table would have more than VALUES_MAX values."""
-    if series * points > VALUES_MAX:
+    if values_count > VALUES_MAX:
         raise LimitExceeded(
-            f"the query has to hold {series} or more series of {points} points at "
-            f"once, which is more than {VALUES_MAX} values; consider aggregating "
-            "with functions like sum(), count() or topk(), a shorter time range or "
-            "a longer step",
+            f"the query has to hold {values_count} or more points at once; limit is "
+            f"{VALUES_MAX}; consider aggregating with functions like sum(), count() "
+            "or topk(), a shorter time range or a longer step",
             status=400,
         )
 
 
-def too_many_series(most: int) -> LimitExceeded:
-    """Return the error of a query whose result has more series than it may."""
-    return LimitExceeded(
-        f"maximum number of series ({most}) reached for a single query; "
-        "consider reducing query cardinality by adding more specific stream "
-        "selectors, reducing the time range, or aggregating results with "
-        "functions like sum(), count() or topk()",
-        status=400,
-    )
-
-
-def empty_table(points: int) -> Table:
-    return Table([], np.zeros((0, points)), np.zeros((0, points), dtype=np.bool_))
-
-
-def constant_table(value: float, points: int) -> Table:
-    """Return one series without labels that always has the value."""
-    return Table(
-        [()], np.full((1, points), value), np.ones((1, points), dtype=np.bool_)
-    )
+def check_series(count: int, series_max: int) -> None:
+    """Raise Loki's error if a result has more series than allowed; 0 allows any."""
+    if count > series_max > 0:
+        raise LimitExceeded(
+            f"maximum number of series ({series_max}) reached for a single query; "
+            "consider reducing query cardinality by adding more specific stream "
+            "selectors, reducing the time range, or aggregating results with "
+            "functions like sum(), count() or topk()",
+            status=400,
+        )

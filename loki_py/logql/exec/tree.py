@@ -1,102 +1,32 @@
 """A metric expression over the tables of its range aggregations."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import TypeAlias
 
+import numpy as np
 import re2
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
-from loki_py.logql.ast import VectorFunction
-from loki_py.logql.exec.aggregate import SORTS, aggregated
+from loki_py.logql.ast import RangeFunction, VectorFunction
+from loki_py.logql.exec.aggregate import ONE_GROUP, SORTS, aggregated
 from loki_py.logql.exec.binary import binary
 from loki_py.logql.exec.grid import Grid
-from loki_py.logql.exec.table import (
-    SlicedTable,
-    Table,
-    constant_table,
-    stacked,
-    too_many_series,
-    with_values,
-)
+from loki_py.logql.exec.label_keys import Key, key_of, labels_of
+from loki_py.logql.exec.range_leaf import ProjectedRange
+from loki_py.logql.exec.reductions import AGGREGATIONS
+from loki_py.logql.exec.table import SlicedTable, Table, stacked
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.template.texts import REFERENCE, group_of, with_groups
-from loki_py.model.results import Data, Labels, Matrix, Scalar, Vector
+from loki_py.model.results import Data, Matrix, Scalar, Vector
 
 GROWTH_BYTES_MAX = 64 * 1024
 """How much longer label_replace may make a value; nested calls could double it
 without end."""
 
 
-Value: TypeAlias = Table | float
 Leaves: TypeAlias = Mapping[ast.RangeAggregation, SlicedTable]
-
-
-def evaluated(expr: ast.MetricExpr, leaves: Leaves, *, points: int) -> Value:
-    """Return the table of an expression, or the number if it is one.
-
-    Raises: LimitExceeded if a table on the way would be too large.
-    """
-    if _is_by_series(expr):
-        return stacked(_slices(expr, leaves, points=points))
-    match expr:
-        case ast.Literal(value):
-            return value
-        case ast.Vector(value):
-            return constant_table(value, points)
-        case ast.VectorAggregation():
-            return aggregated(expr, _slices(expr.operand, leaves, points=points))
-        case ast.LabelReplace():
-            return label_replaced(expr, _table(expr.operand, leaves, points=points))
-        case ast.BinaryOperation():
-            left = evaluated(expr.left, leaves, points=points)
-            right = evaluated(expr.right, leaves, points=points)
-            return binary(expr, left, right)
-        case ast.RangeAggregation():
-            raise AssertionError("ranges are valued by series")
-
-
-def _is_by_series(expr: ast.MetricExpr) -> bool:
-    """Return whether each series is computed from one series of a single range."""
-    match expr:
-        case ast.RangeAggregation():
-            return True
-        case ast.VectorAggregation(function, operand, _, grouping):
-            # If the grouping was pushed into the range, the sum is done already.
-            return (
-                function is VectorFunction.SUM
-                and isinstance(operand, ast.RangeAggregation)
-                and operand.grouping == (grouping or ast.Grouping(labels=()))
-                and not operand.grouping.without
-            )
-        case ast.BinaryOperation(_, ast.Literal(), other):
-            return _is_by_series(other)
-        case ast.BinaryOperation(_, other, ast.Literal()):
-            return _is_by_series(other)
-        case _:
-            return False
-
-
-def _slices(expr: ast.MetricExpr, leaves: Leaves, *, points: int) -> Iterator[Table]:
-    """Yield the series of an expression, in several tables if possible."""
-    match expr:
-        case ast.RangeAggregation():
-            yield from leaves[expr].slices()
-        case ast.VectorAggregation() if _is_by_series(expr):
-            yield from _slices(expr.operand, leaves, points=points)
-        case ast.BinaryOperation(_, ast.Literal(value), right) if _is_by_series(expr):
-            for table in _slices(right, leaves, points=points):
-                yield binary(expr, value, table)
-        case ast.BinaryOperation(_, left, ast.Literal(value)) if _is_by_series(expr):
-            for table in _slices(left, leaves, points=points):
-                yield binary(expr, table, value)
-        case _:
-            yield _table(expr, leaves, points=points)
-
-
-def _table(expr: ast.MetricExpr, leaves: Leaves, *, points: int) -> Table:
-    value = evaluated(expr, leaves, points=points)
-    return value if isinstance(value, Table) else constant_table(value, points)
 
 
 def data_of(
@@ -109,28 +39,72 @@ def data_of(
 ) -> Data:
     """Return the result of a metric query.
 
-    Raises: LimitExceeded if the result has more than `series_max` series,
-        QueryInvalid if two of a range have the same labels and times.
+    Raises: LimitExceeded if the result has more than `series_max` series, or a table is
+        too large; QueryInvalid if two series have the same labels and times.
     """
-    value: Value
-    if _is_by_series(expr):
-        slices = _slices(expr, leaves, points=grid.count)
-        value = stacked(slices, series_max=series_max)
-    else:
-        value = evaluated(expr, leaves, points=grid.count)
-    if isinstance(value, float):
-        if instant:
-            return Scalar(grid.start_ns, value)
-        value = constant_table(value, grid.count)
-    if not instant:
-        value = value.distinct()
-    if len(value) > series_max > 0:
-        raise too_many_series(series_max)
-    if not (instant and _sorts(expr)):
-        value = value.sorted()
+    if instant and isinstance(expr, ast.Literal):
+        return Scalar(grid.start_ns, expr.value)
+    slices = _slices(expr, leaves, grid)
     if instant:
-        return Vector(value.labels, grid.start_ns, value.values[:, 0])
-    return Matrix(value.labels, grid.times_ns, value.values, value.present)
+        table = stacked(slices, series_max=series_max)
+    else:
+        # Series that label_replace or `or` left with equal labels count once.
+        table = stacked((each.distinct() for each in slices), series_max=series_max)
+    if not (instant and _sorts(expr)):
+        table = table.sorted()
+    labels = list(map(labels_of, table.keys))
+    if instant:
+        return Vector(labels, grid.start_ns, table.value)
+    offsets = table.series.searchsorted(np.arange(len(table) + 1))
+    return Matrix(labels, grid.times_ns, offsets, table.start, table.value)
+
+
+def result_range_of(expr: ast.MetricExpr) -> ast.RangeAggregation | None:
+    """Return the range each of whose label sets becomes a series of the result."""
+    match expr:
+        case ast.RangeAggregation():
+            return None if expr.function is RangeFunction.ABSENT_OVER_TIME else expr
+        case ast.VectorAggregation(function, ast.RangeAggregation() as operand):
+            is_by = expr.grouping is not None and not expr.grouping.without
+            is_grouped = isinstance(operand, ProjectedRange) or _is_summed_already(expr)
+            return (
+                operand if is_by and is_grouped and function in AGGREGATIONS else None
+            )
+        case _:
+            return None
+
+
+def _slices(expr: ast.MetricExpr, leaves: Leaves, grid: Grid) -> Iterator[Table]:
+    """Yield the series of an expression; in several slices where a range has them."""
+    match expr:
+        case ast.RangeAggregation():
+            yield from leaves[expr].slices()
+        case ast.Literal(value) | ast.Vector(value):
+            yield Table.constant(value, grid.count)
+        case ast.VectorAggregation() if _is_summed_already(expr):
+            yield from _slices(expr.operand, leaves, grid)
+        case ast.VectorAggregation():
+            yield aggregated(expr, _slices(expr.operand, leaves, grid))
+        case ast.LabelReplace():
+            yield label_replaced(expr, stacked(_slices(expr.operand, leaves, grid)))
+        case ast.BinaryOperation(_, ast.Literal(value), right):
+            yield from (binary(expr, value, t) for t in _slices(right, leaves, grid))
+        case ast.BinaryOperation(_, left, ast.Literal(value)):
+            yield from (binary(expr, t, value) for t in _slices(left, leaves, grid))
+        case ast.BinaryOperation(_, left, right):
+            sides = (stacked(_slices(side, leaves, grid)) for side in (left, right))
+            yield binary(expr, *sides)
+
+
+def _is_summed_already(node: ast.VectorAggregation) -> bool:
+    """Return whether each group is one series of a range, whose sum is that series."""
+    grouping = node.grouping or ONE_GROUP
+    return (
+        node.function is VectorFunction.SUM
+        and isinstance(node.operand, ast.RangeAggregation)
+        and node.operand.grouping == grouping
+        and not grouping.without
+    )
 
 
 def _sorts(expr: ast.MetricExpr) -> bool:
@@ -153,16 +127,16 @@ def label_replaced(node: ast.LabelReplace, table: Table) -> Table:
     Raises: LimitExceeded if a value would be too long.
     """
     pattern = compile_regexp(f"^(?:{node.pattern})$")
-    labels = [_replaced(node, pattern, one) for one in table.labels]
-    return Table(labels, table.values, table.present)
+    replaced = {key: _replaced(node, pattern, key) for key in dict.fromkeys(table.keys)}
+    return replace(table, keys=[replaced[key] for key in table.keys])
 
 
-def _replaced(node: ast.LabelReplace, pattern: "re2._Regexp", labels: Labels) -> Labels:
-    pairs = dict(with_values(labels))
+def _replaced(node: ast.LabelReplace, pattern: "re2._Regexp", key: Key) -> Key:
+    pairs = {name: value for name, value in labels_of(key) if value}
     source = pairs.get(node.source, "")
     match = pattern.match(source)
     if match is None:
-        return labels
+        return key
     most = len(source) + GROWTH_BYTES_MAX
     if len(source) * node.replacement.count("$") + len(node.replacement) > most:
         _check_size(node, match, most)
@@ -170,7 +144,7 @@ def _replaced(node: ast.LabelReplace, pattern: "re2._Regexp", labels: Labels) ->
     pairs.pop(node.target, None)
     if value:
         pairs[node.target] = value
-    return tuple(sorted(pairs.items()))
+    return key_of(tuple(sorted(pairs.items())))
 
 
 def _check_size(node: ast.LabelReplace, match: "re2._Match", most: int) -> None:

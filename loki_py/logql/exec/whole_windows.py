@@ -3,17 +3,14 @@
 Pure numpy on sorted samples; a window is a run of them.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from typing import TypeAlias
-
 import numpy as np
-import polars as pl
 
 from loki_py.logql.exec.grid import Ints
+from loki_py.logql.exec.reductions import COUNT
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.results import Floats
 
-_EXPANDED_MAX = 4_000_000
+_EXPANDED_MAX = 1_000_000
 """Samples, counted once per window they are in, that are sorted at a time."""
 
 _OVERLAP_MAX = 16
@@ -23,45 +20,41 @@ _EXTRAPOLATION = 1.1
 """A gap to the window's edge below this many mean gaps is thought to be filled."""
 
 
-@dataclass(frozen=True, slots=True)
-class WindowRuns:
-    """Windows as runs [lows, highs) of samples, never empty.
-
-    Attributes:
-        times_ns, values: all samples, sorted by series and time.
-        ends_ns: the last time of each window; it began after ends_ns - range_ns.
-    """
-
-    times_ns: Ints
-    values: Floats
-    lows: Ints
-    highs: Ints
-    ends_ns: Ints
-    range_ns: int
-
-
-Valued: TypeAlias = Callable[[WindowRuns], Floats]
-"""The value of each window."""
-
-
 def quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floats:
+    """Return the quantile of each window [lows, highs); NaN is the smallest value."""
     if np.isnan(quantile):
         return np.full(len(lows), np.nan)
     if quantile < 0 or quantile > 1:
         return np.full(len(lows), -np.inf if quantile < 0 else np.inf)
-    total = np.concatenate(([0], np.cumsum(highs - lows)))
-    if total[-1] > _OVERLAP_MAX * (len(values) + len(lows)):
+    counts = highs - lows
+    if counts.sum() > _OVERLAP_MAX * (len(values) + len(lows)):
         return _quantiles_by_rank(quantile, values, lows, highs)
-    out = np.empty(len(lows))
-    start = 0
-    while start < len(lows):
-        end = (
-            int(np.searchsorted(total, total[start] + _EXPANDED_MAX, side="right")) - 1
-        )
-        end = max(end, start + 1)
-        out[start:end] = _quantiles(quantile, values, lows[start:end], highs[start:end])
-        start = end
-    return out
+    found = np.empty(len(lows))
+    size_class = np.frexp(counts)[1]
+    for each in np.flatnonzero(np.bincount(size_class)).tolist():
+        similar = np.flatnonzero(size_class == each)
+        at_once = max(_EXPANDED_MAX >> each, 1)
+        for start in range(0, len(similar), at_once):
+            checkpoint()
+            some = similar[start : start + at_once]
+            found[some] = _quantiles_by_sorting(
+                quantile, values, lows[some], counts[some]
+            )
+    return found
+
+
+def _quantiles_by_sorting(
+    quantile: float, values: Floats, lows: Ints, counts: Ints
+) -> Floats:
+    """Return the quantiles of windows of similar size, sorted as rows of a table."""
+    columns, rows = np.arange(counts.max()), np.arange(len(lows))
+    table = values.take(lows[:, None] + columns, mode="clip")
+    table[columns >= counts[:, None]] = np.inf
+    nans = np.isnan(table).sum(axis=1)
+    table.sort()
+    lower, upper, weight = _places(quantile, counts)
+    # NaN was sorted last, where negative positions point.
+    return _between(table[rows, lower - nans], table[rows, upper - nans], weight)
 
 
 def _quantiles_by_rank(
@@ -113,64 +106,33 @@ def _between(below: Floats, above: Floats, weight: Floats) -> Floats:
     return result
 
 
-def _quantiles(quantile: float, values: Floats, lows: Ints, highs: Ints) -> Floats:
-    counts = highs - lows
-    starts = np.concatenate(([0], np.cumsum(counts)[:-1]))
-    window = np.repeat(np.arange(len(lows)), counts)
-    at = np.arange(len(window)) - np.repeat(starts - lows, counts)
-    return group_quantiles(quantile, window, values[at], len(lows))
-
-
-_CELLS_PER_SAMPLE_MAX = 2
-
-
-def group_quantiles(quantile: float, group: Ints, values: Floats, count: int) -> Floats:
-    """Return the quantile of each group's values; every group has some.
-
-    NaN counts as the smallest value.
-    """
-    counts = np.bincount(group, minlength=count)
-    lower, upper, weight = _places(quantile, counts)
-    if not np.isfinite(values).all():
-        ordered = values[np.lexsort((values, ~np.isnan(values), group))]
-        starts = np.cumsum(counts) - counts
-        return _between(ordered[starts + lower], ordered[starts + upper], weight)
-    width = int(counts.max(initial=0))
-    if count * width <= _CELLS_PER_SAMPLE_MAX * len(values):
-        # Groups of similar size are sorted as the rows of one table.
-        order = group.astype(np.min_scalar_type(count)).argsort(kind="stable")
-        table, rows = np.full((count, width), np.inf), np.arange(count)
-        table[np.arange(width) < counts[:, None]] = values.take(order)
-        table.sort()
-        return _between(table[rows, lower], table[rows, upper], weight)
-    value = pl.col("value")
-    frame = pl.DataFrame({"group": group, "value": values})
-    found = (
-        frame.group_by("group")
-        .agg(
-            value.quantile(quantile, interpolation="lower").alias("below"),
-            value.quantile(quantile, interpolation="higher").alias("above"),
-        )
-        .sort("group")
-    )
-    return _between(found["below"].to_numpy(), found["above"].to_numpy(), weight)
-
-
-def counter_rates(runs: WindowRuns) -> Floats:
+def counter_rates(
+    times_ns: Ints,
+    values: Floats,
+    runs: tuple[Ints, Ints],
+    *,
+    ends_ns: Ints,
+    range_ns: int,
+) -> Floats:
     """Return the per-second increase of a counter in each window.
 
     A fall is a reset: the counter is thought to have begun at zero again. The
     increase between the first and the last sample is extrapolated towards both
     ends of the window: to the very end if that is near, for the samples' spacing,
     else by half that spacing; and not to where the counter would have been below zero.
+
+    Args:
+        times_ns, values: the samples, sorted by series and time.
+        runs: each window's samples [lows, highs), never none.
+        ends_ns: each window's last timestamp.
     """
-    times_ns, values, lows, last = runs.times_ns, runs.values, runs.lows, runs.highs - 1
+    lows, last = runs[0], runs[1] - 1
     falls = np.where(values[1:] < values[:-1], values[:-1], 0.0)
-    increase = values[last] - values[lows] + _run_sums(falls, lows, last)
+    increase = values[last] - values[lows] + COUNT.of_runs((falls,), lows, last)[0]
     sampled = (times_ns[last] - times_ns[lows]) / 1e9
     gap = sampled / np.maximum(last - lows, 1)
-    to_start = (times_ns[lows] - (runs.ends_ns - runs.range_ns)) / 1e9
-    to_end = (runs.ends_ns - times_ns[last]) / 1e9
+    to_start = (times_ns[lows] - (ends_ns - range_ns)) / 1e9
+    to_end = (ends_ns - times_ns[last]) / 1e9
     near = gap * _EXTRAPOLATION
     to_start = np.where(to_start < near, to_start, gap / 2)
     to_end = np.where(to_end < near, to_end, gap / 2)
@@ -178,29 +140,5 @@ def counter_rates(runs: WindowRuns) -> Floats:
     grows = (increase > 0) & (values[lows] >= 0)
     to_start = np.where(grows & (to_zero < to_start), to_zero, to_start)
     reach = sampled + to_start + to_end
-    rate = increase * (reach / sampled) / (runs.range_ns / 1e9)
+    rate = increase * (reach / sampled) / (range_ns / 1e9)
     return np.where(last > lows, rate, 0.0)
-
-
-def _run_sums(values: Floats, lows: Ints, highs: Ints) -> Floats:
-    """Return the sum of each run [lows, highs), of its own values alone.
-
-    Unlike with prefix sums, an infinite or huge value does not spoil other runs.
-    Both bounds ascend.
-    """
-    length = highs - lows
-    if int(length.sum()) <= _OVERLAP_MAX * len(values):
-        bounds = np.stack((lows, highs), axis=1).ravel()
-        sums = np.add.reduceat(np.append(values, 0.0), bounds)[::2]
-        return np.where(highs > lows, sums, 0.0)
-    # Sums of 1, 2, 4, … values; a run is made of those that its length has in binary.
-    sums, out, at = values, np.zeros(len(lows)), lows.copy()
-    size, longest = 1, int(length.max())
-    while True:
-        rows = np.flatnonzero(length & size)
-        out[rows] += sums[at[rows]]
-        at[rows] += size
-        if 2 * size > longest:
-            return out
-        sums = sums[:-size] + sums[size:]
-        size *= 2

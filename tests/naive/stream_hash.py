@@ -5,12 +5,7 @@ in which of the lines of one time a limit keeps.
 It is XXH64 (seed 0) of each label's name and value, each followed by 0xff.
 """
 
-from functools import lru_cache
-
 from loki_py.model.labels import LabelSet
-
-KEPT_HASHES_MAX = 10_000
-"""Hashes kept for the next query, which mostly reads the same streams."""
 
 _MASK = (1 << 64) - 1
 _P1 = 0x9E3779B185EBCA87
@@ -20,7 +15,6 @@ _P4 = 0x85EBCA77C2B2AE63
 _P5 = 0x27D4EB2F165667C5
 
 
-@lru_cache(KEPT_HASHES_MAX)
 def stream_hash(labels: LabelSet) -> int:
     """Return the unsigned 64-bit hash of a label set."""
     parts = (part for pair in labels.pairs for part in pair)

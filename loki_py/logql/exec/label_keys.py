@@ -1,0 +1,196 @@
+"""Label sets as keys and as hashes, built for many rows at once by `labels.c`.
+
+A query can have a series for nearly every line. Tuples of Python strings would then
+cost more than all the rest, so they are built only for the result.
+
+    key := (name 0x00 value 0x00)*     sorted by name; 0x00 is 01 01, and 0x01 is 01 02
+
+Keys are equal and ordered exactly as their label sets are. The hash of a label set is
+the sum of XXH64(value, seed=XXH64(name)) over its labels; it is the same in every
+process, and parts of a label set can be hashed separately.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Any, NamedTuple, TypeAlias, overload
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from loki_py.kernels.sandbox import Output, run
+from loki_py.logql.ast import Grouping
+from loki_py.model.batch import bytes_of, offsets_of
+from loki_py.model.label_cells import Cells, Numbers
+from loki_py.model.results import Indices, Labels
+
+Key: TypeAlias = bytes
+Hashes: TypeAlias = npt.NDArray[np.uint64]
+
+_ESCAPES = (("\1", "\1\2"), ("\0", "\1\1"))
+
+
+def key_of(labels: Labels) -> Key:
+    key = "\0".join(chain(*labels, ("",)))
+    if "\1" in key or key.count("\0") != 2 * len(labels):
+        key = "".join(_escaped(part) + "\0" for part in chain(*labels))
+    return key.encode()
+
+
+def labels_of(key: Key) -> Labels:
+    parts = key.decode().split("\0")
+    if b"\1" in key:
+        parts = [part.replace("\1\1", "\0").replace("\1\2", "\1") for part in parts]
+    return tuple(zip(parts[:-1:2], parts[1::2], strict=True))
+
+
+def _escaped(part: str) -> str:
+    for plain, escape in _ESCAPES:
+        part = part.replace(plain, escape)
+    return part
+
+
+def grouped_keys(keys: Sequence[Key], grouping: Grouping) -> list[Key]:
+    """Return the key of each series' group; `without` also drops empty values."""
+    names = frozenset(grouping.labels)
+    if not names and not grouping.without:
+        return [b""] * len(keys)
+
+    def group_of(key: Key) -> Key:
+        if not names and b"\0\0" not in key:
+            return key
+        labels = labels_of(key)
+        if grouping.without:
+            return key_of(tuple(p for p in labels if p[1] and p[0] not in names))
+        return key_of(tuple(pair for pair in labels if pair[0] in names))
+
+    groups = {key: group_of(key) for key in set(keys)}
+    return list(map(groups.__getitem__, keys))
+
+
+def numbered(keys: Sequence[Key], numbers: dict[Key, int]) -> Indices:
+    """Return the number of each key; new keys get the next numbers in `numbers`."""
+    found = [numbers.setdefault(key, len(numbers)) for key in keys]
+    return np.array(found, np.int64)
+
+
+def ranks_of(keys: Sequence[Any]) -> Indices:
+    """Return each key's position in sorted order; equal ones keep their order."""
+    ranks = np.empty(len(keys), np.int64)
+    ranks[sorted(range(len(keys)), key=keys.__getitem__)] = np.arange(len(keys))
+    return ranks
+
+
+@dataclass(frozen=True, slots=True)
+class KeyedLabels(Sequence[Labels]):
+    """Label sets that stay keys until somebody reads them."""
+
+    keys: Sequence[Key]
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def __iter__(self) -> Iterator[Labels]:
+        return map(labels_of, self.keys)
+
+    @overload
+    def __getitem__(self, at: int) -> Labels: ...
+    @overload
+    def __getitem__(self, at: slice) -> "KeyedLabels": ...
+    def __getitem__(self, at: int | slice) -> "Labels | KeyedLabels":
+        """Return a label set, or several."""
+        if isinstance(at, slice):
+            return KeyedLabels(self.keys[at])
+        return labels_of(self.keys[at])
+
+
+def keys_of(labels: Sequence[Labels]) -> Sequence[Key]:
+    return labels.keys if isinstance(labels, KeyedLabels) else list(map(key_of, labels))
+
+
+def row_hashes(
+    rows_count: int, columns: Mapping[str, pl.Series], sparse: Sequence[Cells] = ()
+) -> Hashes:
+    """Return the hash of each row's labels; a column is null where a row lacks it."""
+    hashes = np.zeros(rows_count, np.uint64)
+    for names, row, name, values in _parts_of(columns, sparse):
+        strings = _contiguous(values)
+        seeds = hashes_of([each.encode() for each in names])
+        hashes += run(
+            "hash_cells",
+            *(rows_count, len(row), row, name, bytes_of(strings), offsets_of(strings)),
+            *(seeds, Output(np.uint64, rows_count)),
+        )[0]
+    return hashes
+
+
+def row_keys(
+    rows_count: int, columns: Mapping[str, pl.Series], sparse: Sequence[Cells] = ()
+) -> list[Key]:
+    """Return the key of each row's labels."""
+    parts = list(_parts_of(columns, sparse))
+    if not parts:
+        return [b""] * rows_count
+    names: list[bytes] = []
+    numbers = []
+    for part in parts:
+        numbers.append(part.name + np.uint32(len(names)))
+        names += (_escaped(each).encode() for each in part.names)
+    row, name = np.concatenate([part.row for part in parts]), np.concatenate(numbers)
+    values = _contiguous(pl.concat([part.values for part in parts]))
+    if bytes_of(values).min(initial=0xFF) <= 1:
+        for plain, escape in _ESCAPES:
+            values = pc.replace_substring(values, plain, escape)
+    joined, offsets = _joined(names)
+    rank = ranks_of(names).astype(np.min_scalar_type(len(names)))
+    by_name = rank.take(name).argsort(kind="stable").astype(np.uint32)
+    size = int(np.diff(offsets).take(name).sum()) + len(bytes_of(values))
+    *_, packed = run(
+        "pack_cells",
+        *(rows_count, len(row), row, name, bytes_of(values), offsets_of(values)),
+        *(joined, offsets, by_name),
+        *(Output(np.uint32, len(row)), Output(np.uint32, rows_count + 1)),
+        Output(np.uint8, size + 2 * len(row) + rows_count),
+    )
+    return packed.tobytes().split(b"\xff")[:-1]
+
+
+class _Part(NamedTuple):
+    """Labels as `Cells` has them, whether they were sparse or a column."""
+
+    names: Sequence[str]
+    row: Numbers
+    name: Numbers
+    values: pl.Series
+
+
+def _parts_of(
+    columns: Mapping[str, pl.Series], sparse: Sequence[Cells]
+) -> Iterator[_Part]:
+    for name, values in columns.items():
+        row = np.arange(len(values), dtype=np.uint32)
+        if values.null_count():
+            row = row[values.is_not_null().to_numpy()]
+        if len(row):
+            yield _Part([name], row, np.zeros_like(row), values.drop_nulls())
+    for cells in filter(len, sparse):
+        row, number = map(np.ascontiguousarray, (cells.row, cells.name))
+        yield _Part(cells.names, row, number, cells.values)
+
+
+def _contiguous(values: pl.Series) -> "pa.LargeStringArray":
+    return values.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())
+
+
+def hashes_of(strings: Sequence[bytes]) -> Hashes:
+    """Return XXH64, with seed 0, of each string."""
+    count = len(strings)
+    (hashes,) = run("hash_strings", count, *_joined(strings), Output(np.uint64, count))
+    return hashes.copy()
+
+
+def _joined(strings: Sequence[bytes]) -> tuple[bytes, Indices]:
+    return b"".join(strings), np.cumsum([0, *map(len, strings)], dtype=np.int64)
