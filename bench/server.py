@@ -181,15 +181,25 @@ def tree_of(pid: int) -> Iterator[int]:
                 yield from tree_of(int(child))
 
 
+@contextlib.contextmanager
+def _unless_ended(one: int, root: int) -> Iterator[None]:
+    """Ignore that a child, such as the compactor's, ends while it is looked at."""
+    try:
+        yield
+    except OSError:
+        if one == root:
+            raise
+
+
 def cpu_s_of(pid: int) -> float:
     """Return the CPU seconds of the tree, with those of children that have ended."""
     used_s = 0.0
     for one in tree_of(pid):
-        fields = Path(f"/proc/{one}/stat").read_text().rpartition(")")[2].split()
-        used_s += (
-            cpu_ms_of(one) / 1e3 + (int(fields[13]) + int(fields[14])) / TICKS_PER_S
-        )
-    return used_s
+        with _unless_ended(one, pid):
+            fields = Path(f"/proc/{one}/stat").read_text().rpartition(")")[2].split()
+            ended_s = (int(fields[13]) + int(fields[14])) / TICKS_PER_S
+            used_s += cpu_ms_of(one) / 1e3 + ended_s
+    return round(used_s, 4)
 
 
 def settled_cpu_s_of(pid: int) -> float:
@@ -227,10 +237,11 @@ def memory_of(pid: int) -> dict[str, float]:
     """
     kib = {"VmRSS": 0, "VmHWM": 0, "RssAnon": 0}
     for one in tree_of(pid):
-        for line in Path(f"/proc/{one}/status").read_text().splitlines():
-            name, _, value = line.partition(":")
-            if name in kib:
-                kib[name] += int(value.split()[0])
+        with _unless_ended(one, pid):
+            for line in Path(f"/proc/{one}/status").read_text().splitlines():
+                name, _, value = line.partition(":")
+                if name in kib:
+                    kib[name] += int(value.split()[0])
     return {
         "resident_mib": round(kib["VmRSS"] / 1024, 1),
         "resident_mib_highest": round(kib["VmHWM"] / 1024, 1),
@@ -241,7 +252,8 @@ def memory_of(pid: int) -> dict[str, float]:
 def forget_highest_memory(pid: int) -> None:
     """Let VmHWM start anew from what is resident now."""
     for one in tree_of(pid):
-        Path(f"/proc/{one}/clear_refs").write_text("5")
+        with _unless_ended(one, pid):
+            Path(f"/proc/{one}/clear_refs").write_text("5")
 
 
 def bytes_below(folder: Path) -> int:
