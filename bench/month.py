@@ -31,10 +31,8 @@ from server import Server, bytes_below, cpu_ms_of, settled_cpu_s_of
 from uniform_queries import summary_of
 
 from loki_py.chunks.pack_writer import PackWriter
-from loki_py.chunks.promoted_fields import FieldFinder
 from loki_py.compaction.day import DayMerger, TenantDay
 from loki_py.index.files import PackEntry, decode_index_file, encode_index_file
-from loki_py.logql.stages.promoted import StageParser
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key, ulid_of
@@ -191,7 +189,7 @@ def flush(store: FilesystemStore, hour: Workload) -> int:
     names = {"now_ns": hour.end_ns - 1, "ulid": ulid, "writer": "i-0"}
     sink = pa.BufferOutputStream()
     writer = PackWriter(sink, tenant=TENANT, writer="i-0", metadata_names=[LEVEL])
-    writer.append(FieldFinder(StageParser()).added_to(batch))
+    writer.append(batch)
     summary = writer.close()
     key = pack_key(TENANT, **names)
     store.put(key, sink.getvalue().to_pybytes())

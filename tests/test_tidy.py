@@ -49,6 +49,7 @@ MAY_DO_IO = {
     "querier.sources", "querier.store_reader", "querier.summed_units", "querier.tail",
     "compaction.cleaning", "compaction.day", "compaction.days", "compaction.jobs",
     "compaction.output", "compaction.rewrite",
+    "compaction.external_sort",
     "querier.store_index",
     "compaction.process", "compaction.service",
     "replicas",

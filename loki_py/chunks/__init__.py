@@ -1,7 +1,10 @@
 """The files that hold log data: local block files and Parquet packs.
 
-Reading order: `sorting`, `row_selection`; `blocks`, `block_writer`, `block_parts` (what
-a scan wants of them), `line_checks`, `block_sections`, `block_rows`, `block_reader`;
-`pack_format`, `tables`, `content_filters`, `tallies`, `promoted_fields`, `pack_writer`,
-`pack_reader`; `inspect`.
+Reading order: `sorting`, `row_selection`, `tables`.
+Block files: `blocks`, `block_writer`, `block_parts` (what a scan wants of them),
+`line_checks`, `block_sections`, `block_rows`, `block_reader`.
+The format of packs: `pack_schema`, `pack_order`, `pack_format`, `pack_footer`.
+Reading them: `byte_ranges`, `pack_selection`, `bloom_filters`, `rollups`,
+`pack_reader`. Writing them: `pack_columns`, `promoted_fields`, `pack_writer`.
+For people: `inspect`.
 """

@@ -5,7 +5,7 @@ starts the next table. Footers and directories are read, log data is not decoded
 with `check`, its checksums are compared. Times are ns, inclusive. Pure.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, TypeAlias
 
@@ -13,7 +13,10 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.pack_reader import PackFooter
+from loki_py.chunks.bloom_filters import PARTITIONS
+from loki_py.chunks.byte_ranges import ByteRange
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_format import FORMAT_VERSION
 from loki_py.errors import CorruptData
 
 Row: TypeAlias = Mapping[str, Any]
@@ -23,25 +26,35 @@ NOT_CHECKED = "not checked"
 
 
 def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
-    """Yield the pack itself, its row groups, then its chunks.
+    """Yield the pack itself, its sections, its row groups, then its chunks.
 
     Raises: CorruptData if header or footer are not a pack's.
     """
     footer = PackFooter.decode(buffer, object_bytes=len(buffer))
+    chunks = footer.chunks
     yield {
         "tenant": footer.tenant,
         "writer": footer.writer,
+        "version": footer.version,
+        "merged": footer.is_merged,
         "bytes": footer.object_bytes,
         "rows": footer.rows,
         "line_bytes": int(footer.row_groups["line_bytes"].sum()),
         "row_groups": len(footer.row_groups),
-        "chunks": len(footer.chunks),
-        "metadata": ", ".join(footer.metadata_names),
+        "chunks": len(chunks),
+        "metadata": ", ".join(footer.metadata_columns),
     }
+    for name, ranges in _sections_of(footer).items():
+        state = _ranges_state(buffer, footer, ranges) if check else NOT_CHECKED
+        size_bytes = sum(length for _, length in ranges)
+        yield {"section": name, "bytes": size_bytes, "state": state}
     for number, group in enumerate(footer.row_groups.iter_rows(named=True)):
-        state = _row_group_state(buffer, footer, number) if check else NOT_CHECKED
-        yield {"row_group": number, **group, "state": state}
-    yield from footer.chunks.iter_rows(named=True)
+        ranges = footer.column_chunks([number], footer.column_names)
+        state = _ranges_state(buffer, footer, ranges) if check else NOT_CHECKED
+        promoted = footer.promoted[number]
+        fields = f"{promoted.parser}: {', '.join(promoted.columns)}" if promoted else ""
+        yield {"row_group": number, **group, "promoted": fields, "state": state}
+    yield from chunks.iter_rows(named=True)
 
 
 def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
@@ -76,10 +89,30 @@ def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]
         yield from _stream_rows(file, tenant)
 
 
-def _row_group_state(buffer: "pa.Buffer", footer: PackFooter, number: int) -> str:
+def _sections_of(footer: PackFooter) -> dict[str, list[ByteRange]]:
+    """Return the byte ranges of each column, and of what follows the row groups."""
+    groups = range(len(footer.row_groups))
+    sections = {
+        f"column {name}": footer.column_chunks(groups, [name])
+        for name in footer.column_names
+    }
+    filters_bytes = PARTITIONS * int(footer.filters.partition_bytes.sum())
+    if filters_bytes:
+        sections["Bloom filters"] = [(footer.filters.start, filters_bytes)]
+    if footer.rollups:
+        sections["rollups"] = [(each.offset, each.length) for each in footer.rollups]
+    if footer.version == FORMAT_VERSION:
+        start, end = footer.checksums.ends[-2:].tolist()
+        sections["Parquet footer"] = [(start, end - start)]
+    return sections
+
+
+def _ranges_state(
+    buffer: "pa.Buffer", footer: PackFooter, ranges: Sequence[ByteRange]
+) -> str:
     try:
-        for offset, length in footer.column_chunks(number, footer.column_names):
-            footer.pieces.check(offset, buffer.slice(offset, length))
+        for offset, length in ranges:
+            footer.checksums.checked(buffer, offset, length)
     except CorruptData as error:
         return str(error)
     return OK

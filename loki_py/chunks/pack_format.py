@@ -1,55 +1,51 @@
-"""Packs: their Parquet schema, and the checks and trailer that are ours.
+"""The end of a pack: checksums, and a summary of everything but the rows.
 
-Format (docs/formats/pack.md, version 2), numbers little-endian:
+Format (docs/formats/pack.md, version 3), numbers little-endian:
 
-    pack    := "PAR1" row_group* shelf* tallies checks footer footer_bytes:u32le "PAR1"
-    checks  := piece* pieces:u32le crc:u32le magic:u8[8]
-    piece   := length:u32le crc:u32le
+    pack      := "PAR1" row_group* partition* rollups* footer footer_bytes:u32 "PAR1"
+    footer    := Parquet's FileMetaData, whose last field (32767, binary) is `extension`
+    extension := zstd(summary) packed_bytes:u32 summary_bytes:u32 crc:u32 magic:u8[8]
+    summary   := properties_bytes:u32 ranges:u32 properties length:u32* crc:u32* copy
 
-The pack is a Parquet file like any other; shelves (see `content_filters`), `tallies`
-and `checks` lie where readers of Parquet do not look. Pieces cover the file from byte 0
-to `checks`, in order and without gaps; a column chunk, a shelf and the tallies begin
-and end where a piece does. Each piece's crc is the CRC-32C of its bytes. The crc of
-`checks` is the CRC-32C of its bytes before it and of everything after `checks`.
+The ranges cover the file from byte 0 to `extension` without gaps; a column chunk, a
+Bloom filter partition and a block of rollups begin and end where a range does.
+Parquet's own page checksums (written too, for other readers) cover neither page headers
+nor the footer. `copy` is the end of the same Parquet file without the extension, so
+readers fetch the footer compressed.
 
-So a reader with the end of the object can check it, and then each column chunk
-before it is decoded: Parquet's own page checksums (written too, for others)
-cover neither page headers nor the footer.
+Versions 1 and 2 end with `(length:u32 crc:u32)* ranges:u32 crc:u32 magic:u8[8]` and a
+plain footer, which has the properties as key-value metadata. Pure.
 """
 
 import json
 import struct
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
+from loki_py.chunks.byte_ranges import Fetched
 from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
-from loki_py.errors import (
-    BadChecksum,
-    BadMagic,
-    CorruptData,
-    TruncatedData,
-    UnknownVersion,
-)
-from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE
+from loki_py.errors import BadChecksum, BadMagic, CorruptData, TruncatedData
 
-FORMAT_VERSION = 2
-FIRST_VERSION = 1
+FORMAT_VERSION = 3
+SUMMARY_MAGIC = b"lokisum1"
 CHECKS_MAGIC = b"lokichk1"
 
-KEY_VERSION = b"loki_py.pack.version"
-KEY_CHUNKS = b"loki_py.chunks"
-KEY_ROW_GROUPS = b"loki_py.row_groups"
-KEY_METADATA = b"loki_py.metadata"
-KEY_FILTERS = b"loki_py.text_filters"
-KEY_TALLIES = b"loki_py.tallies"
-KEY_FIELDS = b"loki_py.fields"
+KEY_VERSION = "loki_py.pack.version"
+KEY_CHUNKS = "loki_py.chunks"
+KEY_ROW_GROUPS = "loki_py.row_groups"
+KEY_METADATA = "loki_py.metadata"
+KEY_FILTERS = "loki_py.bloom_filters"
+KEY_ROLLUPS = "loki_py.rollups"
+KEY_FIELDS = "loki_py.promoted_fields"
+KEY_DIGESTS = "loki_py.digests"
+KEY_MERGED = "loki_py.merged"
 
 ROW_GROUP_COLUMNS: dict[str, type[pl.DataType]] = {
     "rows": pl.Int64,
@@ -59,166 +55,149 @@ ROW_GROUP_COLUMNS: dict[str, type[pl.DataType]] = {
 }
 """Columns of the table of row groups: sizes, and inclusive bounds of times."""
 
-ROW_GROUP_BYTES = 1 << 20
-"""Lines of a row group, about, and a part of its metadata."""
-
-MERGED_ROW_GROUP_BYTES = 1_280 << 10
-"""The same in packs that stay: real logs take a hundredth less room so."""
-
-REST_NAME = "metadata"
-TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
-LABELS_TYPE = pa.map_(pa.string(), pa.string())
-NANOS_PER_TICK = 1_000
-"""`timestamp` has µs, `nanos` what is left of the time."""
-
-_OWN_NAMES = ("stream", "timestamp", "nanos", "labels", REST_NAME, "line")
-_FIRST_METADATA_PREFIX = "md:"  # version 1
-
 _CHECKS_END = struct.Struct("<II8s")
 _FOOTER_END = struct.Struct("<I4s")
-
-_Ints = npt.NDArray[np.int64]
+_EXTENSION_END = struct.Struct("<III8s")
+_SUMMARY_HEAD = struct.Struct("<II")
+_EXTENSION_FIELD = b"\x08\xfe\xff\x03"  # Thrift, compact: type binary, id 32767
+_STOP = b"\x00"  # ends a Thrift structure
+_FIXED_BYTES = _EXTENSION_END.size + len(_STOP) + _FOOTER_END.size
 
 
 @dataclass(frozen=True, slots=True)
-class Pieces:
-    """The checksummed pieces of an object, from byte 0 on.
+class Checksums:
+    """The checksummed byte ranges of an object, from byte 0 on.
 
     Attributes:
-        ends: int64, where each piece ends, ascending.
+        ends: int64, where each range ends, ascending.
         crcs: uint32, CRC-32C of each.
     """
 
-    ends: _Ints
+    ends: npt.NDArray[np.int64]
     crcs: npt.NDArray[np.uint32]
 
-    def check(self, start: int, data: "pa.Buffer") -> None:
-        """Check the bytes that lie at `start` of the object; whole pieces only.
+    def checked(self, fetched: Fetched, start: int, length: int) -> "pa.Buffer":
+        """Return the bytes of one or more whole ranges, verified.
 
-        Raises: BadChecksum.
+        Raises: CorruptData.
         """
-        end = start + len(data)
-        first = int(np.searchsorted(self.ends, start, side="right"))
-        last = int(np.searchsorted(self.ends, end))
+        data = fetched.slice(start, length)
+        end = start + length
+        first = int(self.ends.searchsorted(start, side="right"))
+        last = int(self.ends.searchsorted(end))
         edges = [int(self.ends[first - 1]) if first else 0]
         edges += self.ends[first : last + 1].tolist()
         if edges[0] != start or edges[-1] != end:
-            raise CorruptData(f"bytes {start} to {end} are not whole pieces")
+            raise CorruptData(f"bytes {start} to {end} have no checksum of their own")
+        view = memoryview(data)
         for number, crc in enumerate(self.crcs[first : last + 1].tolist()):
-            offset = edges[number] - start
-            piece = data.slice(offset, edges[number + 1] - edges[number])
-            if crc32c(piece) != crc:
+            part = view[edges[number] - start : edges[number + 1] - start]
+            if crc32c(part) != crc:
                 raise BadChecksum(
-                    f"{len(piece)} bytes at byte {edges[number]} do not match "
+                    f"{len(part)} bytes at byte {edges[number]} do not match "
                     f"checksum {crc:08x}"
                 )
+        return data
 
 
-def columns_of_names(
-    names: Iterable[str], others: Iterable[str] = ()
-) -> dict[str, str]:
-    """Return the columns of metadata names or fields, as many as get one.
+class Summary(NamedTuple):
+    """What the end of a pack holds.
 
-    A column has the same name, with `_` appended while that is taken. Case is ignored,
-    because some query engines ignore it.
+    Attributes:
+        footer: Parquet's footer with its length and magic.
+        properties: in addition to the footer's key-value metadata.
+    """
+
+    checksums: Checksums
+    footer: "pa.Buffer"
+    properties: Mapping[str, str]
+
+
+def encode_end(
+    footer: bytes,
+    properties: Mapping[str, str],
+    lengths: Sequence[int],
+    crcs: Sequence[int],
+) -> tuple[bytes, int]:
+    """Return what ends a pack, and how many of its last bytes readers need.
 
     Args:
-        others: columns that there are already, beside our own.
+        footer: what Parquet would end the file with.
+        lengths, crcs: of the byte ranges before it.
     """
-    taken = {"", *_OWN_NAMES, *(name.lower() for name in others)}
-    columns = {}
-    for name in islice(names, METADATA_COLUMNS_MAX):
-        column = name
-        while column.lower() in taken:
-            column += "_"
-        taken.add(column.lower())
-        columns[name] = column
-    return columns
+    assert len(_footer_of(pa.py_buffer(footer))) == len(footer)
+    fields = footer[: -len(_STOP) - _FOOTER_END.size] + _EXTENSION_FIELD
+    text = json.dumps(properties).encode()
+    table = np.array([[*lengths, len(fields)], [*crcs, crc32c(fields)]], "<u4")
+    head = _SUMMARY_HEAD.pack(len(text), table.shape[1])
+    summary = b"".join((head, text, table.tobytes(), footer))
+    packed = pa.compress(summary, codec="zstd", asbytes=True)
+    size = _varint(len(packed) + _EXTENSION_END.size)
+    checked = size + packed + struct.pack("<II", len(packed), len(summary))
+    footer_bytes = len(fields) + len(size) + len(packed) + _FIXED_BYTES
+    last = SUMMARY_MAGIC + _STOP
+    last += _FOOTER_END.pack(footer_bytes - _FOOTER_END.size, PARQUET_MAGIC)
+    end = checked + struct.pack("<I", crc32c(last, seed=crc32c(checked))) + last
+    return fields + end, len(end)
 
 
-def pack_schema(
-    metadata_columns: Iterable[str], *, has_rest: bool, fields: Iterable[str] = ()
-) -> "pa.Schema":
-    """Return the schema of a pack with these columns of metadata and of fields."""
-    found = [
-        pa.field("stream", pa.int64(), nullable=False),
-        pa.field("timestamp", TIMESTAMP_TYPE, nullable=False),
-        pa.field("nanos", pa.int32(), nullable=False),
-        pa.field("labels", LABELS_TYPE, nullable=False),
-    ]
-    found += [pa.field(name, pa.large_string()) for name in metadata_columns]
-    if has_rest:
-        found.append(pa.field(REST_NAME, REST_TYPE))
-    found.append(pa.field("line", pa.large_string(), nullable=False))
-    return pa.schema([*found, *(pa.field(name, pa.large_string()) for name in fields)])
-
-
-def metadata_columns_of(
-    values: Mapping[bytes, bytes], column_names: Sequence[str]
-) -> dict[str, str]:
-    """Return the column of each metadata name that has one.
-
-    Args:
-        values: key-value metadata of the footer.
-        column_names: the columns of the file.
-
-    Raises: UnknownVersion.
-    """
-    version = values.get(KEY_VERSION, b"none").decode()
-    if version == str(FORMAT_VERSION):
-        return dict(json.loads(values[KEY_METADATA]))
-    if version == str(FIRST_VERSION):
-        prefix = _FIRST_METADATA_PREFIX
-        found = [name for name in column_names if name.startswith(prefix)]
-        return {name.removeprefix(prefix): name for name in found}
-    known = f"{FIRST_VERSION} to {FORMAT_VERSION}"
-    raise UnknownVersion(f"pack has version {version}; known are {known}")
-
-
-def encode_checks(lengths: list[int], crcs: list[int], footer: bytes) -> bytes:
-    """Return the checks of pieces of these lengths, and of the footer behind.
-
-    Args:
-        footer: everything from the footer to the end of the object.
-    """
-    pieces = np.array([lengths, crcs], dtype="<u4").T.tobytes()
-    count = struct.pack("<I", len(lengths))
-    crc = crc32c(footer, seed=crc32c(pieces + count))
-    return pieces + _CHECKS_END.pack(len(lengths), crc, CHECKS_MAGIC)
-
-
-def split_tail(tail: "pa.Buffer", *, object_bytes: int) -> tuple[Pieces, "pa.Buffer"]:
-    """Return the pieces and the Parquet footer at the end of an object, checked.
+def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> Summary:
+    """Return the summary at the end of an object, verified.
 
     Raises:
         TruncatedData: the object is cut, or the tail too short.
         BadMagic, BadChecksum.
     """
-    footer = _footer_of(tail)
-    checks_end = len(tail) - len(footer)
-    start = checks_end - _CHECKS_END.size
-    if start < 0:
-        raise TruncatedData(f"{len(tail)} bytes do not hold the checks of a pack")
-    count, crc, magic = _CHECKS_END.unpack_from(tail, start)
-    if magic != CHECKS_MAGIC:
-        raise BadMagic(f"checks of pack end with {magic!r}, not {CHECKS_MAGIC!r}")
-    pieces_bytes = 8 * count
-    if pieces_bytes > start:
-        raise TruncatedData(f"{len(tail)} bytes do not hold {count} checks of a pack")
-    checked = tail.slice(start - pieces_bytes, pieces_bytes + 4)
-    if crc32c(footer, seed=crc32c(checked)) != crc:
-        raise BadChecksum("footer of pack changed")
-    table = np.frombuffer(checked, dtype="<u4", count=2 * count).reshape(count, 2)
-    ends = np.cumsum(table[:, 0], dtype=np.int64)
-    covered = int(ends[-1]) if count else 0
-    if covered + len(tail) - (start - pieces_bytes) != object_bytes:
+    fixed = len(tail) - _FIXED_BYTES
+    is_extended = fixed >= 0 and (
+        _EXTENSION_END.unpack_from(tail, fixed)[-1] == SUMMARY_MAGIC
+    )
+    summary, start = _extension_of(tail) if is_extended else _checks_of(tail)
+    covered = int(summary.checksums.ends[-1:].sum())
+    if covered + len(tail) - start != object_bytes:
         raise TruncatedData(f"pack is not the {object_bytes} bytes it was written as")
-    return Pieces(ends, table[:, 1].astype(np.uint32)), footer
+    return summary
 
 
-def is_footer(end: bytes) -> bool:
-    """Return whether the bytes are a Parquet footer and nothing else."""
-    return len(_footer_of(pa.py_buffer(end))) == len(end)
+def _extension_of(tail: "pa.Buffer") -> tuple[Summary, int]:
+    """Return the summary of version 3, and where it begins in the tail."""
+    end = len(tail) - _FIXED_BYTES
+    packed_bytes, size_bytes, crc, _ = _EXTENSION_END.unpack_from(tail, end)
+    start = end - packed_bytes - len(_varint(packed_bytes + _EXTENSION_END.size))
+    if start < 0:
+        raise TruncatedData(f"{len(tail)} bytes hold no summary of {packed_bytes}")
+    if crc32c(tail[end + 12 :], seed=crc32c(tail[start : end + 8])) != crc:
+        raise BadChecksum("footer of pack changed")
+    summary = pa.decompress(tail[end - packed_bytes : end], size_bytes, codec="zstd")
+    text_bytes, count = _SUMMARY_HEAD.unpack_from(summary)
+    at = _SUMMARY_HEAD.size + text_bytes
+    properties = json.loads(bytes(summary[_SUMMARY_HEAD.size : at]))
+    table = np.frombuffer(summary, "<u4", 2 * count, at).reshape(2, count)
+    return Summary(_checksums_of(*table), summary[at + 8 * count :], properties), start
+
+
+def _checks_of(tail: "pa.Buffer") -> tuple[Summary, int]:
+    """Return the same for versions 1 and 2."""
+    footer = _footer_of(tail)
+    end = len(tail) - len(footer) - _CHECKS_END.size
+    if end < 0:
+        raise TruncatedData(f"{len(tail)} bytes do not hold the checksums of a pack")
+    count, crc, magic = _CHECKS_END.unpack_from(tail, end)
+    if magic != CHECKS_MAGIC:
+        raise BadMagic(f"checksums of pack end with {magic!r}, not {CHECKS_MAGIC!r}")
+    start = end - 8 * count
+    if start < 0:
+        raise TruncatedData(f"{len(tail)} bytes do not hold {count} checksums")
+    if crc32c(footer, seed=crc32c(tail[start : end + 4])) != crc:
+        raise BadChecksum("footer of pack changed")
+    table = np.frombuffer(tail, "<u4", 2 * count, start).reshape(count, 2)
+    return Summary(_checksums_of(*table.T), footer, {}), start
+
+
+def _checksums_of(
+    lengths: npt.NDArray[np.uint32], crcs: npt.NDArray[np.uint32]
+) -> Checksums:
+    return Checksums(np.cumsum(lengths, dtype=np.int64), crcs.astype(np.uint32))
 
 
 def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
@@ -231,3 +210,8 @@ def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
     if footer_bytes > start:
         raise TruncatedData(f"{len(tail)} bytes do not hold a footer of {footer_bytes}")
     return tail.slice(start - footer_bytes)
+
+
+def _varint(number: int) -> bytes:
+    groups = [number >> shift & 0x7F for shift in range(0, number.bit_length(), 7)]
+    return bytes([*(group | 0x80 for group in groups[:-1]), groups[-1]])

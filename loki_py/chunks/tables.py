@@ -23,7 +23,7 @@ def text_of_table(table: pl.DataFrame) -> str:
     return base64.b64encode(sink.getvalue()).decode()
 
 
-def table_of_text(text: bytes, columns: dict[str, type[pl.DataType]]) -> pl.DataFrame:
+def table_of_text(text: str, columns: dict[str, type[pl.DataType]]) -> pl.DataFrame:
     """Return the table that was written, which must have these columns.
 
     Raises: CorruptData.

@@ -1,169 +1,198 @@
-"""Merge sorted runs of entries into one, in bounded memory.
+"""The order of a merge's output, and its division into passes. Pure.
 
-A run is read a piece at a time. In each step, all rows are taken that come before
-anything that is not read yet; so equal entries always meet in one step.
-
-Pure but for the runs, which may read files.
+The order is (service, time slice, stream, time), see `chunks/pack_order.py`. The length
+of a service's slices follows from its rate. A *pass* is a stretch of that order which
+is small enough to be sorted on the local disk.
 """
 
-from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Protocol, TypeAlias
+from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from loki_py.model.batch import EntryBatch, concat
+from loki_py.chunks.pack_order import pack_order_of
+from loki_py.chunks.sorting import sort_and_deduplicate
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import run_starts
 
-Key: TypeAlias = tuple[int, int]
-"""(stream, timestamp_ns), the order of rows; streams are numbered in file order."""
+MINUTE_NS = 60_000_000_000
+SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24))
+"""Lengths of slices; each divides a day."""
 
+SHORT_SLICES_NS = tuple(MINUTE_NS * minutes for minutes in (15, 5, 1))
+"""Lengths for services of which one stream would fill a pass."""
 
-FIRST_NS = -(1 << 63)
+SLICE_BYTES_MIN = 256 << 10
+"""Lines in a slice, on average. Smaller row groups would compress badly."""
 
-STEP_ROWS = 1 << 15
-"""Rows of a step, about: they are copied and sorted, beside all that is held."""
+CHUNK_BYTES_MIN = 8 << 10
+"""Lines for each chunk that slices add to the index, on average."""
 
+PASS_BYTES = 512 << 20
+"""Uncompressed rows of a pass, about."""
 
-class SortedRun(Protocol):
-    """Rows in order, of which not all are in memory."""
-
-    @property
-    def first(self) -> Key:
-        """No row comes before this key."""
-        ...
-
-    def pieces(self) -> Iterator[EntryBatch]:
-        """Yield the rows; no piece is empty, and all have the same `streams`."""
-        ...
-
-
-def merged(runs: Sequence[SortedRun], *, ahead_bytes: int = 0) -> Iterator[EntryBatch]:
-    """Yield the rows of all runs in steps; only whole steps are in order.
-
-    Rows of a step come before those of the next; equal keys are in one step, rows of
-    earlier runs first. A run is opened only when the merge reaches its first key.
-
-    Args:
-        ahead_bytes: as long as a run has less in memory, its next piece is read. If
-            runs have little, steps are small.
-    """
-    waiting = deque(sorted(enumerate(runs), key=lambda item: item[1].first))
-    opened: list[_Cursor] = []
-    while waiting or opened:
-        start = min((cursor.first for cursor in opened), default=None)
-        if waiting and (start is None or waiting[0][1].first <= start):
-            cursor = _Cursor(*waiting.popleft(), ahead_bytes)
-            opened += [cursor] if cursor.has_rows else []
-            continue
-        ends = [cursor.last for cursor in opened if not cursor.is_read]
-        ends += [waiting[0][1].first] if waiting else []
-        edge = _edge_of(opened, min(ends, default=None))
-        opened.sort(key=lambda cursor: cursor.number)
-        yield concat([batch for cursor in opened for batch in cursor.take(edge)])
-        opened = [cursor for cursor in opened if cursor.has_rows]
+_Floats = npt.NDArray[np.float64]
 
 
-def _edge_of(opened: "Sequence[_Cursor]", end: Key | None) -> Key | None:
-    """Return the key before which the next step ends; None to take all rows.
-
-    If possible that is the end of a stream. Otherwise runs that follow each other in
-    time would need one step each.
-
-    Args:
-        end: the first key for which rows may still be unread.
-    """
-    each_max = STEP_ROWS // len(opened) + 1
-    keys = [key for each in opened if (key := each.key_after(each_max))]
-    edge = min(keys if end is None else [*keys, end], default=None)
-    if edge is None:
-        return None
-    stream = min(cursor.first for cursor in opened)[0]
-    if edge[0] > stream:
-        return edge[0], FIRST_NS
-    behind = stream + 1, FIRST_NS
-    is_read = end is None or behind <= end
-    if is_read and sum(each.rows_before(behind) for each in opened) <= 2 * STEP_ROWS:
-        return behind
-    return edge
-
-
-class _Cursor:
-    """A run whose rows are taken from the front.
+class InputChunks(NamedTuple):
+    """The chunks of all inputs, as columns.
 
     Attributes:
-        number: place of the run among all.
-        is_read: whether all of the run is in memory. If it is not, the rows in memory
-            have different keys, so that some can be taken.
+        from_ns, through_ns: their bounds, cut to the time of the merge.
+        line_bytes: their share of the lines that remain without the replicas' copies.
+        size_bytes: about what they take uncompressed, with metadata and copies.
     """
 
-    def __init__(self, number: int, run: SortedRun, ahead_bytes: int) -> None:
-        self.number = number
-        self._ahead_bytes = ahead_bytes
-        self.is_read = False
-        self._pieces = run.pieces()
-        self._held: deque[EntryBatch] = deque()
-        self._read_on()
+    stream: StreamIndex
+    from_ns: Timestamps
+    through_ns: Timestamps
+    line_bytes: _Floats
+    size_bytes: _Floats
 
-    @property
-    def has_rows(self) -> bool:
-        return bool(self._held)
 
-    @property
-    def first(self) -> Key:
-        return _key_at(self._held[0], 0)
+@dataclass(frozen=True, slots=True)
+class Pass:
+    """The rows of the streams with ranks in a range, in [start_ns, end_ns)."""
 
-    @property
-    def last(self) -> Key:
-        return _key_at(self._held[-1], -1)
+    ranks: range
+    start_ns: int = -(1 << 63)
+    end_ns: int = 1 << 63
 
-    def key_after(self, rows: int) -> Key | None:
-        """Return the key of this row; None if it is not read yet, or equals `first`."""
-        for batch in self._held:
-            if rows < len(batch):
-                key = _key_at(batch, rows)
-                return key if key > self.first else None
-            rows -= len(batch)
-        return None
 
-    def rows_before(self, edge: Key) -> int:
-        """Return how many rows in memory come before the edge."""
-        return sum(_rows_before(batch, edge) for batch in self._held)
+class MergeOrder:
+    """The order of one merge.
 
-    def take(self, edge: Key | None) -> Iterator[EntryBatch]:
-        """Yield the rows in memory that come before the edge; None takes all."""
-        while self._held:
-            batch = self._held[0]
-            end = len(batch) if edge is None else _rows_before(batch, edge)
-            if end:
-                yield batch.slice(0, end)
-            if end < len(batch):
-                self._held[0] = batch.slice(end, len(batch))
-                break
-            self._held.popleft()
-        self._read_on()
+    Attributes:
+        rank: by stream, its position among the streams of a slice.
+    """
 
-    def _read_on(self) -> None:
-        while not self.is_read and (
-            not self._held
-            or self.first == self.last
-            or sum(batch.held_bytes for batch in self._held) < self._ahead_bytes
-        ):
-            piece = next(self._pieces, None)
-            if piece is None:
-                self.is_read = True
+    def __init__(self, streams: Sequence[LabelSet], chunks: InputChunks) -> None:
+        self.rank, self._service = pack_order_of(streams)
+        self._chunks = chunks
+        self._streams_counts = np.bincount(self._service)
+        self._first_rank = np.cumsum(self._streams_counts) - self._streams_counts
+        self._from_ns, self._through_ns = _extents(
+            self._service[chunks.stream],
+            chunks.from_ns,
+            chunks.through_ns,
+            count=len(self._streams_counts),
+        )
+        self._slice_ns = self._slice_lengths()
+        self._first_slice = self._from_ns // self._slice_ns
+        slices = self._through_ns // self._slice_ns - self._first_slice + 1
+        keys = slices * self._streams_counts
+        self._first_key = np.cumsum(keys) - keys
+
+    def slices_of(self, batch: EntryBatch) -> Rows:
+        """Return by row the number of its time slice."""
+        slices: Rows = batch.timestamp_ns // self._slice_ns[self._service[batch.stream]]
+        return slices
+
+    def keys_of(self, batch: EntryBatch) -> Rows:
+        """Return by row a number that sorts like (service, slice, stream)."""
+        service = self._service[batch.stream]
+        slices = self.slices_of(batch) - self._first_slice[service]
+        first = self._first_key - self._first_rank
+        keys: Rows = slices * self._streams_counts[service]
+        keys += first[service] + self.rank[batch.stream]
+        return keys
+
+    def sorted(self, batch: EntryBatch) -> tuple[EntryBatch, int]:
+        """Return one or more rows in order, and how many duplicates were dropped."""
+        keys = self.keys_of(batch)
+        starts = run_starts(keys)
+        _, first, number = np.unique(
+            keys[starts], return_index=True, return_inverse=True
+        )
+        # Each pair of stream and slice is sorted as if it were a stream.
+        numbers = np.repeat(number.astype(np.uint32), np.diff(starts, append=len(keys)))
+        found, dropped = sort_and_deduplicate(
+            replace(batch, stream=numbers), ranks=np.arange(len(first), dtype=np.uint32)
+        )
+        return replace(found, stream=batch.stream[starts[first]][found.stream]), dropped
+
+    def passes(self, bytes_max: int) -> Iterator[Pass]:
+        """Yield passes in order, of about this size at most, that cover all rows."""
+        chunks, count = self._chunks, len(self._streams_counts)
+        sizes = np.bincount(self._service[chunks.stream], chunks.size_bytes, count)
+        ends = (self._first_rank + self._streams_counts).tolist()
+        for some in _groups(sizes, bytes_max):
+            ranks = range(self._first_rank[some.start], ends[some.stop - 1])
+            if sizes[some.start] <= bytes_max:
+                yield Pass(ranks)
             else:
-                self._held.append(piece)
+                yield from self._passes_of_service(some.start, ranks, bytes_max)
+
+    def _passes_of_service(
+        self, service: int, ranks: range, bytes_max: int
+    ) -> Iterator[Pass]:
+        is_own = self._service[self._chunks.stream] == service
+        own = InputChunks(*(column[is_own] for column in self._chunks))
+        length = int(self._slice_ns[service])
+        first = int(self._first_slice[service]) * length
+        starts = range(first, int(self._through_ns[service]) + 1, length)
+        sizes = np.array([_bytes_in(own, at, at + length).sum() for at in starts])
+        for some in _groups(sizes, bytes_max):
+            span = starts[some.start], starts[some.stop - 1] + length
+            if sizes[some.start] <= bytes_max:
+                yield Pass(ranks, *span)
+                continue
+            rank = self.rank[own.stream] - ranks.start
+            by_stream = np.bincount(rank, _bytes_in(own, *span), len(ranks))
+            for part in _groups(by_stream, bytes_max):
+                yield Pass(ranks[part.start : part.stop], *span)
+
+    def _slice_lengths(self) -> Rows:
+        """Return by service the shortest slices that are worth their cost."""
+        chunks, count = self._chunks, len(self._service)
+        oldest, newest = _extents(
+            chunks.stream, chunks.from_ns, chunks.through_ns, count=count
+        )
+        by_stream = np.bincount(chunks.stream, chunks.line_bytes, count)
+        line_bytes = np.bincount(self._service, by_stream)
+        extent_ns = self._through_ns.astype(np.float64) - self._from_ns + 1
+        lengths = np.full(len(line_bytes), SLICES_NS[-1])
+        for length in reversed(SLICES_NS):
+            added = np.bincount(self._service, newest // length - oldest // length)
+            fits = line_bytes * length >= SLICE_BYTES_MIN * extent_ns
+            lengths[fits & (line_bytes >= CHUNK_BYTES_MIN * added)] = length
+        largest = np.zeros(len(line_bytes))
+        np.maximum.at(largest, self._service, by_stream)
+        for length in SHORT_SLICES_NS:
+            in_slice = largest * np.minimum(lengths / extent_ns, 1)
+            lengths[in_slice > PASS_BYTES] = length
+        return lengths
 
 
-def _key_at(batch: EntryBatch, row: int) -> Key:
-    return int(batch.stream[row]), int(batch.timestamp_ns[row])
+def _extents(
+    group: StreamIndex, from_ns: Timestamps, through_ns: Timestamps, *, count: int
+) -> tuple[Timestamps, Timestamps]:
+    """Return the oldest and the newest time of each group; 0 if it has no chunk."""
+    oldest = np.zeros(count, np.int64)
+    oldest[group] = from_ns
+    newest = oldest.copy()
+    np.minimum.at(oldest, group, from_ns)
+    np.maximum.at(newest, group, through_ns)
+    return oldest, newest
 
 
-def _rows_before(batch: EntryBatch, edge: Key) -> int:
-    """Return how many rows come before the edge."""
-    stream, timestamp_ns = np.uint32(edge[0]), np.int64(edge[1])
-    first, last = (
-        int(np.searchsorted(batch.stream, stream, side)) for side in ("left", "right")
-    )
-    times = batch.timestamp_ns[first:last]
-    return first + int(np.searchsorted(times, timestamp_ns))
+def _bytes_in(chunks: InputChunks, start_ns: int, end_ns: int) -> _Floats:
+    """Return each chunk's bytes in a time, assuming that they are spread evenly."""
+    first, last = (each.astype(np.float64) for each in chunks[1:3])
+    last += MINUTE_NS / 60  # no chunk is shorter than a float's precision
+    overlap = np.minimum(last, end_ns) - np.maximum(first, start_ns)
+    shares: _Floats = overlap.clip(0) / (last - first)
+    return chunks.size_bytes * shares
+
+
+def _groups(sizes: npt.NDArray[np.number], bytes_max: int) -> Iterator[range]:
+    """Yield neighbours that fit the size together; a larger one stands alone."""
+    ends = np.cumsum(sizes)
+    at = 0
+    while at < len(sizes):
+        end = int(ends.searchsorted(ends[at] - sizes[at] + bytes_max, "right"))
+        yield range(at, max(end, at + 1))
+        at = max(end, at + 1)

@@ -9,7 +9,7 @@ import numpy as np
 
 from loki_py.chunks.pack_writer import ByteSink, PackWriter
 from loki_py.index.files import PackEntry
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Rows
 
 PACK_BYTES = 128 << 20
 """After this many compressed bytes another pack begins."""
@@ -44,18 +44,18 @@ class SpanPacks:
     entries: list[PackEntry] = field(default_factory=list)
     _open: dict[int, _OpenPack] = field(default_factory=dict)
 
-    def append(self, batch: EntryBatch) -> None:
-        """Write the rows, each to the pack of its span."""
+    def append(self, batch: EntryBatch, slices: Rows) -> None:
+        """Write the rows, each to the pack of its span; see `PackWriter.append`."""
         if not len(batch):
             return
         times = batch.timestamp_ns
         first, last = (int(t) // self.span_ns for t in (times.min(), times.max()))
         if first == last:
-            self._append(first, batch)
+            self._append(first, batch, slices)
             return
         span = times // self.span_ns
         for each in np.unique(span).tolist():
-            self._append(each, batch.filter(span == each))
+            self._append(each, batch.filter(span == each), slices[span == each])
 
     def close(self) -> None:
         """Finish all packs; `entries` has them then."""
@@ -68,13 +68,13 @@ class SpanPacks:
             pack.file.close()
             pack.path.unlink(missing_ok=True)
 
-    def _append(self, span: int, batch: EntryBatch) -> None:
+    def _append(self, span: int, batch: EntryBatch, slices: Rows) -> None:
         pack = self._open.get(span)
         if pack is None:
             path = self.folder / f"{span}.parquet"
             file = path.open("wb")
             pack = self._open[span] = _OpenPack(path, file, self.new_writer(file))
-        pack.writer.append(batch)
+        pack.writer.append(batch, slices)
         if pack.file.tell() >= self.pack_bytes:
             self._finish(span)
 

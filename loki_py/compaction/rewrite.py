@@ -1,38 +1,53 @@
 """Read the rows of some packs, and write them again as new packs. Blocking.
 
-Duplicates and removed entries are dropped on the way.
+Inputs may be in any order: each pass reads the row groups that it needs, fetching
+ahead, and sorts them externally. Duplicates and removed entries are dropped on the way.
 """
 
-import contextlib
-from collections import Counter
-from collections.abc import Iterator, Sequence
+import shutil
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from itertools import pairwise
+from functools import partial
 from pathlib import Path
 
 import numpy as np
+import polars as pl
+import pyarrow as pa
 
-from loki_py.chunks.pack_format import MERGED_ROW_GROUP_BYTES
-from loki_py.chunks.pack_reader import Pack, PackPart
+from loki_py.chunks.byte_ranges import SparseFile
+from loki_py.chunks.pack_columns import PackColumns
+from loki_py.chunks.pack_order import MERGED_ROW_GROUP_BYTES
+from loki_py.chunks.pack_reader import Pack, row_read
+from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.pack_writer import PackWriter
-from loki_py.chunks.promoted_fields import FieldFinder, usual_fields
-from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.compaction.merge import Key, merged
+from loki_py.compaction.external_sort import RUN_BYTES, ExternalSort
+from loki_py.compaction.merge import PASS_BYTES, InputChunks, MergeOrder, Pass
 from loki_py.compaction.output import SpanPacks, Upload
 from loki_py.compaction.plan import Merge, StoredPack
 from loki_py.config.units import DAY_NS
-from loki_py.errors import CorruptData, ObjectNotFound
+from loki_py.errors import CorruptData, ObjectNotFound, TruncatedData
 from loki_py.index.files import PackEntry
-from loki_py.logql.stages.promoted import StageParser
+from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.removals import StreamRemovals
 from loki_py.model.scan import TIMES_ONLY, Columns
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.fetch import prefetched
 from loki_py.storage.packs import open_pack
 
-HELD_BYTES = 24 << 20
-"""Approximate memory for all input packs; at least a row group of each is held."""
+READ_BYTES = 4 << 20
+"""Lines that are decoded at once."""
+
+AHEAD_BYTES = 12 << 20
+"""Compressed bytes that are fetched ahead."""
+
+FETCH_THREADS = 16
+
+EXPANSION_RATIO = 8
+"""Uncompressed size of a pack to its stored size, where its lines do not say more."""
 
 
 class PackDamaged(CorruptData):
@@ -74,19 +89,10 @@ class Rewriter:
 
         Raises: PackDamaged, Unavailable.
         """
-        chunks, days = pack.chunks, set[int]()
-        with _naming(pack):
-            opened = open_pack(self.store, pack.ref)
-            parts = opened.footer.select(
-                chunks["stream"].to_numpy(),
-                chunks["row_first"].to_numpy(),
-                chunks["rows"].to_numpy(),
-                start_ns=int(pack.runs.min_ns.min()),
-                end_ns=int(pack.runs.max_ns.max()) + 1,
-            )
-            for some in _pieces_of(parts, HELD_BYTES):
-                times = opened.read(some, TIMES_ONLY, self.streams).timestamp_ns
-                days.update(np.unique(times // DAY_NS).tolist())
+        source, days = self._opened(pack), set[int]()
+        with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
+            for batch in _batches(pool, [(source, source.selection)], TIMES_ONLY):
+                days.update(np.unique(batch.timestamp_ns // DAY_NS).tolist())
         return days
 
     def rewrite(self, merge: Merge) -> list[PackEntry]:
@@ -94,58 +100,144 @@ class Rewriter:
 
         Raises: PackDamaged, Unavailable, OSError.
         """
-        opened = []
-        for pack in merge.packs:
-            with _naming(pack):
-                opened.append(open_pack(self.store, pack.ref))
-        footers = [pack.footer for pack in opened]
-        fields: Counter[str] = Counter()
-        for footer in footers:
-            fields.update(dict.fromkeys(footer.fields.columns, footer.rows))
-        text_fields = {footer.fields.text_field for footer in footers}
-        rows = sum(pack.rows for pack in merge.packs)
-        finder = FieldFinder(StageParser(), usual_fields(fields, rows))
-        output = SpanPacks(
-            self.folder,
-            lambda sink: PackWriter(
-                sink,
-                tenant=self.tenant,
-                writer=self.writer,
-                metadata_names=sorted({n for f in footers for n in f.metadata_names}),
-                has_rest=any(footer.has_rest for footer in footers),
-                is_merged=True,
-                row_group_bytes=MERGED_ROW_GROUP_BYTES,
-                text_field=next(iter(text_fields)) if len(text_fields) == 1 else "",
-            ),
-            self.upload,
-            span_ns=merge.span_ns,
-            pack_bytes=self.pack_bytes,
-        )
-        piece_bytes = HELD_BYTES // (2 * merge.files_count)
-        runs = [
-            _PackRun(self.streams, *each, merge, piece_bytes, finder)
-            for each in zip(merge.packs, opened, strict=True)
-        ]
-        try:
-            for step in merged(runs, ahead_bytes=piece_bytes):
-                output.append(self._without_removed(step))
-            output.close()
-        finally:
-            output.abandon()
+        with ThreadPoolExecutor(FETCH_THREADS, "merge") as pool:
+            inputs = list(pool.map(self._opened, merge.packs))
+            footers = [each.opened.footer for each in inputs]
+            names = sorted({name for each in footers for name in each.metadata_names})
+            has_rest = any(footer.has_rest for footer in footers)
+            columns = PackColumns(names, has_rest=has_rest)
+            order = MergeOrder(self.streams, _chunks_of(inputs, merge))
+            # Half of the free space is left for the new packs and for others.
+            room_bytes = max(shutil.disk_usage(self.folder).free // 2, RUN_BYTES // 2)
+            output = self._output(merge, names, has_rest=has_rest)
+            try:
+                for each in order.passes(min(PASS_BYTES, room_bytes)):
+                    wanted = [(i, _wanted_of(i, merge, order, each)) for i in inputs]
+                    batches = _batches(pool, wanted, Columns())
+                    self._write_pass(batches, order, columns, output)
+                output.close()
+            finally:
+                output.abandon()
         return output.entries
 
-    def _without_removed(self, step: EntryBatch) -> EntryBatch:
-        batch, duplicates = sort_and_deduplicate(step)
-        self.duplicates += duplicates
-        if self.removals.removals:
-            kept = batch.filter(self.removals.kept(batch))
-            self.removed += len(batch) - len(kept)
-            batch = kept
-        self.rows += len(batch)
-        return batch
+    def _opened(self, pack: StoredPack) -> "_Input":
+        names = ("from", "through", "row_first", "rows")
+        numbers = [pack.chunks[name].to_numpy() for name in names]
+        stream = pack.chunks["stream"].to_numpy()
+        with _naming(pack):
+            opened = open_pack(self.store, pack.ref)
+            selection = PackSelection.of(opened.footer, self.streams, stream, numbers)
+        return _Input(pack, opened, selection)
+
+    def _output(self, merge: Merge, names: list[str], *, has_rest: bool) -> SpanPacks:
+        new_writer = partial(
+            PackWriter,
+            tenant=self.tenant,
+            writer=self.writer,
+            metadata_names=names,
+            has_rest=has_rest,
+            is_merged=True,
+            parser=parse_lines,
+            row_group_bytes=MERGED_ROW_GROUP_BYTES,
+        )
+        return SpanPacks(
+            self.folder, new_writer, self.upload, merge.span_ns, self.pack_bytes
+        )
+
+    def _write_pass(
+        self,
+        batches: Iterable[EntryBatch],
+        order: MergeOrder,
+        columns: PackColumns,
+        output: SpanPacks,
+    ) -> None:
+        count = len(columns.metadata)
+        with closing(ExternalSort(order, self.folder, columns_count=count)) as sort:
+            for batch in batches:
+                sort.add(columns.normalized(batch))
+            for step in sort.steps():
+                live = step
+                if self.removals.removals:
+                    live = step.filter(self.removals.kept(step))
+                self.removed += len(step) - len(live)
+                self.rows += len(live)
+                output.append(live, order.slices_of(live))
+        self.duplicates += sort.duplicates
 
 
-@contextlib.contextmanager
+@dataclass(frozen=True, slots=True)
+class _Input:
+    """A pack that is read, and the rows of its chunks."""
+
+    pack: StoredPack
+    opened: Pack
+    selection: PackSelection
+
+    def read(self, offset: int, length: int) -> pa.Buffer:
+        with _naming(self.pack):
+            data = self.opened.read(offset, length)
+            if len(data) != length:
+                raise TruncatedData(f"range has {len(data)} bytes of {length}")
+        return data
+
+
+def _wanted_of(
+    source: _Input, merge: Merge, order: MergeOrder, part: Pass
+) -> PackSelection:
+    rank = order.rank[source.selection.stream]
+    own = source.selection.take((rank >= part.ranks.start) & (rank < part.ranks.stop))
+    start_ns, end_ns = (
+        max(merge.start_ns, part.start_ns),
+        min(merge.end_ns, part.end_ns),
+    )
+    return own.narrowed(start_ns=start_ns, end_ns=end_ns)
+
+
+def _batches(
+    pool: Executor, wanted: Iterable[tuple[_Input, PackSelection]], columns: Columns
+) -> Iterator[EntryBatch]:
+    """Yield the selected rows, one input after the other."""
+    reads = (
+        (source, row_read(part, columns))
+        for source, selection in wanted
+        for part in selection.split(READ_BYTES)
+    )
+    requests = (((source, read), source.read, read.ranges) for source, read in reads)
+    for (source, read), buffers in prefetched(pool, requests, bytes_max=AHEAD_BYTES):
+        with _naming(source.pack):
+            batch = read.decode(SparseFile(buffers))
+        yield batch
+
+
+def _chunks_of(inputs: Sequence[_Input], merge: Merge) -> InputChunks:
+    """Return the chunks that have rows in the time of the merge."""
+    first_ns, last_ns = max(merge.start_ns, -(1 << 63)), min(merge.end_ns, 1 << 63) - 1
+    frames = []
+    for each in inputs:
+        footer = each.opened.footer
+        row_bytes = EXPANSION_RATIO * footer.object_bytes / max(footer.rows, 1)
+        frames.append(
+            each.pack.chunks.filter(
+                pl.col("through") >= first_ns, pl.col("from") <= last_ns
+            ).select(
+                "stream",
+                pl.col("from", "through").clip(first_ns, last_ns),
+                "bytes",
+                size=pl.max_horizontal("bytes", pl.col("rows") * row_bytes),
+                writer=pl.lit(footer.writer),
+            )
+        )
+    chunks = pl.concat(frames)
+    # Replicas hold the same lines, so only the writer with the most of them counts.
+    chunks = chunks.with_columns(own=pl.col("bytes").sum().over("stream", "writer"))
+    share = (pl.col("own").max() / (pl.col("bytes").sum() + 1)).over("stream")
+    columns = chunks.select(
+        "stream", "from", "through", pl.col("bytes") * share, "size"
+    )
+    return InputChunks(*(column.to_numpy() for column in columns))
+
+
+@contextmanager
 def _naming(pack: StoredPack) -> Iterator[None]:
     """Turn errors about a pack into PackDamaged."""
     key = pack.ref.key
@@ -155,53 +247,3 @@ def _naming(pack: StoredPack) -> Iterator[None]:
         raise PackDamaged(f"pack {key} is missing", key) from error
     except CorruptData as error:
         raise PackDamaged(f"pack {key} cannot be read: {error}", key) from error
-
-
-@dataclass(frozen=True, slots=True)
-class _PackRun:
-    """The rows of one pack in the time of a merge, read some row groups at a time."""
-
-    streams: Sequence[LabelSet]
-    pack: StoredPack
-    opened: Pack
-    merge: Merge
-    piece_bytes: int
-    finder: FieldFinder
-
-    @property
-    def first(self) -> Key:
-        chunks = self.pack.chunks
-        return int(chunks["stream"][0]), int(chunks["from"][0])
-
-    def pieces(self) -> Iterator[EntryBatch]:
-        """Yield the rows."""
-        pack, chunks = self.opened, self.pack.chunks
-        with _naming(self.pack):
-            parts = pack.footer.select(
-                chunks["stream"].to_numpy(),
-                chunks["row_first"].to_numpy(),
-                chunks["rows"].to_numpy(),
-                start_ns=self.merge.start_ns,
-                end_ns=self.merge.end_ns,
-            )
-        for some in _pieces_of(parts, self.piece_bytes):
-            fields = self.finder.stored_in(pack.footer.fields)
-            with _naming(self.pack):
-                batch = pack.read(
-                    some, Columns(fields=fields), self.streams, coded=True
-                )
-            if len(batch):
-                yield batch if fields else self.finder.added_to(batch)
-
-
-def _pieces_of(
-    parts: Sequence[PackPart], piece_bytes: int
-) -> Iterator[Sequence[PackPart]]:
-    """Yield groups of neighbouring parts with about this many bytes of lines."""
-    if not parts:
-        return
-    ends = np.cumsum([part.line_bytes_max for part in parts])
-    cuts = np.flatnonzero(np.diff(ends // max(piece_bytes, 1))) + 1
-    edges = [0, *cuts.tolist(), len(parts)]
-    for start, end in pairwise(edges):
-        yield parts[start:end]

@@ -5,7 +5,7 @@ pack, then the index, then the local flush record: after a crash in between, ent
 exist twice at worst, and reading drops duplicates. Packs and index file lie under the
 day of the flush's newest entry, so that finding them does not depend on our clock.
 
-The rows of a pack are sorted by stream (fingerprint, text) and time. It is made one
+The rows of a pack are sorted by stream (service, fingerprint) and time. It is made one
 slice at a time, small enough to sort in memory: some neighbouring streams in that
 order, or a time span of one large stream.
 """
@@ -23,14 +23,13 @@ from typing import BinaryIO
 import numpy as np
 
 from loki_py.chunks.block_parts import BlockPart
+from loki_py.chunks.pack_order import pack_order_of
 from loki_py.chunks.pack_writer import ByteSink, PackSummary, PackWriter
-from loki_py.chunks.promoted_fields import FieldFinder
-from loki_py.chunks.sorting import sort_and_deduplicate, stream_ranks
+from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.ingester.blockstore import FlushRecord, LocalFile
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
-from loki_py.logql.stages.promoted import StageParser
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
@@ -163,7 +162,7 @@ class _Merge:
         self._streams, self._numbers = _numbered(tenant, files)
         self._names = sorted({n for f in files for n in f.file.metadata_names(tenant)})
         self._has_rest = any(local.file.has_rest(tenant) for local in files)
-        self._finder = FieldFinder(StageParser())
+        self._ranks, _ = pack_order_of(self._streams)
         self._slices = list(self._slices_without(without))
         self.seek(0)
 
@@ -186,13 +185,12 @@ class _Merge:
         )
         written_bytes = 0
         while self.ahead is not None and written_bytes < bytes_max:
-            batch, dropped = sort_and_deduplicate(self.ahead)
+            batch, dropped = sort_and_deduplicate(self.ahead, ranks=self._ranks)
             self.duplicates += dropped
             for local in self._files:
                 local.release_pages()
             self.seek(self.position + 1)
             next_piece()
-            batch = self._finder.added_to(batch)
             written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
             writer.append(batch)
         return writer.close()
@@ -204,8 +202,7 @@ class _Merge:
             with self._noting_damage(local):
                 sizes[own] += local.file.stream_bytes(self.tenant, with_metadata=True)
             local.release_pages()
-        every = np.arange(len(streams), dtype=np.uint32)
-        order = np.argsort(stream_ranks(streams, every))
+        order = np.argsort(self._ranks)
         if without:
             order = order[[streams[number] not in without for number in order.tolist()]]
         return slices_of(order, sizes[order].astype(np.int64), self._timestamps_of)

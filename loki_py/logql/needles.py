@@ -1,4 +1,4 @@
-"""Texts that lines must hold to survive the line filters of a query.
+"""Needles of a query: the strings and labels that its filters require of an entry.
 
 Of regular expressions only what is certain is used; patterns with parts that are not
 known here give nothing.
@@ -9,13 +9,21 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from loki_py.logql import ast
+from loki_py.logql.exec.frame import DUPLICATE_SUFFIX
+from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.patterns import parse_line_pattern
-from loki_py.model.scan import Needles
+from loki_py.logql.stages.label_filter import names_of
+from loki_py.logql.stages.pipeline import Pipeline
+from loki_py.logql.stages.stage import Wants
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.needles import LabelNeedle, Needles
 
 ALTERNATIVES_MAX = 16
-"""More texts of which one suffices are not looked for."""
+"""More alternatives than this are not looked for."""
 
 _Texts = tuple[str, ...]
+_Labels = tuple[LabelNeedle, ...]
 
 _TOKEN = re.compile(
     r"""
@@ -35,17 +43,88 @@ _FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
 """Letters that may be equal to others than those that differ in one bit."""
 
 
+_PARSERS = ast.JsonParser | ast.LogfmtParser | ast.RegexpParser | ast.PatternParser
+"""Stages that set labels to parts of the line, and change nothing else."""
+
+
 def needles_of(stages: Sequence[ast.Stage]) -> Needles:
-    """Return sets of texts; lines that pass the first filters have one of each."""
+    """Return what entries that pass the stages have, as they are stored."""
+    return Needles(_line_needles(stages), _label_needles(stages), _row_filter(stages))
+
+
+def _line_needles(stages: Sequence[ast.Stage]) -> tuple[_Texts, ...]:
     found: list[_Texts] = []
     for stage in stages:
-        if not isinstance(stage, ast.LineFilter):
+        if isinstance(stage, ast.LineFormat | ast.Decolorize | ast.UnpackParser):
             break
+        if not isinstance(stage, ast.LineFilter):
+            continue
         if stage.op.is_negative or any(term.is_ip for term in stage.terms):
             continue
         each = [_clauses_of(stage.op, term.value) for term in stage.terms]
         found += each[0] if len(each) == 1 else _any_of(each)
     return tuple(dict.fromkeys(found))
+
+
+def _label_needles(stages: Sequence[ast.Stage]) -> tuple[_Labels, ...]:
+    found: list[_Labels] = []
+    parsed = False
+    for stage in stages:
+        if isinstance(stage, ast.LabelFilterStage):
+            found += _required_labels(stage.filter, parsed=parsed)
+        elif isinstance(stage, _PARSERS):
+            parsed = True
+        elif not isinstance(stage, ast.LineFilter | ast.Drop | ast.Keep):
+            break
+    return tuple(dict.fromkeys(found))
+
+
+def _required_labels(condition: ast.LabelFilter, *, parsed: bool) -> list[_Labels]:
+    """Return sets of labels; a row that passes the filter has one of each set."""
+    match condition:
+        case ast.AndFilter(left, right) | ast.OrFilter(left, right):
+            first, second = (_required_labels(f, parsed=parsed) for f in (left, right))
+            if isinstance(condition, ast.AndFilter):
+                return first + second
+            either = [a + b for a, b in zip(first[:1], second[:1], strict=False)]
+            return [labels for labels in either if len(labels) <= ALTERNATIVES_MAX]
+        case ast.StringFilter(Matcher(name, MatchType.EQUAL, value)) if (
+            value and _is_stored(name) and not name.endswith(DUPLICATE_SUFFIX)
+        ):
+            return [(LabelNeedle(name, value, parsed),)]
+        case _:
+            return []
+
+
+def _is_stored(name: str) -> bool:
+    """Errors and a federated query's `__tenant_id__` are set after rows were read."""
+    return not name.endswith("__")
+
+
+def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
+    """Return the label filters that come before any stage that changes labels."""
+    filters = []
+    for stage in stages:
+        if isinstance(stage, ast.LineFilter):
+            continue
+        if not isinstance(stage, ast.LabelFilterStage):
+            break
+        if not all(map(_is_stored, names_of(stage.filter))):
+            break
+        filters.append(stage)
+    return _MetadataFilter(filters) if filters else None
+
+
+class _MetadataFilter:
+    """A `model.needles.RowFilter` of label filters."""
+
+    def __init__(self, stages: Sequence[ast.Stage]) -> None:
+        self._pipeline = Pipeline(stages, Wants(labels=frozenset(), line=False))
+        self._tables = StreamTables()
+        self.metadata = self._pipeline.columns.metadata or frozenset()
+
+    def matching(self, batch: EntryBatch) -> Rows:
+        return self._pipeline.run(batch, self._tables.of(batch.streams)).row
 
 
 def _clauses_of(op: ast.LineFilterOp, value: str) -> list[_Texts]:
@@ -148,7 +227,7 @@ def _joined(alternatives: Sequence[list[_Texts]]) -> list[_Texts]:
 
 
 def _without_folded(clauses: Iterable[_Texts]) -> list[_Texts]:
-    """Return the longest pieces of texts without letters of unusual case variants."""
+    """Return the longest substrings without letters of unusual case variants."""
     return [
         tuple(max(_FOLDED.split(text), key=len) for text in texts) for texts in clauses
     ]

@@ -1,28 +1,44 @@
-"""Fields of lines as columns: what writers of packs promote, and readers ask for."""
+"""Fields of lines as columns: what pack writers promote, and queries ask for."""
 
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 
+import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
 
 
+class ParsedLines(Protocol):
+    """All fields that a parser stage finds in some lines."""
+
+    @property
+    def parser(self) -> str:
+        """The stage: `json` or `logfmt`."""
+        ...
+
+    @property
+    def counts(self) -> Mapping[str, int]:
+        """By the name of each field, how many lines have it."""
+        ...
+
+    @property
+    def failed(self) -> npt.NDArray[np.bool_]:
+        """The lines whose result depends on more than their fields."""
+        ...
+
+    def column(self, name: str) -> "pa.LargeStringArray":
+        """Return a field of all lines, null where it is missing."""
+        ...
+
+
 class LineParser(Protocol):
     """Finds fields as the parser stages of queries do."""
 
-    def sampled(self, lines: Sequence[str]) -> Mapping[str, Sequence[str]]:
-        """Return the values of every field in some lines."""
-        ...
-
-    def parsed(
-        self, lines: "pa.LargeStringArray", names: Sequence[str]
-    ) -> "tuple[pa.Array, dict[str, pa.Array]]":
-        """Return which parser's fields each line has, and these fields of it.
-
-        Doubtful lines are null in all columns.
-        """
+    def __call__(self, lines: "pa.LargeStringArray", /) -> ParsedLines | None:
+        """Parse the lines with the stage that suits most of them; None if it fails."""
         ...
 
 
@@ -31,7 +47,7 @@ class FieldsAsked(Protocol):
 
     @property
     def parser(self) -> str:
-        """The parser whose fields they are, as in `LineParser.parsed`."""
+        """The stage whose fields they are, as in `ParsedLines`."""
         ...
 
     def needed_of(

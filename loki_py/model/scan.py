@@ -8,9 +8,7 @@ from typing import TypeAlias
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.line_search import LineSearch
 from loki_py.model.matchers import Matcher
-
-Needles: TypeAlias = tuple[tuple[str, ...], ...]
-"""Every line of interest has one text of each; upper and lower case are the same."""
+from loki_py.model.needles import Needles
 
 LabelNeedles: TypeAlias = tuple[tuple[str, str], ...]
 """Pairs of a label and a text."""
@@ -29,14 +27,12 @@ class Columns:
         in_place: whether lines may come as views of where they lie, good for as
             long as the batch is.
         search: finds lines that a reader may leave out; it may also keep them.
-        fields: the promoted fields of a pack to load, by name; see `FieldsAsked`.
     """
 
     line: bool = True
     metadata: frozenset[str] | None = ALL_METADATA
     in_place: bool = field(default=False, compare=False)
     search: LineSearch | None = field(default=None, compare=False)
-    fields: frozenset[str] | None = None
 
 
 TIMES_ONLY = Columns(line=False, metadata=frozenset())
@@ -68,7 +64,7 @@ class Scan:
     columns: Columns = field(default_factory=Columns)
     newest_first: bool = True
     literals: tuple[str, ...] = ()
-    needles: Needles = ()
+    needles: Needles = field(default_factory=Needles)
     label_needles: LabelNeedles = ()
     fields: FieldsAsked | None = None
     tallied: bool = False

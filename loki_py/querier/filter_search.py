@@ -2,15 +2,17 @@
 
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from itertools import islice
 
-from loki_py.chunks.content_filters import Mask, Sought
+import numpy as np
+
+from loki_py.chunks.bloom_filters import BloomQuery, Mask, bloom_read
 from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack_selection import PackSelection
 from loki_py.index.files import PackRef
-from loki_py.logql.exec.frame import metadata_sources
-from loki_py.model.scan import LabelNeedles, Needles, ReadStats
+from loki_py.model.scan import ReadStats
 from loki_py.querier.pack_units import OpenPack
 
 FAR_NS = 10_000_000
@@ -26,23 +28,21 @@ class FilterSearch:
 
     Args:
         packs: in the order in which they will be wanted.
-        label_needles: see `Scan`, without labels of streams.
         open_pack: fetches their footers.
         pool: threads that may wait for the store.
     """
 
     def __init__(
         self,
-        needles: Needles,
-        label_needles: LabelNeedles,
+        query: BloomQuery,
         packs: Sequence[PackRef],
         open_pack: OpenPack,
+        selection_of: Callable[[PackRef, Pack], PackSelection],
         pool: Executor,
     ) -> None:
-        self._needles = needles
-        self._label_needles = label_needles
-        self._sought: dict[tuple[str, ...], Sought | None] = {}
+        self._query = query
         self._open_pack = open_pack
+        self._selection_of = selection_of
         self._pool = pool
         self._lock = threading.Lock()
         self._next = iter(packs)
@@ -86,23 +86,11 @@ class FilterSearch:
         stats = ReadStats()
         try:
             pack = self._open_pack(ref, stats)
-            sought = self._sought_in(pack)
-            groups = None if sought is None else pack.may_hold(sought)
+            selection = self._selection_of(ref, pack)
+            found_groups = pack.run(bloom_read(selection, self._query)).row_groups
+            groups = np.zeros(len(pack.footer.row_groups), np.bool_)
+            groups[found_groups] = True
         except BaseException as error:  # noqa: BLE001  the waiter gets it
             found.set_exception(error)
         else:
             found.set_result((groups, stats))
-
-    def _sought_in(self, pack: Pack) -> Sought | None:
-        """Return the texts to look for, without values that may be in metadata."""
-        values: tuple[str, ...] = ()
-        if not pack.footer.has_rest:
-            names = pack.footer.metadata_names
-            values = tuple(
-                value
-                for name, value in self._label_needles
-                if metadata_sources(frozenset([name])).isdisjoint(names)
-            )
-        if values not in self._sought:
-            self._sought[values] = Sought.of(self._needles, values)
-        return self._sought[values]

@@ -15,8 +15,9 @@ from typing import Any, NamedTuple, Protocol, overload
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.content_filters import Mask
-from loki_py.chunks.pack_reader import Pack, PackPart
+from loki_py.chunks.bloom_filters import Mask
+from loki_py.chunks.pack_reader import Pack, row_read
+from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection, totals_of
 from loki_py.index.files import PackRef
@@ -38,10 +39,6 @@ UNIT_LINE_BYTES = 4 * 1024 * 1024
 
 ROW_BYTES_MIN = 64
 """Whether a unit is cut is decided by its rows; longer lines count as several."""
-
-PARTS_AT_ONCE_MAX = 5
-"""Row groups whose lines are unpacked together. A unit of few rows may still have some
-in each row group of its pack."""
 
 PARTS_KEPT_MAX = 8
 """Row groups of a unit that are kept; a unit with more is part of a long search."""
@@ -241,14 +238,11 @@ class PackUnit(ScanUnit):
     def pieces(self) -> Sequence[ScanUnit]:
         """Return units of whole row groups, about `piece_bytes` of lines each."""
         stats = ReadStats()
-        pack, parts = self._parts(stats)
-        parts = pack.in_time(parts)
-        if not parts:
-            return [PartsUnit(self.scan, (), stats)] if stats.groups_without else []
-        sizes = np.cumsum([part.line_bytes_max for part in parts])
-        group = (sizes - sizes[0]) // self.scan.piece_bytes
-        cuts = [0, *(np.flatnonzero(np.diff(group)) + 1).tolist(), len(parts)]
-        first, *others = (parts[start:end] for start, end in pairwise(cuts))
+        _, selection = self.selected(stats)
+        if not selection:
+            is_skipped = stats.groups_without
+            return [PartsUnit(self.scan, selection, stats)] if is_skipped else []
+        first, *others = selection.split(self.scan.piece_bytes)
         return [
             PartsUnit(self.scan, first, stats),
             *(PartsUnit(self.scan, each) for each in others),
@@ -294,39 +288,26 @@ class PackUnit(ScanUnit):
     ) -> EntryBatch:
         """Return the rows, with fields in place of lines if the pack has them."""
         stats.chunks_read += len(self.chunks.rows)
-        pack, parts = self._parts(stats)
-        if not parts:
-            return no_rows(self.streams, columns)
-        return read_parts(pack, parts, self.scan, columns, stats, fields)
+        return _read(*self.selected(stats), self.scan, columns, stats, fields)
 
-    def _parts(self, stats: ReadStats) -> tuple[Pack, Sequence[PackPart]]:
+    def selected(self, stats: ReadStats) -> tuple[Pack, PackSelection]:
         """Return the open pack and what is to be read of it."""
         scan = self.scan
         with naming(scan.ref):
             # First, as the search may be about to open the pack.
             holding = scan.search.groups(scan.ref, stats) if scan.search else None
             pack = scan.open_pack(scan.ref, stats)
-            if holding is not None and not holding.any() and self._is_all_of(pack):
-                stats.groups_without += len(holding)
-                stats.rows_without += pack.footer.rows
-                return pack, ()
-            parts, groups, rows = pack.footer.select_holding(
-                self.chunks.stream,
-                self.chunks.row_first,
-                self.chunks.rows,
+            selection = PackSelection.of(
+                *(pack.footer, scan.streams, self.chunks.stream, self.chunks.numbers),
                 start_ns=scan.start_ns,
                 end_ns=scan.end_ns,
-                holding=holding,
             )
-        stats.groups_without += groups
-        stats.rows_without += rows
-        return pack, parts
-
-    def _is_all_of(self, pack: Pack) -> bool:
-        """Return whether the unit has every entry of its pack."""
-        total, scan = self.chunks.total, self.scan
-        is_in_time = scan.start_ns <= total.min_ns and total.max_ns < scan.end_ns
-        return is_in_time and total.rows == pack.footer.rows
+        if holding is None:
+            return pack, selection
+        without = selection.take(~holding[selection.row_group])
+        stats.groups_without += len(without.row_groups)
+        stats.rows_without += without.rows_max
+        return pack, selection.take(holding[selection.row_group])
 
 
 @dataclass(frozen=True, slots=True)
@@ -338,7 +319,7 @@ class PartsUnit(ScanUnit):
     """
 
     scan: PackScan
-    parts: Sequence[PackPart]
+    selection: PackSelection
     cost: ReadStats | None = None
 
     @property
@@ -347,15 +328,15 @@ class PartsUnit(ScanUnit):
 
     @property
     def min_ns(self) -> int:
-        return min((part.min_ns for part in self.parts), default=self.scan.start_ns)
+        return self.selection.min_ns if self.selection else self.scan.start_ns
 
     @property
     def max_ns(self) -> int:
-        return max((part.max_ns for part in self.parts), default=self.scan.start_ns)
+        return self.selection.max_ns if self.selection else self.scan.start_ns
 
     @property
     def rows_max(self) -> int:
-        return sum(part.rows_max for part in self.parts)
+        return self.selection.rows_max
 
     @property
     def origin(self) -> str:
@@ -363,22 +344,11 @@ class PartsUnit(ScanUnit):
 
     @property
     def runs(self) -> StreamRuns:
-        if not self.parts:
-            return StreamRuns(*(np.zeros(0, kind) for kind in (np.uint32, int, int)))
-        counts = [len(part.stream) for part in self.parts]
-        return StreamRuns(
-            np.concatenate([part.stream for part in self.parts]),
-            np.repeat([part.min_ns for part in self.parts], counts),
-            np.repeat([part.max_ns for part in self.parts], counts),
-        )
+        return self.selection.runs
 
     @property
     def lasting_name(self) -> str:
-        parts = self.parts
-        return self.scan.name_of(
-            np.array([part.row_group for part in parts]),
-            *(column for part in parts for column in (part.row_first, part.rows)),
-        )
+        return self.scan.name_of(self.selection.row_first, self.selection.rows)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows of the parts."""
@@ -390,85 +360,66 @@ class PartsUnit(ScanUnit):
         """Return the rows, with fields in place of lines if the pack has them."""
         if self.cost is not None:
             stats.add(self.cost)
-        if not self.parts:
-            return no_rows(self.streams, columns)
         pack = self.scan.open_pack(self.scan.ref, stats)
-        stats.chunks_read += sum(len(part.rows) for part in self.parts)
-        return read_parts(pack, self.parts, self.scan, columns, stats, fields)
+        stats.chunks_read += len(self.selection.rows)
+        return _read(pack, self.selection, self.scan, columns, stats, fields)
 
 
-def read_parts(
+def _read(
     pack: Pack,
-    parts: Sequence[PackPart],
+    selection: PackSelection,
     scan: PackScan,
     columns: Columns,
     stats: ReadStats,
-    fields: FieldsAsked | None = None,
+    fields: FieldsAsked | None,
 ) -> EntryBatch:
-    """Return the rows of parts of a pack; counts what they hold.
-
-    Args:
-        fields: what suffices of lines, if the pack has it.
+    """Return the selected rows, with `fields` in place of lines if possible.
 
     Raises: DataUnreadable, naming the pack.
     """
-    if fields is not None:
-        stream = np.concatenate([part.stream for part in parts])
-        names = fields.needed_of(scan.streams, stream)
-        row_groups = (part.row_group for part in parts)
-        if pack.footer.fields.hold(names, fields.parser, row_groups):
-            columns = replace(columns, line=False, fields=names)
-    kept = scan.kept
-    if kept is not None and len(parts) <= PARTS_KEPT_MAX:
-        batch = concat(
-            [_kept_rows(pack, part, scan, columns, kept, stats) for part in parts]
-        )
-    else:
-        batch = _rows_read(pack, parts, scan, columns, stats)
+    if not selection:
+        return no_rows(scan.streams, columns)
+    kept = scan.kept if len(selection.row_groups) <= PARTS_KEPT_MAX else None
+    with naming(scan.ref):
+        if kept is not None:
+            parts = selection.split(1)
+            batch = concat([_kept_rows(pack, p, scan, columns, stats) for p in parts])
+        else:
+            parts = [selection] if fields else selection.split(UNIT_LINE_BYTES)
+            batch = concat([_rows(pack, p, columns, stats, fields) for p in parts])
     stats.block_rows += len(batch)
     if batch.line is not None:
         stats.block_bytes += batch.total_line_bytes()
     stats.metadata_bytes += batch.total_metadata_bytes()
-    return columns.search.matching(batch) if columns.search else batch
+    search = columns.search if batch.fields is None else None
+    return search.matching(batch) if search else batch
 
 
-def _rows_read(
+def _rows(
     pack: Pack,
-    parts: Sequence[PackPart],
-    scan: PackScan,
+    selection: PackSelection,
     columns: Columns,
     stats: ReadStats,
+    fields: FieldsAsked | None = None,
 ) -> EntryBatch:
-    step = PARTS_AT_ONCE_MAX if columns.line else len(parts)
-    batches = []
-    for at in range(0, len(parts), step):
-        next_piece()
-        some = parts[at : at + step]
-        with naming(scan.ref):
-            ranges = pack.footer.byte_ranges(some, columns)
-            stats.compressed_bytes += sum(length for _, length in ranges)
-            batches.append(pack.read(some, columns, scan.streams))
-    return concat(batches)
+    next_piece()
+    read = row_read(selection, columns, fields=fields)
+    stats.compressed_bytes += read.size_bytes
+    return pack.run(read)
 
 
 def _kept_rows(
-    pack: Pack,
-    part: PackPart,
-    scan: PackScan,
-    columns: Columns,
-    kept: KeptRows,
-    stats: ReadStats,
+    pack: Pack, part: PackSelection, scan: PackScan, columns: Columns, stats: ReadStats
 ) -> EntryBatch:
     """Return the rows of one part, which are kept with the numbers of its runs."""
-    rows = part.row_group, part.row_first.tobytes(), part.rows.tobytes()
-    key = (scan.ref.key, rows, part.min_ns, part.max_ns, columns, columns.in_place)
-    batch = kept.get(key)
+    assert scan.kept is not None
+    key = (scan.ref.key, part.key, part.min_ns, part.max_ns, columns, columns.in_place)
+    batch = scan.kept.get(key)
     if batch is None:
-        numbers = np.arange(len(part.rows), dtype=np.uint32)
-        numbered = replace(part, stream=numbers)
-        batch = _rows_read(pack, [numbered], scan, columns, stats)
+        numbered = replace(part, stream=np.arange(len(part.rows), dtype=np.uint32))
+        batch = _rows(pack, numbered, columns, stats)
         # A part of the rows may hold the memory of all.
-        kept.put(key, batch, max(batch.held_bytes, part.line_bytes_max))
+        scan.kept.put(key, batch, max(batch.held_bytes, part.line_bytes_max))
     return replace(batch, streams=scan.streams, stream=part.stream[batch.stream])
 
 

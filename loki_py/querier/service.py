@@ -264,7 +264,7 @@ class Querier:
         selected = await self._sources.select(tenant, scan, stops_early=asked.is_log)
         self._check_selected(selected, budget)
         units, summed = selected.units, ReadStats()
-        if isinstance(evaluator, RangeEvaluator) and evaluator.takes_tallies:
+        if isinstance(evaluator, RangeEvaluator) and evaluator.takes_rollups:
             units = await without_summed(units, evaluator, self._executor, summed)
         results = self._results.of_leaf(asked.question, asked.expr, told.leaf)
         results = results and results.since(selected.start_ns)

@@ -12,8 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
-from loki_py.chunks.content_filters import Sought
+from loki_py.chunks.bloom_filters import BloomQuery
 from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import (
     DataUnreadable,
 )
@@ -24,7 +25,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import (
     NOTHING_SKIPPED,
-    LabelNeedles,
     ReadStats,
     Scan,
     Skipped,
@@ -43,9 +43,6 @@ from loki_py.runtime.lru import IDLE_S_MAX, Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
-STREAMS_LOOKED_AT_MAX = 10_000
-"""In more streams it is not looked whether they have a label that is asked for."""
-
 PACKS_OPEN_MAX = 512
 """Packs whose footers are kept."""
 
@@ -54,9 +51,6 @@ FOOTER_BYTES_MAX = 128 * 1024 * 1024
 
 PARSED_BYTES_MAX = 512 * 1024 * 1024
 """Memory that they take besides once they are parsed; it grows with the row groups."""
-
-TALLIES_BYTES_MAX = 128 * 1024 * 1024
-"""Memory for tallies of packs that are kept. Those of others are unpacked each time."""
 
 ROWS_BYTES_MAX = 32 * 1024 * 1024
 """Memory for row groups that log queries read last, unpacked. People look at the newest
@@ -181,12 +175,18 @@ class StoreReader:
 
     def _search_of(self, scan: Scan, found: ChunkSelection) -> FilterSearch | None:
         """Return the search in the packs' filters; None if they cannot help."""
-        labels = _not_of(found.streams, scan.label_needles)
-        if not labels and (not scan.needles or Sought.of(scan.needles) is None):
+        query = BloomQuery.of(scan.needles, found.streams)
+        if query is None:
             return None
         times = -found.totals[1] if scan.newest_first else found.totals[0]
         packs = [found.packs[at] for at in times.argsort(kind="stable").tolist()]
-        return FilterSearch(scan.needles, labels, packs, self._packs.open, self._pool)
+        places = {ref.key: at for at, ref in enumerate(found.packs)}
+
+        def selection_of(ref: PackRef, pack: Pack) -> PackSelection:
+            chunks = found.chunks_of(places[ref.key])
+            return PackSelection.of(pack.footer, found.streams, *chunks)
+
+        return FilterSearch(query, packs, self._packs.open, selection_of, self._pool)
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
@@ -239,17 +239,6 @@ class StoreReader:
         return partial(index.table.select, matchers, start_ns=start_ns, end_ns=end_ns)
 
 
-def _not_of(streams: Sequence[LabelSet], needles: LabelNeedles) -> LabelNeedles:
-    """Return the needles whose label no stream has; none if the streams are many."""
-    if len(streams) > STREAMS_LOOKED_AT_MAX:
-        return ()
-    return tuple(
-        (name, text)
-        for name, text in needles
-        if not any(labels.get(name) for labels in streams)
-    )
-
-
 class _OpenPacks:
     """Packs with their footers, those used last kept; for any thread.
 
@@ -263,7 +252,6 @@ class _OpenPacks:
         self._kept: OrderedDict[str, tuple[Pack, int, int]] = OrderedDict()
         self._bytes = 0
         self._parsed_bytes = 0
-        self._tallies_bytes = 0
 
     def open(self, ref: PackRef, stats: ReadStats) -> Pack:
         """Return the open pack, see `pack_units.OpenPack`."""
@@ -282,16 +270,12 @@ class _OpenPacks:
             for key, (old, _, used_ns) in list(self._kept.items()):
                 if now_ns - used_ns < IDLE_S_MAX * 1e9:
                     break
-                if old.footer.filters_in_grid:
+                if not old.footer.is_merged:
                     self._close(key)
             if ref.key not in self._kept:
                 self._kept[ref.key] = pack, ref.footer_bytes, now_ns
                 self._bytes += ref.footer_bytes
-                self._parsed_bytes += pack.footer.parsed_bytes
-                tallies_bytes = self._tallies_bytes + pack.footer.tallies_bytes
-                if tallies_bytes <= TALLIES_BYTES_MAX:
-                    self._tallies_bytes = tallies_bytes
-                    pack.keeps_tallies = True
+                self._parsed_bytes += pack.footer.memory_bytes
             while (
                 len(self._kept) > PACKS_OPEN_MAX
                 or self._bytes > FOOTER_BYTES_MAX
@@ -303,6 +287,4 @@ class _OpenPacks:
     def _close(self, key: str) -> None:
         pack, footer_bytes, _ = self._kept.pop(key)
         self._bytes -= footer_bytes
-        self._parsed_bytes -= pack.footer.parsed_bytes
-        if pack.keeps_tallies:
-            self._tallies_bytes -= pack.footer.tallies_bytes
+        self._parsed_bytes -= pack.footer.memory_bytes

@@ -16,8 +16,8 @@ from loki_py.model.checkpoints import checkpoint
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Labels
+from loki_py.model.rollups import Rollups
 from loki_py.model.stream_numbers import StreamNumbers
-from loki_py.model.tallies import Tallies
 from loki_py.model.units import ScanUnit
 from loki_py.querier.limits import LimitBroken
 from loki_py.querier.pack_units import PackUnit
@@ -82,6 +82,8 @@ class Tally:
         edges_ns: start of each time interval, ascending.
     """
 
+    rollup_metadata: frozenset[str] = frozenset()
+
     def __init__(self, edges_ns: Timestamps) -> None:
         self._edges_ns = edges_ns
         self._dense: dict[int, Part] = {}  # by identity of `streams`
@@ -94,33 +96,17 @@ class Tally:
             sizes += batch.line_bytes()
         return self._part(batch.streams, batch.stream, batch.timestamp_ns, sizes, 1)
 
-    def sums(
-        self,
-        streams: Sequence[LabelSet],
-        metadata_names: Sequence[str],
-        *,
-        has_rest: bool,
-    ) -> bool:
-        """Return whether tallies have all that is asked, which they always have."""
-        del streams, metadata_names, has_rest
-        return True
-
-    def chosen(self, streams: Sequence[LabelSet], tallies: Tallies) -> Tallies:
-        """Return the tallies."""
-        del streams
-        return tallies
-
     def are_alike(self, min_ns: _Ints, max_ns: _Ints) -> npt.NDArray[np.bool_]:
         """Return which stretches of time lie in one span."""
         if len(self._edges_ns) == 1:
             return np.ones(len(min_ns), np.bool_)
         return np.equal(self._bucket_of(min_ns), self._bucket_of(max_ns))
 
-    def map_tallies(self, streams: Sequence[LabelSet], tallies: Tallies) -> Part:
-        """Return the volumes of the entries that tallies stand for."""
-        sizes = tallies.line_bytes + tallies.metadata_bytes
+    def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Part:
+        """Return the volumes of the entries that the rollups count."""
+        sizes = rollups.line_bytes + rollups.metadata_bytes
         return self._part(
-            streams, tallies.stream, tallies.min_ns, sizes, tallies.entries
+            streams, rollups.stream, rollups.min_ns, sizes, rollups.entries
         )
 
     def add(self, partial: Part) -> None:

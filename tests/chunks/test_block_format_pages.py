@@ -33,20 +33,20 @@ def test_trailer_of_a_block_file_is_read():
     assert blocks.decode_trailer(pa.py_buffer(bytes(2000) + example)) == 1000
 
 
-def test_checks_of_a_pack_are_what_the_writer_makes():
-    checks = pack_format.encode_checks([4, 100], [1, 2], b"footer bytes")
-
-    assert checks == hex_example("pack.md", "pack-checks")
+FOOTER = b"\x15\x04\x00" + (3).to_bytes(4, "little") + b"PAR1"
 
 
-def test_checks_of_a_pack_are_read():
-    """With a footer of a length that Parquet's end names."""
-    end = bytes(2) + (2).to_bytes(4, "little") + b"PAR1"
-    checks = pack_format.encode_checks([4, 100], [1, 2], end)
-    tail = pa.py_buffer(checks + end)
+def test_end_of_a_pack_is_what_the_writer_makes():
+    end, _ = pack_format.encode_end(FOOTER, {}, [4, 100], [1, 2])
 
-    pieces, footer = pack_format.split_tail(tail, object_bytes=104 + len(tail))
+    assert end == hex_example("pack.md", "pack-end")
 
-    assert np.array_equal(pieces.ends, [4, 104])
-    assert pieces.crcs.tolist() == [1, 2]
-    assert bytes(footer) == end
+
+def test_end_of_a_pack_is_read():
+    tail = pa.py_buffer(hex_example("pack.md", "pack-end"))
+
+    summary = pack_format.decode_end(tail, object_bytes=104 + len(tail))
+
+    assert np.array_equal(summary.checksums.ends, [4, 104, 110])
+    assert summary.checksums.crcs.tolist()[:2] == [1, 2]
+    assert bytes(summary.footer) == FOOTER

@@ -13,22 +13,24 @@ import pyarrow.parquet as pq
 import pytest
 from fakes.attack import assert_cuts_are_noticed
 from fakes.entry_batches import batch_of, entry_rows, rows_of
+from fakes.packs import selection_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.chunks import pack_format, pack_writer
-from loki_py.chunks.pack_reader import Pack, PackFooter
+from loki_py.chunks import pack_format, pack_order
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_reader import Pack, filter_read, row_read
+from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.pack_writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
+from loki_py.logql.needles import needles_of
+from loki_py.logql.parser import parse
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.model.labels import labels_of_canonical
 from loki_py.model.scan import Columns
 
 A, B = {"app": "a"}, {"app": "b"}
-ALL_TIME = {"start_ns": -(2**63), "end_ns": 2**63}
-NO_METADATA = frozenset()
 
 
 def written(*batches, names=None, **options):
@@ -53,23 +55,8 @@ def opened(data):
     return Pack.open(pa.py_buffer(data))
 
 
-def parts_of(pack, chunks=None, **time):
-    chunks = pack.footer.chunks if chunks is None else chunks
-    streams = [labels_of_canonical(text) for text in chunks["labels"]]
-    parts = pack.footer.select(
-        np.arange(len(chunks), dtype=np.uint32),
-        chunks["row_first"].to_numpy(),
-        chunks["rows"].to_numpy(),
-        **(time or ALL_TIME),
-    )
-    return parts, streams
-
-
 def rows_read(pack, columns=Columns(), chunks=None, **time):  # noqa: B008
-    parts, streams = parts_of(pack, chunks, **time)
-    if not parts:
-        return []
-    return rows_of(pack.read(parts, columns, streams))
+    return rows_of(pack.run(row_read(selection_of(pack, chunks, **time), columns)))
 
 
 def sorted_batch(rows):
@@ -125,9 +112,8 @@ def test_select_returns_exactly_the_wanted_chunks_and_time(
     time = {"start_ns": start_ns, "end_ns": end_ns}
 
     assert rows_read(pack, chunks=chunks, **time) == expected
-    parts, streams = parts_of(pack, chunks, **time)
-    for part in parts:
-        read = pack.read([part], Columns(), streams)
+    for part in selection_of(pack, chunks, **time).split(1):
+        read = pack.run(row_read(part, Columns()))
         assert len(read) <= part.rows_max
         assert int(read.line_bytes().sum()) <= part.line_bytes_max
         assert all(part.min_ns <= t <= part.max_ns for t in read.timestamp_ns)
@@ -144,12 +130,9 @@ def test_ranges_suffice_to_read():
     tail = pa.py_buffer(SMALL[-SMALL_SUMMARY.footer_bytes :])
     footer = PackFooter.decode(tail, object_bytes=len(SMALL))
     pack = Pack(footer, read)
-    parts, streams = parts_of(pack)
 
-    assert pack.read(parts, Columns(), streams).line.equals(
-        opened(SMALL).read(parts, Columns(), streams).line
-    )
-    assert fetched == footer.byte_ranges(parts, Columns())
+    assert rows_read(pack) == rows_read(opened(SMALL))
+    assert fetched == row_read(selection_of(pack), Columns()).ranges
 
 
 def test_tail_shorter_than_the_footer_is_refused():
@@ -216,7 +199,7 @@ def test_row_groups_end_with_a_stream_where_one_ends_nearby():
 
 
 def test_row_groups_have_a_row_limit(monkeypatch):
-    monkeypatch.setattr(pack_writer, "ROW_GROUP_ROWS_MAX", 3)
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 3)
     data, _ = written(sorted_batch([(A, t, "") for t in range(8)]))
 
     assert opened(data).footer.row_groups["rows"].to_list() == [3, 3, 2]
@@ -232,16 +215,17 @@ def test_names_beyond_the_columns_move_to_the_map():
     assert list(row[4]) == [f"name{METADATA_COLUMNS_MAX:03}"]
 
 
-def test_metadata_with_few_values_gets_a_dictionary_and_ids_do_not():
-    rows = [(A, t, "x", {"level": "info", "trace": f"{t:032x}"}) for t in range(50)]
+def test_metadata_with_few_values_gets_a_dictionary_and_most_ids_do_not():
+    rows = [(A, t, "x", {"level": "info", "trace": f"{t:032x}"}) for t in range(5000)]
     data, _ = written(sorted_batch(rows))
     group = pq.read_metadata(io.BytesIO(data)).row_group(0)
-    encodings = {group.column(i).path_in_schema: group.column(i).encodings
-                 for i in range(group.num_columns)}  # fmt: skip
+    chunks = {group.column(i).path_in_schema: group.column(i)
+              for i in range(group.num_columns)}  # fmt: skip
 
-    assert "RLE_DICTIONARY" in encodings["level"]
-    assert "RLE_DICTIONARY" not in encodings["trace"]
-    assert "DELTA_BINARY_PACKED" in encodings["timestamp"]
+    assert chunks["level"].total_uncompressed_size < 100
+    # Indices for all rows would add 13 bits to each of these.
+    assert chunks["trace"].total_uncompressed_size < 5000 * (4 + 32 + 0.5)
+    assert "DELTA_BINARY_PACKED" in chunks["timestamp"].encodings
 
 
 def test_pack_without_entries_is_whole():
@@ -305,11 +289,11 @@ def test_parquet_of_others_is_refused():
 
 
 def test_unknown_version_is_refused(monkeypatch):
-    monkeypatch.setattr(pack_format, "FORMAT_VERSION", 3)
+    monkeypatch.setattr(pack_format, "FORMAT_VERSION", 4)
     data, _ = written(batch_of([(A, 1, "x")]))
-    monkeypatch.setattr(pack_format, "FORMAT_VERSION", 2)
+    monkeypatch.undo()
 
-    with pytest.raises(UnknownVersion, match="version 3; known are 1 to 2"):
+    with pytest.raises(UnknownVersion, match="version 4; known are 1 to 3"):
         opened(data)
 
 
@@ -325,17 +309,17 @@ def test_flipped_bit_of_the_footer_refuses_the_pack(nightly):
 
 def test_flipped_bit_of_a_row_group_refuses_it_and_serves_the_others(nightly):
     whole = opened(SMALL)
-    parts, streams = parts_of(whole)
-    expected = [rows_of(whole.read([part], Columns(), streams)) for part in parts]
+    reads = [row_read(part, Columns()) for part in selection_of(whole).split(1)]
+    expected = [rows_of(whole.run(read)) for read in reads]
     end = len(SMALL) - SMALL_SUMMARY.footer_bytes
     for position in range(4, end, 1 if nightly else 11):
         changed = bytearray(SMALL)
         changed[position] ^= 1 << position % 8
         pack = opened(bytes(changed))
         served = []
-        for part in parts:
+        for read in reads:
             try:
-                served.append(rows_of(pack.read([part], Columns(), streams)))
+                served.append(rows_of(pack.run(read)))
             except CorruptData:
                 served.append(None)
         refused = [i for i, rows in enumerate(served) if rows is None]
@@ -350,8 +334,8 @@ def test_chunk_beyond_the_pack_is_refused():
     pack = opened(SMALL)
 
     with pytest.raises(CorruptData, match="row 99 of 16"):
-        pack.footer.select(
-            np.array([0], np.uint32), np.array([90]), np.array([9]), **ALL_TIME
+        PackSelection.of(
+            pack.footer, [A], np.array([0], np.uint32), np.array([[0], [9], [90], [9]])
         )
 
 
@@ -395,3 +379,25 @@ def test_a_footer_goes_with_its_pack_without_garbage_collection():
         assert footers() == before
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize(
+    ("stages", "lines"),
+    [
+        ("| trace=`3`", "3"),
+        ("|= `x` | trace >= 2 and trace != `5` | json | a=`b`", "23467"),
+        ("| app=`c` or trace=`none`", ""),
+    ],
+)
+def test_filter_on_metadata_selects_rows_without_reading_lines(stages, lines):
+    pack = opened(SMALL)
+    whole = selection_of(pack, start_ns=1)
+    row_filter = needles_of(parse(f'{{a="b"}} {stages}').stages).row_filter
+    read = filter_read(whole, row_filter)
+
+    found = pack.run(row_read(pack.run(read), Columns()))
+
+    assert "".join(line[0] for line in found.line.to_pylist()) == 2 * lines
+    line_chunks = pack.footer.column_chunks(whole.row_groups.tolist(), ["line"])
+    assert not any(at <= line < at + size for at, size in read.ranges
+                   for line, _ in line_chunks)  # fmt: skip

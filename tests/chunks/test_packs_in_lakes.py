@@ -1,16 +1,19 @@
 """Packs as other programs see them: Parquet with types that every engine has."""
 
+import io
 import random
 
 import duckdb
 import polars as pl
+import pyarrow.parquet as pq
 import pytest
 from fakes.entry_batches import batch_of
-from test_packs import written
+from test_packs import opened, rows_read, written
 
-from loki_py.chunks.promoted_fields import FieldFinder
+from loki_py.chunks import pack_schema
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.logql.stages.promoted import StageParser
+from loki_py.encoding.checksum import crc32c
+from loki_py.logql.stages.promoted import parse_lines
 
 AT = 1_767_225_600_123_456_789
 ROWS = [
@@ -63,6 +66,7 @@ def test_every_column_has_a_type_of_iceberg(pack):
         "stream": "BIGINT",
         "timestamp": "TIMESTAMP WITH TIME ZONE",
         "nanos": "INTEGER",
+        "service_name": "VARCHAR",
         "labels": "MAP(VARCHAR, VARCHAR)",
         "status": "VARCHAR",
         "line": "VARCHAR",
@@ -82,24 +86,61 @@ def test_metadata_with_the_name_of_another_column_gets_one_all_the_same(tmp_path
     assert found.fetchall() == [("x", "1", "2", "3", "4")]
 
 
-def test_fields_of_lines_are_columns(tmp_path):
-    """docs/storage.md says so; a name that is taken gets another column."""
+def test_promoted_fields_do_not_take_the_name_of_metadata(tmp_path):
     dice = random.Random(1)
-    lines = [
-        f"status={200 + n % 3} shape={n % 2} id={dice.getrandbits(256):064x}"
-        for n in range(9000)
-    ]
-    rows = [
-        ({"app": "a"}, AT + n, line, {"status": "x"}) for n, line in enumerate(lines)
-    ]
+    lines = [f"status={200 + n % 3} id={dice.getrandbits(256):x}" for n in range(900)]
+    rows = [({"app": "a"}, AT + n, x, {"status": "x"}) for n, x in enumerate(lines)]
     path = tmp_path / "pack.parquet"
-    path.write_bytes(written(FieldFinder(StageParser()).added_to(batch_of(rows)))[0])
+    path.write_bytes(written(batch_of(rows), parser=parse_lines)[0])
 
     found = duckdb.sql(
-        f"""SELECT status_, shape_, shape, count(*) FROM '{path}'
-        WHERE status_ >= '201' GROUP BY ALL ORDER BY ALL"""
+        f"SELECT status, _loki_field_0, count(*) FROM '{path}' GROUP BY ALL ORDER BY 2"
     )
 
-    assert found.fetchall() == [
-        (status, shape, "logfmt", 1500) for status in ("201", "202") for shape in "01"
+    assert found.fetchall() == [("x", str(code), 300) for code in (200, 201, 202)]
+
+
+def field_ids_of(path):
+    """Return the id of each column; the entries of maps are not columns."""
+    schema = duckdb.sql(
+        f"""SELECT name, field_id FROM parquet_schema('{path}')
+        WHERE name NOT IN ('schema', 'key_value')"""
+    )
+    return schema.fetchall()
+
+
+def test_every_column_has_a_field_id_that_depends_on_its_meaning_alone(tmp_path):
+    ids = []
+    for metadata in ({"status": "1"}, {"Status": "1", "a": "2", "status": "3"}):
+        path = tmp_path / f"{len(ids)}.parquet"
+        batch = batch_of([({"app": "a"}, 1, "x", metadata)])
+        path.write_bytes(written(batch, has_rest=True, parser=parse_lines)[0])
+        ids.append(field_ids_of(path))
+
+    assert ids[0] == [
+        *(("stream", 1), ("timestamp", 2), ("nanos", 3), ("service_name", 4)),
+        *(("labels", 5), ("key", 6), ("value", 7), ("line", 8)),
+        ("status", 1000 + crc32c(b"status") % 1_999_999_000),
+        *(("metadata", 9), ("key", 10), ("value", 11), ("_loki_unparsed", 100)),
+        *((f"_loki_field_{n}", 101 + n) for n in range(8)),
     ]
+    assert dict(ids[1])["status_"] == dict(ids[0])["status"] != dict(ids[1])["Status"]
+
+
+def test_name_whose_field_id_is_taken_goes_to_the_map(monkeypatch):
+    monkeypatch.setattr(pack_schema, "metadata_id_of", lambda _: 1000)
+    data, _ = written(batch_of([({"app": "a"}, 1, "x", {"a": "1", "b": "2"})]))
+
+    assert rows_read(opened(data))[0][3:] == ({"a": "1"}, {"b": "2"})
+
+
+def test_row_groups_have_statistics_of_service_and_time():
+    rows = [({"service_name": name}, AT, "x" * 100) for name in ("cart", "users")]
+    data, _ = written(batch_of(rows), row_group_bytes=400)
+    footer = pq.read_metadata(io.BytesIO(data))
+
+    groups = [footer.row_group(number) for number in range(footer.num_row_groups)]
+
+    services = [group.column(3).statistics for group in groups]
+    assert [(s.min, s.max) for s in services] == [("cart",) * 2, ("users",) * 2]
+    assert {group.column(1).statistics.min_raw for group in groups} == {AT // 1000}

@@ -1,7 +1,5 @@
 """A tenant's day is merged: the same answers from few packs."""
 
-import random
-
 import polars as pl
 import pytest
 from fakes.flushes import flush, rows_stored
@@ -9,7 +7,6 @@ from fakes.memory_store import MemoryStore
 
 from loki_py.compaction.day import DayMerger, Superseded, TenantDay
 from loki_py.index.files import decode_index_file
-from loki_py.logql.stages.promoted import StageParser
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.removals import NO_REMOVALS, Removal, Removals, Retention
 from loki_py.runtime.clock import ManualClock
@@ -137,39 +134,6 @@ async def test_deleted_and_expired_rows_are_not_written_again(store, merger):
         ({"app": "app1"}, NOON + second * S, f"1 {second}", {}, {})
         for second in (0, 3, 4)
     ]
-
-
-@pytest.mark.parametrize("flushes_with", [(), (0, 1, 2), (1, 2)])
-def test_promoted_fields_are_taken_over(store, merger, monkeypatch, flushes_with):
-    """Lines are parsed where a pack has no fields, as older ones have none."""
-    dice = random.Random(1)
-    for hour in range(3):
-        lines = [
-            (
-                {"app": "a"},
-                NOON + hour * HOUR + n * S,
-                f"status={200 + n % 3} id={dice.getrandbits(256):064x}",
-            )
-            for n in range(3000)
-        ]
-        parser = StageParser() if hour in flushes_with else None
-        flush(store, lines, now_ns=NOON, parser=parser)
-    parsed_rows = []
-    parsed = StageParser.parsed
-
-    def counted(self, lines, names):
-        parsed_rows.append(len(lines))
-        return parsed(self, lines, names)
-
-    monkeypatch.setattr(StageParser, "parsed", counted)
-
-    outcome = merger.merge(PLACE, files_of(store), NO_REMOVALS)
-
-    [pack] = decode_index_file(outcome.index).packs
-    found = pl.read_parquet(store.get(pack.key))
-    assert found["status"].equals(found["line"].str.slice(7, 3))
-    assert found["shape"].unique().to_list() == ["logfmt"]
-    assert sum(parsed_rows) == 3000 * (3 - len(flushes_with))
 
 
 async def test_second_compactor_publishes_nothing(store, merger):

@@ -5,7 +5,6 @@ import io
 from fakes.entry_batches import batch_of, rows_of
 
 from loki_py.chunks.pack_writer import PackWriter
-from loki_py.chunks.promoted_fields import FieldFinder
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.object_keys import index_key, pack_key, ulid_of
@@ -17,13 +16,11 @@ from loki_py.runtime.clock import ManualClock
 ALL = Scan((), -(1 << 63), (1 << 63) - 1)
 
 
-def flush(store, rows, *, now_ns, tenant="t", writer="i-0", parser=None, **how):
+def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
     """Write a pack of rows as `batch_of` takes them; return the index file's key."""
     serial = sum(1 for _ in store.list("")) + 1
     ulid = ulid_of(now_ns, serial.to_bytes(10, "big"))
     batch, _ = sort_and_deduplicate(batch_of(rows))
-    if parser is not None:
-        batch = FieldFinder(parser).added_to(batch)
     sink = io.BytesIO()
     names = sorted(batch.metadata)
     has_rest = batch.metadata_rest is not None

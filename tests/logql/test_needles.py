@@ -23,13 +23,38 @@ from loki_py.logql.regexps import compile_regexp
         ('|> "<_>took <_> ms"', (("took ",), (" ms",))),
         ('|= ip("10.0.0.1")', ()),
         ('!~ "abc" !> "<_>abc"', ()),
-        ('| logfmt |= "abc"', ()),
+        ('| logfmt |= "abc"', (("abc",),)),
+        ('| line_format "{{.a}}" |= "abc"', ()),
+        ('| decolorize |= "abc"', ()),
+        ('| unpack |= "abc"', ()),
     ],
 )
 def test_needles_of_filters(filters, expected):
     needles = needles_of(parse(f'{{a="b"}} {filters}').stages)
 
-    assert needles == expected
+    assert needles.lines == expected
+
+
+@pytest.mark.parametrize(
+    ("stages", "expected"),
+    [
+        ("| a=`b`", [[("a", "b", False)]]),
+        ("| json | logfmt | drop __error__ | a=`b c`", [[("a", "b c", True)]]),
+        ("| a=`b` |= `x` | json | c=`d`", [[("a", "b", False)], [("c", "d", True)]]),
+        ("| a=`b` and c > 1", [[("a", "b", False)]]),
+        ("| a=`b` or c=`d`", [[("a", "b", False), ("c", "d", False)]]),
+        ("| a=`b` or c > 1", []),
+        ("| a!=`b` | c=``", []),
+        ("| a_extracted=`b` | __tenant_id__=`t`", []),
+        ("| label_format a=c | a=`b`", []),
+        ("| line_format `a=b` | logfmt | a=`b`", []),
+        ("| unpack | a=`b`", []),
+    ],
+)
+def test_needles_of_label_filters(stages, expected):
+    needles = needles_of(parse(f'{{a="b"}} {stages}').stages)
+
+    assert list(map(list, needles.labels)) == expected
 
 
 PIECES = r"a bc (b) (?:a|bc) [ab] . \w \. ^ $ | (|a) (?i:K) (?i) a? b* c+ c{0,2} a{2} é"

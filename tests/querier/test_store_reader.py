@@ -8,15 +8,15 @@ import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
 
-from loki_py.chunks import pack_writer
-from loki_py.chunks.content_filters import SHELVES
-from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks import pack_order
+from loki_py.chunks.bloom_filters import PARTITIONS
+from loki_py.chunks.pack_reader import Pack, row_read
 from loki_py.errors import DataUnreadable
-from loki_py.logql.question import LeafQuestion, Question
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.needles import Needles
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.model.units import BatchUnit
 from loki_py.querier import filter_search, merge
@@ -240,8 +240,7 @@ async def test_a_damaged_pack_is_named_and_the_rest_is_served(bucket, reader):
     first, second = bucket.keys("packs")
     found = await reader.select("t", scan())
     (damaged,) = [unit for unit in found.units if unit.origin == first]
-    footer = Pack.open(pa.py_buffer(bucket.store.get(first))).footer
-    ranges = footer.byte_ranges(damaged.pieces()[0].parts, Columns())
+    ranges = row_read(damaged.pieces()[0].selection, Columns()).ranges
     bucket.damage(first, ranges[-1][0] + 40)
     reader._packs = reader_module._OpenPacks(bucket.store, ManualClock(NOW))
     found = await reader.select("t", scan())
@@ -285,28 +284,6 @@ async def test_a_unit_in_pieces_holds_the_same_rows(bucket, reader):
     assert {piece.origin for piece in pieces} == {unit.origin}
     assert max(piece.max_ns for piece in pieces) == unit.max_ns
     assert all(piece.rows_max >= len(lines_of([piece])) for piece in pieces)
-
-
-@pytest.mark.parametrize("start", [0, 2500])
-async def test_tallies_tell_when_pieces_end(bucket, reader, monkeypatch, start):
-    """A row group may have the end of one stream and the start of the next."""
-    monkeypatch.setattr(pack_writer, "ROW_GROUP_ROWS_MAX", 1500)
-    bucket.flush(entries(4000))
-    units = []
-    for number in range(4):
-        one = (Matcher("app", MatchType.EQUAL, f"app{number}"),)
-        found = await reader.select("t", scan(one, start), stops_early=True)
-        units += found.units
-
-    before = [piece for unit in units for piece in unit.pieces()]
-    units[0].scan.open_pack(units[0].scan.ref, ReadStats()).tallies()
-    after = [piece for unit in units for piece in unit.pieces()]
-
-    assert lines_of(before) == lines_of(after) == lines_of(units)
-    assert sum(piece.max_ns for piece in after) < sum(p.max_ns for p in before)
-    for piece in after:
-        times = piece.read(Columns(), ReadStats()).timestamp_ns
-        assert piece.min_ns <= times.min() <= times.max() <= piece.max_ns
 
 
 async def test_a_narrowed_unit_holds_the_rows_of_that_time(bucket, reader):
@@ -399,10 +376,10 @@ async def test_labels_and_series_come_from_the_index(bucket, reader):
 
 async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypatch):
     """Packs tell which have it; where that is damaged, all are read."""
-    monkeypatch.setattr(pack_writer, "ROW_GROUP_ROWS_MAX", 50)
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     batch = entries(400)
     bucket.flush(batch, is_merged=True)
-    needles = (("line 1234 of",),)
+    needles = Needles((("line 1234 of",),))
 
     found = await reader.select("t", scan(needles=needles))
     stats = ReadStats()
@@ -415,9 +392,10 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
     assert stats.groups_without > 0
     assert len(some) + stats.rows_without == len(batch)
     assert lines_of(pieces) == some
-    for number in range(SHELVES):
+    for number in range(PARTITIONS):
         bucket.damage(
-            key, footer.shelves_start + number * int(footer.shelf_bytes.sum())
+            key,
+            footer.filters.start + number * int(footer.filters.partition_bytes.sum()),
         )
     fresh = StoreReader(bucket.store, ManualClock(NOW))
     found = await fresh.select("t", scan(needles=needles))
@@ -441,52 +419,6 @@ async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
     assert {line for line in batch.line.to_pylist() if text in line} <= set(found)
 
 
-TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
-
-
-@pytest.mark.parametrize(
-    ("name", "line", "is_read"),
-    [
-        ("trace_id", "", False),
-        ("trace_id", f'{{"trace_id":"{TRACE}"}}', True),
-        ("trace_id", f'{{"trace_id":"\\u0034{TRACE[1:]}"}}', True),
-        ("trace_id", r'{"text":"a \u003c b"}', False),
-        ("trace", "", True),  # metadata of these entries
-        ("trace_extracted", "", True),
-        ("app", "", True),  # a label of their streams
-    ],
-)
-async def test_fields_of_lines_are_sought_in_filters(
-    bucket, reader, name, line, is_read
-):
-    """Where the label comes from elsewhere, or is spelled otherwise, all is read."""
-    batch = entries(4)
-    lines = [line, *batch.line.to_pylist()[1:]]
-    bucket.flush(replace(batch, line=pa.array(lines, pa.large_string())))
-
-    found = await reader.select("t", scan(label_needles=((name, TRACE),)))
-
-    assert len(lines_of(found.units)) == (16 if is_read else 0)
-
-
-@pytest.mark.parametrize(
-    ("stages", "needles"),
-    [
-        ("| json | trace_id=`4bf9`", (("trace_id", "4bf9"),)),
-        ("|= `x` != `y` | logfmt | a=`b-1` and c=`d.2`", (("c", "d.2"), ("a", "b-1"))),
-        ("| logfmt | a=`b c`", ()),
-        ("| logfmt | a=`b` or c=`d`", ()),
-        ("| logfmt | a!=`b`", ()),
-        ("| logfmt | line_format `x` | a=`b`", ()),
-        ("| a=`b`", ()),
-    ],
-)
-def test_queries_say_which_fields_lines_must_have(stages, needles):
-    question = Question(f'{{app="x"}} {stages}', 0, 9, 1, 9, forward=False)
-
-    assert LeafQuestion(question, 0).planned().scan.label_needles == needles
-
-
 async def test_packs_far_away_are_searched_at_once(bucket, reader, monkeypatch):
     """Else an id over a month on S3 would wait for one pack after the other."""
     monkeypatch.setattr(filter_search, "FAR_NS", -1)
@@ -502,7 +434,7 @@ async def test_packs_far_away_are_searched_at_once(bucket, reader, monkeypatch):
 
     monkeypatch.setattr(bucket.store, "open_input", open_input)
     found = await reader.select(
-        "t", scan(needles=(("nobody wrote this, here or elsewhere",),))
+        "t", scan(needles=Needles((("nobody wrote this, here or elsewhere",),)))
     )
     stats = ReadStats()
 
@@ -519,7 +451,7 @@ async def test_few_long_lines_are_read_in_pieces(bucket, reader):
     lines = [f"{COMMON} {line} " * 500 for line in batch.line.to_pylist()]
     bucket.flush(replace(batch, line=pa.array(lines, pa.large_string())))
 
-    [unit] = (await reader.select("t", scan(needles=((COMMON,),)))).units
+    [unit] = (await reader.select("t", scan(needles=Needles(((COMMON,),))))).units
 
     assert unit.rows_max > PIECE_ROWS_MAX
     assert len(unit.pieces()) > 1
@@ -558,22 +490,3 @@ async def test_idle_pack_of_a_flush_is_closed_when_another_is_opened(
 
     assert len(lines_of(early, stats=stats)) == 8
     assert stats.packs_fetched == fetched
-
-
-async def test_rows_in_many_row_groups_are_unpacked_a_few_groups_at_a_time(
-    bucket, reader, monkeypatch
-):
-    monkeypatch.setattr(pack_writer, "ROW_GROUP_ROWS_MAX", 2)
-    bucket.flush(batch := entries(10))
-    read, counts = Pack.read, []
-
-    def counted(pack, parts, *others):
-        counts.append(len(parts))
-        return read(pack, parts, *others)
-
-    monkeypatch.setattr(Pack, "read", counted)
-
-    found = await reader.select("t", scan())
-
-    assert lines_of(found.units) == sorted(batch.line.to_pylist())
-    assert counts == [5, 5, 5, 5]

@@ -1,7 +1,5 @@
 """Tallies of packs: they answer exactly as the entries do that they stand for."""
 
-import itertools
-
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -9,7 +7,6 @@ from fakes.buckets import Bucket
 from fakes.sums import Threads, points_of
 
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.chunks.tallies import tallies_of
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.model.batch import EntryBatch
@@ -81,7 +78,7 @@ async def answered(
     units = (await reader.select("t", leaf.scan)).units
     units = kept_units(without_gone(units, removals), removals)
     stats = ReadStats()
-    if sums and leaf.evaluator.takes_tallies:
+    if sums and leaf.evaluator.takes_rollups:
         units = await without_summed(units, leaf.evaluator, Threads(), stats)
     for unit in units:
         leaf.evaluator.add(leaf.evaluator.map(unit.read(leaf.scan.columns, stats)))
@@ -119,18 +116,6 @@ async def test_most_entries_are_not_read(reader):
     _, summed = await answered(reader, query, sums=True)
 
     assert summed > 10_000
-
-
-def test_a_stream_that_batches_cut_is_tallied_whole():
-    """Else a row that comes alone in the last batch would mean reading the pack."""
-    batch = entries(np.random.default_rng(7), in_label=False)
-    batch = batch.filter(batch.stream == 1)
-    cuts = [0, 700, len(batch) - 1, len(batch)]
-
-    made = [tallies_of(batch.slice(a, b), a) for a, b in itertools.pairwise(cuts)]
-
-    entries_tallied = [each.by_level["entries"].to_numpy().sum() for each in made]
-    assert sum(entries_tallied) == len(batch)
 
 
 async def test_deleted_entries_are_not_counted(reader):

@@ -7,22 +7,25 @@ from itertools import islice
 from typing import TypeAlias
 
 import numpy as np
-import pyarrow as pa
 
 from loki_py.errors import LimitExceeded, QueryInvalid
-from loki_py.logql.ast import Grouping, RangeAggregation, RangeFunction
+from loki_py.logql.ast import (
+    Drop,
+    Grouping,
+    Keep,
+    LabelFilterStage,
+    RangeAggregation,
+    RangeFunction,
+)
 from loki_py.logql.exec.frame import (
-    DUPLICATE_SUFFIX,
     LINE,
     Frame,
     Mask,
-    metadata_sources,
 )
 from loki_py.logql.exec.grid import Fields, Ints, Windows
 from loki_py.logql.exec.label_keys import Key, KeyedLabels, key_of, numbered
 from loki_py.logql.exec.portions import in_portions
 from loki_py.logql.exec.series import (
-    combined,
     distinct_labels,
     label_hashes,
     series_names,
@@ -33,14 +36,17 @@ from loki_py.logql.exec.summaries import Block, hash_field, summary_of
 from loki_py.logql.exec.table import SlicedTable, Table, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
-from loki_py.logql.stages.promoted import AskedFields, TalliedField
+from loki_py.logql.stages.promoted import AskedFields, split_by_fields
 from loki_py.logql.template.bounds import Held
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet, quote
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Floats, Labels
+from loki_py.model.rollups import Rollups
 from loki_py.model.runs import TimeRuns
-from loki_py.model.tallies import LEVEL, Tallies
+
+_LABEL_STAGES = LabelFilterStage | Drop | Keep
+"""Stages that read neither the line nor the timestamp."""
 
 _SERIES_MAX = 1_000_000
 """Distinct label sets that a range may have; hashed series do not count."""
@@ -155,7 +161,8 @@ class RangeEvaluator:
     Attributes:
         fields: what suffices of lines; None where they are needed.
         counts_times: whether the runs of a unit suffice, see `map_times`.
-        takes_tallies: whether `map_tallies` can do what `map` does, see `sums`.
+        takes_rollups: whether `map_rollups` can do what `map` does.
+        rollup_metadata: see `model.rollups.RollupQuery`.
     """
 
     def __init__(
@@ -186,18 +193,17 @@ class RangeEvaluator:
             self.fields = AskedFields(pipeline.promoted, self._tables)
         self._label_sets = _LabelSets()
         self._label_bytes = 0
-        # Tallies by a field may have what the stages need of lines.
-        stages = aggregation.range.query.stages
-        self._tallied = (
-            None if pipeline.is_empty else TalliedField.of(stages, pipeline.promoted)
-        )
         by_labels = grouping is not None and not grouping.without
         can_sum = by_labels and windows.edges_ns is not None
         counts = samples is entries and self._summary.counts
         self.counts_times = can_sum and counts and pipeline.is_empty
-        self.takes_tallies = can_sum and (
-            (pipeline.is_empty and (counts or samples is line_bytes))
-            or (self._tallied is not None and counts)
+        stages = aggregation.range.query.stages
+        self.rollup_metadata = pipeline.columns.metadata
+        self.takes_rollups = (
+            by_labels
+            and not windows.has_gaps
+            and (counts or samples is line_bytes)
+            and all(isinstance(stage, _LABEL_STAGES) for stage in stages)
         )
 
     def map(self, batch: EntryBatch) -> tuple[RangePartial, ...]:
@@ -207,9 +213,10 @@ class RangeEvaluator:
         held = Held(len(batch))
         for at in range(0, len(batch), rows):
             part = batch.slice(at, min(at + rows, len(batch)))
-            for _, partial in in_portions(part, self._mapped):
-                held.add(partial.made)
-                partials.append(partial)
+            for rows_alike in split_by_fields(part):
+                for _, partial in in_portions(rows_alike, self._mapped):
+                    held.add(partial.made)
+                    partials.append(partial)
         return tuple(partials)
 
     def map_times(self, pieces: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
@@ -225,106 +232,33 @@ class RangeEvaluator:
                 partials.append(RangePartial(labels, block, kept))
         return tuple(partials)
 
-    def sums(
-        self,
-        streams: Sequence[LabelSet],
-        metadata_names: Sequence[str],
-        *,
-        has_rest: bool,
-    ) -> bool:
-        """Return whether the streams' tallies have all labels that are grouped by."""
-        assert self._grouping is not None
-        names = frozenset(self._grouping.labels)
-        stored = metadata_sources(names).intersection(metadata_names)
-        if self._tallied is not None:
-            wanted = self.columns.metadata
-            return wanted is not None and not (
-                wanted and (has_rest or wanted.intersection(metadata_names))
-            )
-        if not stored:
-            return not (has_rest and names)
-        is_by_level = stored == {LEVEL} and names.isdisjoint({LEVEL + DUPLICATE_SUFFIX})
-        return (
-            is_by_level and not has_rest and self._tables.of(streams).has(LEVEL) is None
-        )
-
-    def chosen(self, streams: Sequence[LabelSet], tallies: Tallies) -> Tallies | None:
-        """Return the tallies that answer the query; None if there are none."""
-        if self._tallied is None:
-            return tallies
-        shape, text = self._tallied.shape, self._tallied.text
-        if text:
-            return tallies.of_field(text, shape, as_text=True)
-        names = list(self._fields_needed(streams))
-        # Any field tells how many lines there are that the parser reads.
-        names = names or [name for name, own in tallies.fields if own == shape][:1]
-        if len(names) != 1:
-            return None
-        return tallies.of_field(names[0], shape, as_text=False)
-
-    def _fields_needed(self, streams: Sequence[LabelSet]) -> frozenset[str]:
-        assert self.fields is not None
-        return self.fields.needed_of(streams, np.arange(len(streams), dtype=np.uint32))
-
     def are_alike(self, min_ns: Ints, max_ns: Ints) -> Mask:
         """Return which spans of time lie within a single bucket."""
         alike: Mask = self._windows.bucket_of(min_ns) == self._windows.bucket_of(max_ns)
         return alike
 
-    def map_tallies(
-        self, streams: Sequence[LabelSet], tallies: Tallies
+    def map_rollups(
+        self, streams: Sequence[LabelSet], rollups: Rollups
     ) -> tuple[RangePartial, ...]:
-        """Return the same as `map` would for the tallied entries."""
-        assert self._grouping is not None
-        if self._tallied is not None:
-            return self._map_values(streams, tallies)
-        names = tuple(dict.fromkeys(self._grouping.labels))
-        groups, code = self._tables.of(streams).groups(names, tallies.stream)
-        levels = [((LEVEL, level),) if level else () for level in tallies.levels]
-        if LEVEL not in names:
-            levels, level = [()], np.zeros_like(tallies.level)
-        else:
-            level = tallies.level
-        codes = [(code, len(groups)), (level, len(levels))]
-        first, series = combined(codes, len(tallies))
-        pairs = zip(code[first].tolist(), level[first].tolist(), strict=True)
-        labels = [tuple(sorted((*groups[a], *levels[b]))) for a, b in pairs]
-        fields: Fields = (tallies.entries.astype(np.float64),)
-        if self._samples is line_bytes:
-            fields = (*fields, tallies.line_bytes.astype(np.float64))
-        bucket = self._windows.bucket_of(tallies.min_ns)
-        kept = int(tallies.entries.sum())
-        return (RangePartial(labels, Block(series, bucket, fields), kept),)
+        """Return what `map` would for the entries that the rollups count.
 
-    def _map_values(
-        self, streams: Sequence[LabelSet], tallies: Tallies
-    ) -> tuple[RangePartial, ...]:
-        """Do the same for tallies by a field: the pipeline runs once for each value."""
-        sizes = len(streams), len(tallies.levels)
-        codes = tallies.stream.astype(np.int64), tallies.level
-        first, at = combined(list(zip(codes, sizes, strict=True)), len(tallies))
-        values = [tallies.levels[code] for code in codes[1][first].tolist()]
-        assert self._tallied is not None
-        lines = fields = None
-        if text := self._tallied.text:
-            pairs = [value and f"{text}={value}" for value in values]
-            lines = pa.array(pairs, pa.large_string())
-        else:
-            column = pa.array([value or None for value in values], pa.large_string())
-            fields = dict.fromkeys(self._fields_needed(streams), column)
-        times = tallies.min_ns[first]
-        batch = EntryBatch(streams, tallies.stream[first], times, lines, fields=fields)
+        The pipeline runs once for each distinct stream and level.
+        """
+        batch, sample = rollups.samples(streams)
         frame = self._pipeline.run(batch, self._tables.of(streams))
         labels, series = series_of(frame, self._grouping)
-        series_at = np.full(len(first), -1)
-        series_at[frame.row] = series
-        series = series_at[at]
-        kept = series >= 0
-        entries = tallies.entries[kept]
-        bucket = self._windows.bucket_of(tallies.min_ns[kept])
-        block = Block(series[kept], bucket, (entries.astype(np.float64),))
-        failure = pipeline_failure(frame)
-        return (RangePartial(labels, block, int(entries.sum()), failure),)
+        series_of_sample = np.full(len(batch), -1)
+        series_of_sample[frame.row] = series
+        series = series_of_sample[sample]
+        passed = slice(None) if len(frame) == len(batch) else series >= 0
+        sums = [rollups.entries]
+        if self._samples is line_bytes:
+            sums.append(rollups.line_bytes)
+        fields: Fields = tuple(each[passed].astype(np.float64) for each in sums)
+        bucket = self._windows.bucket_of(rollups.min_ns[passed])
+        block = Block(series[passed], bucket, fields)
+        kept = int(fields[0].sum())
+        return (RangePartial(labels, block, kept, pipeline_failure(frame)),)
 
     def _mapped(self, batch: EntryBatch) -> RangePartial:
         frame = self._pipeline.run(batch, self._tables.of(batch.streams))

@@ -211,5 +211,5 @@ def scan_of(
         needles=needles_of(query.stages),
         label_needles=plain_label_needles(query.stages),
         fields=evaluator.fields,
-        tallied=evaluator.takes_tallies,
+        tallied=evaluator.takes_rollups,
     )

@@ -4,8 +4,6 @@ Reading order: `stage` (what a stage is given and must do), `pipeline`, `search`
 that readers skip); filters: `line_filter`, `label_filter`, with `regex`, `addresses`
 and `conversions`; parsers: `fields` (the kernels), `extraction` (from fields to
 labels), `parsers` (json, logfmt, unpack), `captures` (regexp, pattern), `promoted`
-(fields that packs store as columns; with `json_fields`, `json_plain`, `json_scan`,
-`logfmt_fields`, `logfmt_scan`, `line_bytes`);
-the rest: `formats` (templates), `drop_keep`,
+(fields that packs store as columns); the rest: `formats` (templates), `drop_keep`,
 `unwrap`.
 """

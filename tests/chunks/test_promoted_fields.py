@@ -1,22 +1,20 @@
 """Promoted fields: queries answer from them as they do from the lines."""
 
 import random
-from dataclasses import replace
 from itertools import product
 
 import pytest
-from fakes.flushes import flush
-from fakes.memory_store import MemoryStore
+from fakes.entry_batches import batch_of
+from fakes.packs import selection_of
 from fakes.sums import points_of
+from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks import promoted_fields
+from loki_py.chunks.pack_reader import row_read
 from loki_py.errors import QueryInvalid
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.logql.stages.promoted import StageParser
-from loki_py.model.scan import ReadStats
-from loki_py.querier.store_reader import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.logql.stages.promoted import parse_lines
 
 S = 1_000_000_000
 START = 1_700_000_000 * S
@@ -66,6 +64,9 @@ QUERIES = [
     'sum(count_over_time({} | {} | level="error" | status > 404 [1m]))',
     "sum by (level) (bytes_over_time({} | {} [1m]))",
     "count_over_time({} | {} | keep level [1m])",
+    'sum by (a_status, nowhere) (count_over_time({} | {} | __error__="" [1m]))',
+    'sum by (msg) (count_over_time({} | {} | drop __error__ | msg=~"1." [1m]))',
+    "sum by (__error_details__) (count_over_time({} | {} | drop __error__ [1m]))",
 ]
 
 
@@ -75,7 +76,8 @@ def rows_of(seed):
     rows = []
     for number in range(8):
         kind = ("logfmt", "json")[number % 2]
-        labels = {"app": f"a{number}"} | ({"level": "own"} if number > 5 else {})
+        labels = {"app": f"a{number}", "service_name": str(number)}
+        labels |= {"level": "own"} if number > 5 else {}
         odd_share = (0, 0, 0.02, 0.5)[number // 2]
         for i in range(ROWS):
             level = dice.choice(["info", "warn", "error"])
@@ -85,11 +87,6 @@ def rows_of(seed):
             metadata = {"status": "stored"} if dice.random() < odd_share / 2 else {}
             rows.append((labels, START + i * S // 4, line, metadata))
     return rows
-
-
-def row_groups_of(unit):
-    """Return a pack's unit as one for each row group."""
-    return replace(unit, scan=replace(unit.scan, piece_bytes=1)).pieces()
 
 
 def answer_of(plan, batches):
@@ -103,28 +100,59 @@ def answer_of(plan, batches):
     return points_of(plan.finish().data)
 
 
-@pytest.mark.parametrize("seed", range(2))
-async def test_answers_are_those_of_the_lines(seed, monkeypatch):
+def plan_for(query):
+    return plan_of(parse(query), start_ns=START, end_ns=START + 60 * S, step_ns=30 * S)
+
+
+@pytest.mark.parametrize(("seed", "part_bytes"), [(0, 1), (1, 1 << 20)])
+def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
     """Duplicates, collisions, quotes, errors, empty values and mixed parsers too."""
-    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 10)
-    store = MemoryStore()
-    how = {"parser": StageParser(), "row_group_bytes": 1 << 13}
-    flush(store, rows_of(seed), now_ns=START, **how)
-    reader = StoreReader(store, ManualClock(START + 3600 * S))
-    answered = 0
+    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
+    monkeypatch.setattr(promoted_fields, "UNPARSED_SHARE", 0.3)
+    batch = sorted_batch(rows_of(seed))
+    pack = opened(written(batch, parser=parse_lines, row_group_bytes=1 << 13)[0])
+    parts = selection_of(pack).split(part_bytes)
+    promoted = 0
     for query, parser in product(QUERIES, ("logfmt", "json")):
         text = query.format(ALL, parser)
-        span = {"start_ns": START, "end_ns": START + 60 * S, "step_ns": 30 * S}
-        plans = [plan_of(parse(text), **span) for _ in range(2)]
+        plans = [plan_for(text) for _ in range(2)]
         scan = plans[0].leaves[0].scan
-        units = (await reader.select("t", scan)).units
-        lines = parsed = [unit.read(scan.columns, ReadStats()) for unit in units]
-        if scan.fields is not None:
-            asked = scan.fields, scan.columns, ReadStats()
-            groups = [group for unit in units for group in row_groups_of(unit)]
-            parsed = [unit.read_parsed(*asked) for unit in groups]
-        answered += any(batch.fields is not None for batch in parsed)
+        lines, parsed = (
+            [pack.run(row_read(part, scan.columns, fields=fields)) for part in parts]
+            for fields in (None, scan.fields)
+        )
+        promoted += any(batch.fields is not None for batch in parsed)
 
         assert answer_of(plans[1], parsed) == answer_of(plans[0], lines), text
-    reader.close()
-    assert answered > len(QUERIES)
+    assert promoted > len(QUERIES)
+
+
+def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
+    dice = random.Random(1)
+    shapes = {
+        "a": '{{"http": {{"status": {}}}, "id": "{:x}"}}',
+        "b": "code={} id={:x}",
+        "c": "no fields in {} {:x}",
+    }
+    rows = [
+        (
+            {"service_name": name},
+            START + n,
+            shape.format(200 + n % 3, dice.getrandbits(128)) if n % 50 else "panic!",
+        )
+        for name, shape in shapes.items()
+        for n in range(1000)
+    ]
+    pack = opened(
+        written(batch_of(rows), parser=parse_lines, row_group_bytes=1 << 17)[0]
+    )
+    first = selection_of(pack).split(1)[0]
+    query = 'sum by (http_status, level) (rate({a="b"} | json | __error__="" [1m]))'
+    scan = plan_for(query).leaves[0].scan
+
+    read = row_read(first, scan.columns, fields=scan.fields)
+
+    chosen = [each and (each.parser, *each.columns) for each in pack.footer.promoted]
+    assert chosen == [("json", "http_status"), ("logfmt", "code"), None]
+    assert pack.run(read).line.drop_null().to_pylist() == ["panic!"] * 20
+    assert read.size_bytes < row_read(first, scan.columns).size_bytes / 10

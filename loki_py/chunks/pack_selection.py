@@ -1,0 +1,173 @@
+"""The rows of a pack that a scan wants, narrowed down step by step. Pure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import pairwise
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.errors import CorruptData
+from loki_py.model.batch import Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns, run_starts
+
+PART_ROW_GROUPS_MAX = 32
+"""Row groups in one part of a selection that is split."""
+
+_FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
+
+
+@dataclass(frozen=True, eq=False)
+class PackSelection:
+    """Runs of rows in file order, each of one stream and one row group.
+
+    It stands for those of the rows whose time is in [start_ns, end_ns), and is false if
+    it has no runs.
+
+    Attributes:
+        streams: the label sets that `stream` refers to.
+        stream, row_group: by run.
+        row_first, rows: where each run lies, counted through the whole pack.
+        from_ns, through_ns: no row of the run is older, or newer.
+    """
+
+    footer: PackFooter
+    streams: Sequence[LabelSet]
+    start_ns: int
+    end_ns: int
+    stream: StreamIndex
+    row_group: Rows
+    row_first: Rows
+    rows: Rows
+    from_ns: Timestamps
+    through_ns: Timestamps
+
+    @classmethod
+    def of(
+        cls,
+        footer: PackFooter,
+        streams: Sequence[LabelSet],
+        stream: StreamIndex,
+        numbers: Sequence[Rows] | Rows,
+        *,
+        start_ns: int = _FIRST_NS,
+        end_ns: int = _LAST_NS + 1,
+    ) -> "PackSelection":
+        """Return the rows of some chunks, given in file order.
+
+        Args:
+            stream: by chunk, its position in `streams`.
+            numbers: begins with the columns `from`, `through`, `row_first` and `rows`.
+
+        Raises: CorruptData if a chunk ends after the pack's last row.
+        """
+        oldest, newest, first, rows = numbers[:4]
+        end = first + rows
+        if len(end) and end.max() > footer.rows:
+            raise CorruptData(f"chunk ends at row {end.max()} of {footer.rows}")
+        chunk, group, first, rows = _overlaps(
+            first, end, footer.row_starts, footer.row_ends
+        )
+        from_ns = np.maximum(oldest[chunk], footer.min_ns[group])
+        through_ns = np.minimum(newest[chunk], footer.max_ns[group])
+        # A row group with the end of one stream and the start of the next has wide
+        # bounds. Neighbours with one stream only narrow them, as chunks are sorted.
+        is_whole = rows == (footer.row_ends - footer.row_starts)[group]
+        continues = chunk[1:] == chunk[:-1]
+        after = np.flatnonzero(continues & is_whole[:-1])
+        before = np.flatnonzero(continues & is_whole[1:])
+        from_ns[after + 1] = footer.max_ns[group[after]]
+        through_ns[before] = footer.min_ns[group[before + 1]]
+        runs = stream[chunk], group, first, rows, from_ns, through_ns
+        whole = cls(footer, streams, start_ns, end_ns, *runs)
+        return whole.narrowed(start_ns=start_ns, end_ns=end_ns)
+
+    def __bool__(self) -> bool:
+        return bool(len(self.rows))
+
+    @cached_property
+    def row_groups(self) -> Rows:
+        """The row groups that have runs, ascending."""
+        return self.row_group[run_starts(self.row_group)]
+
+    @property
+    def rows_max(self) -> int:
+        return int(self.rows.sum())
+
+    @property
+    def line_bytes_max(self) -> int:
+        """The lines of those row groups, which are decoded as a whole."""
+        return int(self.footer.line_bytes[self.row_groups].sum())
+
+    @property
+    def min_ns(self) -> int:
+        """No selected row is older."""
+        return max(int(self.from_ns.min(initial=_LAST_NS)), self.start_ns)
+
+    @property
+    def max_ns(self) -> int:
+        """No selected row is newer."""
+        return min(int(self.through_ns.max(initial=_FIRST_NS)), self.end_ns - 1)
+
+    @property
+    def runs(self) -> StreamRuns:
+        return StreamRuns(self.stream, self.from_ns, self.through_ns)
+
+    @property
+    def key(self) -> bytes:
+        """Identifies the runs within the pack; the time range is not part of it."""
+        return self.row_first.tobytes() + self.rows.tobytes()
+
+    def take(self, runs: "npt.NDArray[np.bool_] | Rows | slice") -> "PackSelection":
+        """Return some of the runs."""
+        return PackSelection(
+            *(self.footer, self.streams, self.start_ns, self.end_ns),
+            *(self.stream[runs], self.row_group[runs]),
+            *(self.row_first[runs], self.rows[runs]),
+            *(self.from_ns[runs], self.through_ns[runs]),
+        )
+
+    def narrowed(self, *, start_ns: int, end_ns: int) -> "PackSelection":
+        """Return the part that is also in [start_ns, end_ns)."""
+        start_ns, end_ns = max(start_ns, self.start_ns), min(end_ns, self.end_ns)
+        meets = (self.through_ns >= start_ns) & (self.from_ns < end_ns)
+        some = self.take(meets & (start_ns < end_ns))
+        return replace(some, start_ns=start_ns, end_ns=end_ns)
+
+    def within(self, starts: Rows, ends: Rows) -> "PackSelection":
+        """Return the rows that lie in some intervals, ascending and disjoint."""
+        own = self.row_first, self.row_first + self.rows
+        run, _, first, rows = _overlaps(*own, starts, ends)
+        return replace(self.take(run), row_first=first, rows=rows)
+
+    def without(self, starts: Rows, ends: Rows) -> "PackSelection":
+        """Return the rows that lie outside such intervals."""
+        starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
+        return self.within(starts[starts < ends], ends[starts < ends])
+
+    def split(self, line_bytes_max: int) -> "list[PackSelection]":
+        """Return parts of whole row groups, each with about so many bytes of lines."""
+        # Row groups with short lines may be large because of their metadata.
+        least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
+        sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
+        part = (np.cumsum(sizes) - sizes) // line_bytes_max
+        starts = run_starts(self.row_group)[run_starts(part)].tolist()
+        return [self.take(slice(*span)) for span in pairwise([*starts, len(self.rows)])]
+
+
+def _overlaps(
+    starts: Rows, ends: Rows, other_starts: Rows, other_ends: Rows
+) -> tuple[Rows, Rows, Rows, Rows]:
+    """Intersect two lists of ascending, disjoint intervals.
+
+    Returns for each overlap its interval in each list, its start and its length.
+    """
+    first = other_ends.searchsorted(starts, side="right")
+    counts = other_starts.searchsorted(ends) - first
+    own = np.repeat(np.arange(len(starts)), counts)
+    other = np.arange(len(own)) + np.repeat(first - np.cumsum(counts) + counts, counts)
+    start = np.maximum(starts[own], other_starts[other])
+    return own, other, start, np.minimum(ends[own], other_ends[other]) - start

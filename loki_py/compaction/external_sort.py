@@ -1,0 +1,155 @@
+"""Sort more rows than fit into memory, by way of temporary files. Blocking.
+
+Rows are sorted a *run* at a time. Each run is written as an Arrow file and leaves some
+samples of its keys in memory. The samples divide the order into *steps* of equal size,
+and a step takes its rows from every run. Equal entries always meet in one step.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from pathlib import Path
+from typing import TypeAlias
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.compaction.merge import MergeOrder
+from loki_py.model.batch import EntryBatch, Rows, concat
+from loki_py.model.labels import LabelSet
+
+RUN_BYTES = 16 << 20
+"""Rows that are sorted in memory. If there are no more, no file is written."""
+
+STEP_BYTES = 8 << 20
+"""Rows of a step, about."""
+
+SAMPLES_PER_STEP = 128
+"""A step may be too large by the distance of two samples for each run."""
+
+_Key: TypeAlias = tuple[int, int]
+"""A key of `MergeOrder`, and a timestamp."""
+
+_FIXED_COLUMNS = ("key", "stream", "timestamp", "line", "rest")
+
+
+@dataclass(frozen=True, slots=True)
+class _Run:
+    """A sorted file, samples of its keys from the first on, and the last key."""
+
+    path: Path
+    samples: Rows
+    last: _Key
+
+    def rows(
+        self, start: _Key | None, end: _Key | None, streams: Sequence[LabelSet]
+    ) -> Iterator[EntryBatch]:
+        """Yield the rows in [start, end), if any; they refer to the mapped file."""
+        first = tuple(self.samples[:, 0].tolist())
+        if (end and end <= first) or (start and start > self.last):
+            return
+        with pa.memory_map(str(self.path)) as file:
+            table = pa.ipc.open_stream(file).read_next_batch()
+        bounds = (edge and _rows_before(table, edge) for edge in (start, end))
+        _, stream, times, line, rest, *values = table[slice(*bounds)].columns
+        if len(stream):
+            names = table.schema.names[len(_FIXED_COLUMNS) :]
+            metadata = dict(zip(names, values, strict=True))
+            rest = None if rest.null_count == len(rest) else rest
+            yield EntryBatch(
+                streams, stream.to_numpy(), times.to_numpy(), line, metadata, rest
+            )
+
+
+def _rows_before(table: "pa.RecordBatch", edge: _Key) -> int:
+    keys, times = table.column(0).to_numpy(), table.column(2).to_numpy()
+    first, last = keys.searchsorted(edge[0]), keys.searchsorted(edge[0], "right")
+    return int(first + times[first:last].searchsorted(edge[1]))
+
+
+class ExternalSort:
+    """Sorts batches with the same `streams` and drops duplicates; close it after use.
+
+    Args:
+        folder: where the runs are written.
+        columns_count: how many metadata columns a row may end up with.
+
+    Attributes:
+        duplicates: the rows that were dropped so far.
+    """
+
+    def __init__(self, order: MergeOrder, folder: Path, *, columns_count: int) -> None:
+        self.duplicates = 0
+        self._order = order
+        self._folder = folder
+        self._row_bytes = 8 * (len(_FIXED_COLUMNS) + columns_count)
+        self._streams: Sequence[LabelSet] = ()
+        self._pending: list[EntryBatch] = []
+        self._pending_bytes = 0
+        self._paths: list[Path] = []
+        self._runs: list[_Run] = []
+
+    def add(self, batch: EntryBatch) -> None:
+        """Take rows; those with equal stream and time stay in the order of arrival."""
+        if len(batch):
+            self._streams = batch.streams
+            self._pending.append(batch)
+            self._pending_bytes += int(self._sizes_of(batch).sum())
+        if self._pending_bytes >= RUN_BYTES:
+            self._write_run()
+
+    def steps(self) -> Iterator[EntryBatch]:
+        """Yield all rows in order."""
+        if not self._runs:
+            yield from [self._sorted(self._pending)] if self._pending else ()
+            return
+        if self._pending:
+            self._write_run()
+        samples = np.concatenate([run.samples for run in self._runs], axis=1)
+        chosen = np.lexsort(samples[::-1])[SAMPLES_PER_STEP::SAMPLES_PER_STEP]
+        edges = dict.fromkeys(map(tuple, samples[:, chosen].T.tolist()))
+        for start, end in pairwise([None, *edges, None]):
+            parts = [
+                p for run in self._runs for p in run.rows(start, end, self._streams)
+            ]
+            if parts:
+                yield self._sorted(parts)
+
+    def close(self) -> None:
+        """Remove the files."""
+        for path in self._paths:
+            path.unlink(missing_ok=True)
+
+    def _sizes_of(self, batch: EntryBatch) -> Rows:
+        return batch.line_bytes() + batch.metadata_bytes() + self._row_bytes
+
+    def _sorted(self, parts: list[EntryBatch]) -> EntryBatch:
+        """Return the rows in order; empties the list, to free them early."""
+        batch = concat(parts)
+        parts.clear()
+        batch, dropped = self._order.sorted(batch)
+        self.duplicates += dropped
+        return batch
+
+    def _write_run(self) -> None:
+        batch, self._pending_bytes = self._sorted(self._pending), 0
+        keys, times = self._order.keys_of(batch), batch.timestamp_ns
+        rest = batch.metadata_rest or pa.nulls(len(batch))
+        columns = [
+            keys,
+            batch.stream,
+            times,
+            batch.line,
+            rest,
+            *batch.metadata.values(),
+        ]
+        table = pa.record_batch(columns, names=[*_FIXED_COLUMNS, *batch.metadata])
+        path = self._folder / f"{len(self._paths)}.arrows"
+        self._paths.append(path)
+        with path.open("wb") as file, pa.ipc.new_stream(file, table.schema) as writer:
+            writer.write_batch(table)
+        ends = np.cumsum(self._sizes_of(batch))
+        distance = max(STEP_BYTES // SAMPLES_PER_STEP, 1)
+        rows = ends.searchsorted(np.arange(0, ends[-1], distance))
+        samples = np.stack((keys[rows], times[rows]))
+        self._runs.append(_Run(path, samples, (int(keys[-1]), int(times[-1]))))

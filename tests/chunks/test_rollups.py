@@ -1,0 +1,144 @@
+"""Rollups: with the rows that they leave, they give the result of reading all rows."""
+
+import random
+
+import numpy as np
+import pytest
+from fakes.entry_batches import batch_of
+from fakes.packs import released_packs, selection_of
+from fakes.sums import points_of
+from test_packs import opened, sorted_batch, written
+
+from loki_py.chunks import rollups
+from loki_py.chunks.pack_reader import row_read
+from loki_py.chunks.rollups import HOUR_NS, MINUTE_NS, rollup_read
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
+from loki_py.querier.volume import Tally
+
+S = 1_000_000_000
+START = 472_220 * HOUR_NS
+END = START + 3 * HOUR_NS
+HISTOGRAM = "sum by (level, detected_level) (count_over_time({} | drop __error__ [{}]))"
+ALL = '{app=~".+"}'
+
+
+@pytest.fixture(scope="module")
+def data():
+    """Busy and quiet streams; levels are metadata, labels, or both."""
+    dice, rows = random.Random(1), []
+    for number, count in enumerate([3000, 300, 40, 3, 1]):
+        labels = {"app": f"a{number % 2}", "pod": str(number)}
+        labels |= {1: {"level": "own"}, 2: {"detected_level": "own"}}.get(number, {})
+        for n in range(count):
+            ns = START + dice.randrange(360) * 30 * S + dice.choice([0, 1, S])
+            metadata = {"user": str(n % 3)}
+            for name in ("level", "detected_level"):
+                metadata |= dice.choice([{}, {name: "info"}, {name: "error"}])
+            rows.append((labels, ns, "é" * (n % 9) + str(n), metadata))
+    batch = sorted_batch(rows)
+    parts = [batch.slice(at, min(at + 700, len(batch))) for at in range(0, 3344, 700)]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rollups, "BLOCK_ROLLUPS", 500)
+        return written(*parts, row_group_bytes=4000)[0]
+
+
+def result_of(pack, query, *, rolled_up, exclude=None, **times):
+    """Return the points, and how many rows had to be read."""
+    times = {"start_ns": START, "end_ns": END, "step_ns": 5 * MINUTE_NS} | times
+    plan = plan_of(parse(query), **times)
+    [leaf] = plan.leaves
+    evaluator, scan = leaf.evaluator, leaf.scan
+    left = selection_of(pack, start_ns=scan.start_ns, end_ns=scan.end_ns)
+    rolled_up = rolled_up and evaluator.takes_rollups
+    if rolled_up and (read := rollup_read(left, evaluator, exclude=exclude)):
+        found, left = pack.run(read)
+        evaluator.add(evaluator.map_rollups(left.streams, found))
+    evaluator.add(evaluator.map(pack.run(row_read(left, scan.columns))))
+    return points_of(plan.finish().data), left.rows_max
+
+
+@pytest.mark.parametrize(
+    ("query", "step_s", "needs_rows"),
+    [
+        (HISTOGRAM.format(ALL, "5m"), 300, False),
+        (HISTOGRAM.format(ALL, "1m"), 60, False),
+        (HISTOGRAM.format(ALL, "1h"), 3600, False),
+        (HISTOGRAM.format(ALL, "5m"), 120, False),
+        (HISTOGRAM.format(ALL, "90s"), 90, True),
+        (HISTOGRAM.format(ALL, "10s"), 10, True),
+        (HISTOGRAM.format(ALL, "1m"), 300, True),
+        (
+            f'sum by (pod) (bytes_rate({ALL} | level="error" [1h] offset 20m))',
+            600,
+            False,
+        ),
+        (f'sum(rate({ALL} | detected_level!="info" or pod="3" [5m]))', 300, False),
+        (f"sum by (level_extracted) (rate({ALL} | drop level [5m]))", 300, False),
+        (f"sum by (app, level) (rate({ALL} | keep level [5m]))", 300, False),
+        (f"sum by (user) (rate({ALL} [5m]))", 300, True),
+        (f'sum(rate({ALL} | user="1" [5m]))', 300, True),
+        (f'sum(rate({ALL} |= "1" [5m]))', 300, True),
+    ],
+)
+def test_results_are_those_of_the_entries(data, query, step_s, needs_rows):
+    pack = opened(data)
+    expected, _ = result_of(pack, query, rolled_up=False, step_ns=step_s * S)
+
+    found, rows = result_of(pack, query, rolled_up=True, step_ns=step_s * S)
+
+    assert found == expected != {}
+    assert bool(rows) == needs_rows
+
+
+def test_excluded_spans_and_damaged_blocks_are_left_to_read(data):
+    query, pack = HISTOGRAM.format(ALL, "5m"), opened(data)
+    damaged = bytearray(data)
+    damaged[pack.footer.rollups[0].offset + 9] ^= 1
+    expected, _ = result_of(pack, query, rolled_up=False)
+
+    def exclude(runs):
+        return (runs.stream == 0) & (runs.max_ns < START + HOUR_NS)
+
+    for found, rows in (
+        result_of(pack, query, rolled_up=True, exclude=exclude),
+        result_of(opened(bytes(damaged)), query, rolled_up=True),
+    ):
+        assert found == expected
+        assert 0 < rows < pack.footer.rows / 2
+
+
+def test_steps_of_hours_read_the_smaller_rollups(data):
+    selection = selection_of(opened(data))
+    by_hour, by_minute = (
+        rollup_read(selection, Tally(np.arange(START, END, step_ns))).size_bytes
+        for step_ns in (HOUR_NS, MINUTE_NS)
+    )
+
+    assert by_hour < by_minute / 3
+
+
+def test_times_at_the_ends_of_int64_are_counted_in_their_own_interval():
+    times = [-(2**63), -1, 0, 2**63 - 1]
+    pack = opened(written(batch_of([({"app": "a"}, ns, "x") for ns in times]))[0])
+    volumes = Tally(np.array([-(2**63), 0]))
+
+    found, left = pack.run(rollup_read(selection_of(pack), volumes))
+
+    assert not left
+    assert (found.min_ns >= 0).tolist() == [False, False, True, True]
+
+
+def test_rollups_of_version_2_are_used():
+    query = f"sum by (detected_level) (count_over_time({ALL} [1h]))"
+    rows_saved = 0
+    for pack in released_packs():
+        whole = selection_of(pack)
+        times = {"start_ns": whole.min_ns, "end_ns": whole.max_ns, "step_ns": HOUR_NS}
+        expected, before = result_of(pack, query, rolled_up=False, **times)
+
+        found, after = result_of(pack, query, rolled_up=True, **times)
+
+        assert found == expected
+        rows_saved += before - after
+    assert rows_saved

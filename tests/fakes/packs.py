@@ -1,0 +1,37 @@
+"""Packs to read: all rows of one, and those that the released commits wrote."""
+
+import tarfile
+from functools import cache
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack_selection import PackSelection
+from loki_py.model.labels import labels_of_canonical
+
+
+def selection_of(pack, chunks=None, **time):
+    """Return the rows of some chunks, or of all."""
+    chunks = pack.footer.chunks if chunks is None else chunks
+    texts, stream = np.unique(chunks["labels"].to_numpy(), return_inverse=True)
+    streams = [labels_of_canonical(text) for text in texts]
+    numbers = [chunks[n].to_numpy() for n in ("from", "through", "row_first", "rows")]
+    stream = stream.astype(np.uint32)
+    return PackSelection.of(pack.footer, streams, stream, numbers, **time)
+
+
+@cache
+def released_packs():
+    """Return the packs of one tenant, of version 1 and then of version 2."""
+    packs = []
+    for commit in ("6e3e39f", "a370f99"):
+        path = Path(__file__).parents[1] / "stored" / f"{commit}.tar.gz"
+        with tarfile.open(path) as archive:
+            packs += [
+                Pack.open(pa.py_buffer(archive.extractfile(member).read()))
+                for member in archive
+                if member.isfile() and "chunks/shop/packs/" in member.name
+            ]
+    return packs
