@@ -26,7 +26,12 @@ from loki_py.system import (
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.records import EntriesRecord, RecordKind, SeriesRecord
 from loki_py.wal.segment import decode, iter_records_or_damage
-from loki_py.wal.segment_file import segment_numbers, segment_path, sync_folder
+from loki_py.wal.segment_file import (
+    make_folder,
+    segment_numbers,
+    segment_path,
+    sync_folder,
+)
 
 QUARANTINE_FOLDER = "quarantine"
 REASONS_MAX = 100
@@ -125,7 +130,7 @@ def _set_aside(
     if len(stats.reasons) < REASONS_MAX:
         stats.reasons.append(f"{path}: {damage.reason}")
     folder = path.parent / QUARANTINE_FOLDER
-    folder.mkdir(exist_ok=True)
+    make_folder(folder)
     # Named by where it was: replaying again makes no second copy.
     copy = folder / f"{path.stem}-{damage.offset}.bytes"
     with copy.open("wb") as file:

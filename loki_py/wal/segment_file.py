@@ -55,11 +55,19 @@ def segment_numbers(folder: Path) -> list[int]:
 
 
 def make_folder(folder: Path) -> None:
-    """Make the folder and its missing parents, durably."""
-    missing = [path for path in (folder, *folder.parents) if not path.exists()]
+    """Make the folder with its parents, and make them and the names in it durable.
+
+    What exists is synced too: a process that was killed may have made it a moment ago.
+    """
+    chain = [folder.absolute(), *folder.absolute().parents]
+    changed = {path.parent for path in chain if not path.exists()}
     folder.mkdir(parents=True, exist_ok=True)
-    for path in missing:
-        sync_folder(path.parent)
+    for path in chain:
+        try:
+            sync_folder(path)
+        except OSError:  # we may not be allowed to open a folder far above ours
+            if path in changed:
+                raise
 
 
 def sync_folder(folder: Path) -> None:

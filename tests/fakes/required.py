@@ -36,7 +36,7 @@ _MISSING = " is not installed"
 def require(name: str) -> str:
     """Return the path of a program. Call it in the thread of the test or fixture."""
     assert name in DEBIAN | CONDA_FORGE, f"add {name} here and to scripts/programs"
-    folders = [str(TOOLS), *os.get_exec_path(), "/usr/sbin"]
+    folders = [*os.get_exec_path(), "/usr/sbin", str(TOOLS)]
     path = shutil.which(name, path=os.pathsep.join(folders))
     if path is not None:
         return path

@@ -1,0 +1,28 @@
+"""Folders are durable before anything in them is acknowledged."""
+
+import pytest
+
+from loki_py.wal import segment_file
+
+
+def test_folders_left_by_a_killed_start_are_synced(tmp_path, monkeypatch):
+    folder = tmp_path / "data" / "wal"
+    folder.mkdir(parents=True)
+    synced = []
+    monkeypatch.setattr(segment_file, "sync_folder", synced.append)
+
+    segment_file.make_folder(folder)
+
+    assert synced == [folder, *folder.parents]
+
+
+def test_only_a_folder_that_changed_must_be_synced(tmp_path, monkeypatch):
+    def sync_folder(path):
+        if path == tmp_path:
+            raise PermissionError(path)
+
+    monkeypatch.setattr(segment_file, "sync_folder", sync_folder)
+
+    with pytest.raises(PermissionError):
+        segment_file.make_folder(tmp_path / "data")
+    segment_file.make_folder(tmp_path / "data" / "wal")
