@@ -1,11 +1,10 @@
 """A metric expression over the tables of its range aggregations."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import TypeAlias
 
 import numpy as np
-import re2
 
 from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
@@ -18,7 +17,7 @@ from loki_py.logql.exec.range_leaf import ProjectedRange
 from loki_py.logql.exec.reductions import AGGREGATIONS
 from loki_py.logql.exec.table import SlicedTable, Table, stacked
 from loki_py.logql.regexps import compile_regexp
-from loki_py.logql.template.texts import REFERENCE, group_of, with_groups
+from loki_py.logql.template.replacing import expanded, replacement_of
 from loki_py.model.results import Data, Matrix, Scalar, Vector
 
 GROWTH_BYTES_MAX = 64 * 1024
@@ -127,33 +126,30 @@ def label_replaced(node: ast.LabelReplace, table: Table) -> Table:
     Raises: LimitExceeded if a value would be too long.
     """
     pattern = compile_regexp(f"^(?:{node.pattern})$")
-    replaced = {key: _replaced(node, pattern, key) for key in dict.fromkeys(table.keys)}
-    return replace(table, keys=[replaced[key] for key in table.keys])
+    parts = replacement_of(node.replacement, pattern)
+
+    def replaced(key: Key) -> Key:
+        pairs = {name: value for name, value in labels_of(key) if value}
+        source = pairs.get(node.source, "")
+        match = pattern.match(source)
+        if match is None:
+            return key
+        size_max = len(source) + GROWTH_BYTES_MAX
+        pairs[node.target] = _joined(expanded(parts, match), size_max, node.target)
+        return key_of(tuple(sorted(pair for pair in pairs.items() if pair[1])))
+
+    keys = {key: replaced(key) for key in dict.fromkeys(table.keys)}
+    return replace(table, keys=[keys[key] for key in table.keys])
 
 
-def _replaced(node: ast.LabelReplace, pattern: "re2._Regexp", key: Key) -> Key:
-    pairs = {name: value for name, value in labels_of(key) if value}
-    source = pairs.get(node.source, "")
-    match = pattern.match(source)
-    if match is None:
-        return key
-    most = len(source) + GROWTH_BYTES_MAX
-    if len(source) * node.replacement.count("$") + len(node.replacement) > most:
-        _check_size(node, match, most)
-    value = with_groups(node.replacement, match)
-    pairs.pop(node.target, None)
-    if value:
-        pairs[node.target] = value
-    return key_of(tuple(sorted(pairs.items())))
-
-
-def _check_size(node: ast.LabelReplace, match: "re2._Match", most: int) -> None:
-    size = 0
-    for reference in REFERENCE.finditer(node.replacement):
-        size += len(group_of(match, reference))
-        if size > most:
+def _joined(parts: Iterable[str], size_max: int, label: str) -> str:
+    value = ""
+    for part in parts:
+        value += part
+        if len(value) > size_max:
             raise LimitExceeded(
-                f"label_replace makes a value of {size} or more bytes for label "
-                f"'{node.target}', which is more than {most}",
+                f"label_replace makes a value of {len(value)} or more bytes for label "
+                f"'{label}', which is more than {size_max}",
                 status=400,
             )
+    return value

@@ -6,27 +6,18 @@ They raise CallFailed where Go's refuse their arguments, and for too long a text
 import base64
 import binascii
 import re
-from collections.abc import Iterator
-from functools import lru_cache, partial
+from functools import partial
 from urllib.parse import quote_plus, unquote_to_bytes
 
-import re2
-
-from loki_py.logql.regexps import compile_regexp
-from loki_py.logql.template.bounds import checked_size, collected
+from loki_py.logql.template.bounds import checked_size
 from loki_py.logql.template.errors import CallFailed
+from loki_py.logql.template.replacing import regexp_count, regexp_replaced, with_groups
 from loki_py.logql.template.signatures import Signature
-from loki_py.logql.template.utf8 import raw, size_of, text_of, valid
+from loki_py.logql.template.utf8 import raw, size_of, text_of
 from loki_py.model.labels import quote
 
-MATCHES_MAX = 100_000
-"""Matches of a regular expression in one text: about a second."""
+__all__ = ["FUNCTIONS", "regexp_count", "regexp_replaced", "with_groups"]
 
-_REGEXPS_MAX = 256
-REFERENCE = re.compile(r"\$(?:(\$)|\{(\w+)\}|(\w+))")
-"""`$1`, `${1}`, `$name`, `${name}` and `$$`."""
-
-_GROUP_DIGITS_MAX = 8
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 _LOWER = {"\u0130": "i"}
 """Go's lower case of characters for which Python has several characters."""
@@ -166,59 +157,6 @@ def base64_decoded(text: str) -> str:
         good = _BASE64.match(padded)
         at = 0 if good is None else good.end()
         return f"illegal base64 data at input byte {at}"
-
-
-def regexp_count(pattern: str, text: str) -> int:
-    return sum(1 for _ in _matches(pattern, valid(text)))
-
-
-def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) -> str:
-    """Replace every match; with `expands`, `$1` and `${name}` stand for groups."""
-
-    def pieces(text: str) -> Iterator[str]:
-        at = 0
-        for match in _matches(pattern, text):
-            yield text[at : match.start()]
-            yield with_groups(new, match) if expands else new
-            at = match.end()
-        yield text[at:]
-
-    return collected(pieces(valid(text)))
-
-
-def _matches(pattern: str, text: str) -> "Iterator[re2._Match]":
-    """Yield the matches; an empty one right after another does not count.
-
-    Raises: CallFailed beyond MATCHES_MAX.
-    """
-    end = -1
-    for count, match in enumerate(_compiled(pattern).finditer(text)):
-        if count >= MATCHES_MAX:
-            raise CallFailed(f"expression matches more than {MATCHES_MAX} times")
-        if match.end() != end or match.start() != match.end():
-            yield match
-            end = match.end()
-
-
-_compiled = lru_cache(maxsize=_REGEXPS_MAX)(compile_regexp)
-
-
-def with_groups(replacement: str, match: "re2._Match") -> str:
-    """Return a text with what groups matched in the place of `$1` and `${name}`."""
-    return REFERENCE.sub(partial(group_of, match), replacement)
-
-
-def group_of(match: "re2._Match", reference: "re.Match[str]") -> str:
-    """Return the text of the group that a reference names, "" if there is none."""
-    dollar, braced, bare = reference.groups()
-    if dollar:
-        return "$"
-    name = braced or bare
-    is_number = name.isdecimal() and len(name) <= _GROUP_DIGITS_MAX
-    index = int(name) if is_number else match.re.groupindex.get(name)
-    if index is None or index > match.re.groups:
-        return ""
-    return match.group(index) or ""
 
 
 _SPACES = "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006"
