@@ -3,8 +3,7 @@
 To add a route, write a function with FastAPI's decorators in the file of its topic:
 `query`, `labels`, `index`, `tail`, `deletes`, `rules`, `ring`, `compactor`,
 `admin`. `parameters` has what several routes take, `dependencies` the tenant and the
-components that a function may ask for; `arguments` finds them. The routers of
-a process are listed in `app/routes.py`.
+components that a function may ask for. `app/routes.py` lists the routers of a process.
 
 Reading order: `front` is where requests arrive, with `path_prefix`, `sockets` and
 `sites`; `server` has the routes.

@@ -9,9 +9,12 @@ from typing import Any
 from starlette.responses import Response
 
 from loki_py.api.encode import encode_json, encode_result
-from loki_py.api.errors import Failure
+from loki_py.api.errors import TEXT_HEADERS, Failure
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Data, Matrix, Streams, Vector
+
+METHODS = ("GET", "POST", "DELETE", "HEAD")
+"""The methods that routes may have, in the order in which they are listed."""
 
 COMPRESS_BYTES_MIN = 1_400
 """Smaller answers fit into one packet even if they are not compressed."""
@@ -63,6 +66,16 @@ def answer_of(failure: Failure) -> Response:
     """
     text = f"{failure.text}\n" if failure.status == 401 else failure.text
     return Response(text, failure.status, dict(failure.headers))
+
+
+def wrong_method(methods: set[str]) -> Response:
+    """Return the answer to other methods than these."""
+    allowed = ", ".join(each for each in METHODS if each in methods)
+    return Response(status_code=405, headers={"allow": allowed})
+
+
+def not_found() -> Response:
+    return Response("404 page not found\n", 404, dict(TEXT_HEADERS))
 
 
 async def encoded(encode: Callable[[], bytes], *, values_count: int) -> bytes:

@@ -10,8 +10,7 @@ from fastapi import APIRouter
 from fastapi.openapi.docs import get_swagger_ui_html
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.answers import Answer, json_answer
-from loki_py.api.front import not_found
+from loki_py.api.answers import Answer, json_answer, not_found
 from loki_py.api.path_prefix import prefix_of
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import LokiRoute

@@ -9,19 +9,16 @@ import re
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from loki_py.api.answers import wrong_method
 from loki_py.api.context import ApiContext
-from loki_py.api.errors import TEXT_HEADERS, Headers
+from loki_py.api.errors import Headers
 from loki_py.api.sites import Sites, refusing
 from loki_py.api.sockets import is_socket, with_sockets
 
 if TYPE_CHECKING:
     from loki_py.api.server import Server
-
-METHODS = ("GET", "POST", "DELETE", "HEAD")
-"""Those that routes answer, in the order in which they are named."""
 
 _SLASHES = re.compile("//+")
 
@@ -105,16 +102,6 @@ def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
         await app(scope, receive, send_with)
 
     return entry
-
-
-def wrong_method(methods: set[str]) -> Response:
-    """Return the answer to other methods than these."""
-    allowed = ", ".join(each for each in METHODS if each in methods)
-    return Response(status_code=405, headers={"allow": allowed})
-
-
-def not_found() -> Response:
-    return Response("404 page not found\n", 404, dict(TEXT_HEADERS))
 
 
 def _without_slashes(scope: Scope, pushes: Mapping[str, ASGIApp]) -> Scope:

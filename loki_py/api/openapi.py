@@ -6,7 +6,7 @@ from typing import Any
 from fastapi import FastAPI
 
 from loki_py.api.access import Access
-from loki_py.api.front import METHODS
+from loki_py.api.answers import METHODS
 from loki_py.api.otlp import OTLP_ROUTES
 from loki_py.api.push import PUSH_ROUTES
 from loki_py.api.route import REFUSALS, LokiRoute

@@ -15,16 +15,14 @@ from fastapi.exceptions import RequestValidationError
 from fastapi.routing import APIRoute
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import Receive, Scope, Send
 
 from loki_py.api.access import Gate, access_of
-from loki_py.api.answers import Answer, answer_of, compress
-from loki_py.api.arguments import simple_call
+from loki_py.api.answers import Answer, answer_of, compress, not_found, wrong_method
 from loki_py.api.bodies import BytesInFlight, Holding
 from loki_py.api.context import ApiContext, StandingRight
 from loki_py.api.dependencies import one_tenant, several_tenants
 from loki_py.api.errors import CLIENT_GONE_STATUS, failure_of
-from loki_py.api.front import not_found, wrong_method
 from loki_py.api.requests import LokiRequest
 from loki_py.api.sending import BROKEN_OFF_STATUS, Sent, in_slices
 from loki_py.api.sockets import is_socket
@@ -82,7 +80,6 @@ class LokiRoute(APIRoute):
         is_safe: whether its GET changes nothing. Then pages of other sites may link
             to it, and HEAD is answered like GET.
         takes_sockets: whether it may be asked for a websocket.
-        is_simple: whether it needs nothing of what FastAPI puts around a route.
     """
 
     methods: set[str]
@@ -107,13 +104,9 @@ class LokiRoute(APIRoute):
             name=path.strip("/").translate(_IN_NAMES),
         )
         self.tags = self.tags or ["logs" if has_tenant else "process"]
-        call = simple_call(self.dependant)
-        self.is_simple = call is not None
-        if call is not None:
-            self.app = _application(self._handler_of(call))
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a request; tell of it when its answer has gone out, or never will."""
+        """Handle a request; log and count it once its response is sent or aborted."""
         context: ApiContext = scope["app"].state.context
         bounds: Bounds = scope["app"].state.bounds
         if scope["method"] not in self.methods:
@@ -134,22 +127,17 @@ class LokiRoute(APIRoute):
                 await self.app(scope, receive, sent.counted(send))
                 status = sent.status if sent.is_whole else CLIENT_GONE_STATUS
             except RequestRejected as ended:
-                # Its caller has no right to the rest; what is not whole is broken off.
-                _log.info("answer broken off", route=self.gate.name, reason=str(ended))
+                # The caller lost access, so the incomplete response is aborted.
+                _log.info("response aborted", route=self.gate.name, reason=str(ended))
                 status = ended.status
             finally:
                 del scope[_REQUEST]  # a cycle would keep the request's body in memory
                 duration_ns = context.clock.monotonic_ns() - started_ns
-                self._tell(request, context, sent, status, duration_ns)
+                self._report(request, context, sent, status, duration_ns)
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-        """Return what FastAPI makes of the function, with our way in and out."""
-        return self._handler_of(super().get_route_handler())
-
-    def _handler_of(
-        self, answered: Callable[[Request], Awaitable[Response]]
-    ) -> Callable[[Request], Coroutine[Any, Any, Response]]:
-        """Return what lets callers in and answers them, however `answered` goes."""
+        """Wrap FastAPI's handler in access checks, error responses and compression."""
+        answered = super().get_route_handler()
 
         async def handler(given: Request) -> Response:
             request: LokiRequest = given.scope[_REQUEST]
@@ -187,7 +175,7 @@ class LokiRoute(APIRoute):
     ) -> Response:
         """Return what the function answers, once its caller is let in."""
         request.caller = context.caller_of(request.scope["headers"], self.gate)
-        # What is told of the process, and changes nothing, is told while it starts.
+        # Read-only routes about the process work while it starts.
         if self.gate.has_tenant or not self.is_safe:
             context.check_running()
         bounds: Bounds = request.app.state.bounds
@@ -201,7 +189,7 @@ class LokiRoute(APIRoute):
             return await _until_disconnect(request, answered(request))
         return await answered(request)
 
-    def _tell(
+    def _report(
         self,
         request: LokiRequest,
         context: ApiContext,
@@ -255,16 +243,6 @@ async def _read(answered: Awaitable[Response]) -> Response:
     except RequestValidationError as error:
         wrong = error.errors()[0]
         raise ValidationFailed(f"{wrong['loc'][-1]}: {wrong['msg']}") from None
-
-
-def _application(answered: Callable[[Request], Awaitable[Response]]) -> ASGIApp:
-    """Return what sends the answer to the request that `handle` has made."""
-
-    async def application(scope: Scope, receive: Receive, send: Send) -> None:
-        answer = await answered(scope[_REQUEST])
-        await answer(scope, receive, send)
-
-    return application
 
 
 def _calls_of(dependant: Dependant) -> Iterator[Callable[..., Any] | None]:

@@ -11,8 +11,8 @@ from starlette.routing import BaseRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api import docs
+from loki_py.api.answers import not_found
 from loki_py.api.context import ApiContext
-from loki_py.api.front import not_found
 from loki_py.api.openapi import LokiApi
 from loki_py.api.route import Bounds, LokiRoute
 
@@ -54,31 +54,15 @@ class Server:
         state.context, state.bounds, state.pushes = context, Bounds(), pushes
         for name, component in components.items():
             setattr(state, name, component)
-        paths = {route.path for route in self.routes if "{" not in route.path}
-        self._alone = {path: self._lone_route_at(path) for path in paths}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        path = scope["path"]
-        route = self._alone[path] if path in self._alone else self._lone_route_at(path)
-        if route is None or not route.is_simple:
-            await self._api(scope, receive, send)
-            return
-        # FastAPI's layers take as long as a small query, and do nothing for it.
-        named = route.path_regex.match(path)
-        assert named is not None
-        scope["app"], scope["path_params"] = self._api, named.groupdict()
-        await route.handle(scope, receive, send)
+        await self._api(scope, receive, send)
 
     def has_route(self, path: str) -> bool:
-        return path in self._alone or bool(self._routes_at(path))
+        return bool(self._routes_at(path))
 
     def may_be_linked(self, path: str) -> bool:
         return all(route.is_safe for route in self._routes_at(path))
-
-    def _lone_route_at(self, path: str) -> LokiRoute | None:
-        """Return the only route of a path; where there are several, methods choose."""
-        routes = self._routes_at(path)
-        return routes[0] if len(routes) == 1 else None
 
     def _routes_at(self, path: str) -> list[LokiRoute]:
         return [route for route in self.routes if route.path_regex.match(path)]

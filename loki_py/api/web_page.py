@@ -12,10 +12,9 @@ from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
 
 from loki_py.api.access import NOBODY, Principal
-from loki_py.api.answers import Answer, json_answer
+from loki_py.api.answers import Answer, json_answer, not_found
 from loki_py.api.context import ApiContext
 from loki_py.api.cookies import authorization_of, cookie_of, is_kept
-from loki_py.api.front import not_found
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import LokiRoute
 from loki_py.errors import AccessDenied

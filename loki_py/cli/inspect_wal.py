@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 from datetime import UTC
+from typing import Any
 
 import pyarrow as pa
 
-from loki_py.cli.inspect_commands import Row
 from loki_py.cli.moments import print_moment
 from loki_py.encoding.framing import Damaged, Frame
 from loki_py.errors import CorruptData, UnknownVersion
@@ -13,7 +13,7 @@ from loki_py.wal.records import SeriesRecord
 from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
 
 
-def wal_rows(buffer: "pa.Buffer") -> Iterator[Row]:
+def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
     """Yield a row for the header and one for each record or damaged part.
 
     Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is no
@@ -27,14 +27,14 @@ def wal_rows(buffer: "pa.Buffer") -> Iterator[Row]:
             kind = "torn" if found.torn else "damaged"
             yield _row(found.offset, kind, found.end, found.reason)
         else:
-            yield _row(found.offset, *_told(found))
+            yield _row(found.offset, *_described(found))
 
 
-def _row(offset: int, kind: str, end: int, detail: str) -> Row:
+def _row(offset: int, kind: str, end: int, detail: str) -> dict[str, Any]:
     return {"offset": offset, "kind": kind, "bytes": end - offset, "detail": detail}
 
 
-def _told(frame: Frame) -> tuple[str, int, str]:
+def _described(frame: Frame) -> tuple[str, int, str]:
     try:
         record = decode(frame)
     except (CorruptData, UnknownVersion) as error:

@@ -10,16 +10,55 @@ import shutil
 import sys
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
-from typing import TextIO
+from typing import Annotated, TextIO
+
+import typer
 
 from loki_py.cli.ask import Asker, IsMetric, LogAsk, print_lines
+from loki_py.cli.options import option, usage_errors
 from loki_py.cli.printing import lines_of, rows_of
-from loki_py.cli.query_commands import InParts
-from loki_py.config.units import NS_PER_S
+from loki_py.config.units import NS_PER_S, parse_duration_ns
 from loki_py.errors import LokiError
+
+_part_option = partial(option, rich_help_panel="Long results in parts")
+_WORKERS = _part_option(
+    "Parts requested at the same time, without --limit; 1 does not divide the range.",
+    "--parallel-max-workers",
+    min=1,
+)
+_PREFIX = _part_option(
+    "Write each part to PREFIX_<start>_<end>.part, with times in UTC. Without it, parts"
+    " are printed in the order in which they arrive.",
+    "--part-path-prefix",
+)
+_OVERWRITE = _part_option(
+    "Request parts again even if their files exist.", "--overwrite-completed-parts"
+)
+_MERGE = _part_option("Print the files in order and delete them.", "--merge-parts")
+
+
+@dataclass(frozen=True, slots=True)
+class InParts:
+    """Options to query a long range in parts."""
+
+    parallel_duration: Annotated[str, _part_option("Length of a part.")] = "1h"
+    workers: Annotated[int, _WORKERS] = 1
+    prefix: Annotated[str, _PREFIX] = ""
+    overwrite: Annotated[bool, _OVERWRITE] = False
+    merge: Annotated[bool, _MERGE] = False
+    keep: Annotated[bool, _part_option("Do not delete them.", "--keep-parts")] = False
+
+    def part_ns(self) -> int:
+        with usage_errors("--parallel-duration: {}, as 15m or 1h"):
+            duration_ns = parse_duration_ns(self.parallel_duration)
+        if duration_ns < NS_PER_S:
+            # The names of their files have times in seconds.
+            raise typer.BadParameter("--parallel-duration is at least 1s")
+        return duration_ns
 
 
 class PartsRefused(LokiError):

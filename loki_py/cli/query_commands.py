@@ -2,7 +2,6 @@
 
 import sys
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Annotated, cast, get_args
 
 import typer
@@ -20,12 +19,11 @@ from loki_py.cli.options import (
     argument,
     has_colours,
     option,
-    usage_errors,
     zone_of,
 )
+from loki_py.cli.parts import InParts, Parts
 from loki_py.cli.printing import Look, Mode
 from loki_py.client.connection import Connections
-from loki_py.config.units import NS_PER_S, parse_duration_ns
 
 OUTPUTS = get_args(Mode)
 DELAY_S_MAX = 5
@@ -35,21 +33,6 @@ ALL = sys.maxsize
 LogQuery = Annotated[str, argument("A log query.", "QUERY")]
 Output = Annotated[str, option("default, raw or jsonl.", "--output", "-o")]
 _DELAY_HELP = "Seconds that the server delays entries so that it can sort them."
-_part_option = partial(option, rich_help_panel="Long results in parts")
-_WORKERS = _part_option(
-    "Parts requested at the same time, without --limit; 1 does not divide the range.",
-    "--parallel-max-workers",
-    min=1,
-)
-_PREFIX = _part_option(
-    "Write each part to PREFIX_<start>_<end>.part, with times in UTC. Without it, parts"
-    " are printed in the order in which they arrive.",
-    "--part-path-prefix",
-)
-_OVERWRITE = _part_option(
-    "Request parts again even if their files exist.", "--overwrite-completed-parts"
-)
-_MERGE = _part_option("Print the files in order and delete them.", "--merge-parts")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,26 +91,6 @@ class Following:
             follow(client, asked, self.delay_for, screen)
 
 
-@dataclass(frozen=True, slots=True)
-class InParts:
-    """Options to query a long range in parts."""
-
-    parallel_duration: Annotated[str, _part_option("Length of a part.")] = "1h"
-    workers: Annotated[int, _WORKERS] = 1
-    prefix: Annotated[str, _PREFIX] = ""
-    overwrite: Annotated[bool, _OVERWRITE] = False
-    merge: Annotated[bool, _MERGE] = False
-    keep: Annotated[bool, _part_option("Do not delete them.", "--keep-parts")] = False
-
-    def part_ns(self) -> int:
-        with usage_errors("--parallel-duration: {}, as 15m or 1h"):
-            duration_ns = parse_duration_ns(self.parallel_duration)
-        if duration_ns < NS_PER_S:
-            # The names of their files have times in seconds.
-            raise typer.BadParameter("--parallel-duration is at least 1s")
-        return duration_ns
-
-
 def query(
     logql: Annotated[str, argument("A LogQL query.", "QUERY")],
     *,
@@ -163,8 +126,6 @@ def query(
     elif connection.stdin:
         raise typer.BadParameter("--stdin cannot be divided into parts")
     else:
-        from loki_py.cli.parts import Parts  # noqa: PLC0415  # slow to import
-
         Parts(asker, parts).query(asked)
 
 
