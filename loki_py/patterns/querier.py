@@ -29,8 +29,8 @@ from loki_py.model.matchers import Matcher, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, kept_rows
 from loki_py.model.removals import Removal, Removals
 from loki_py.model.tenant_shares import Shares
-from loki_py.patterns.drain import WILDCARD
 from loki_py.patterns.store import PatternStore
+from loki_py.patterns.tokens import WILDCARD
 from loki_py.runtime.tenant_turns import TenantTurns
 
 QUERIES_MAX = 4

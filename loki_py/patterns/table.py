@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, RowsBuilder
-from loki_py.patterns.drain import Cluster, Drain, text_of, tokens_of
+from loki_py.patterns.drain import Cluster, Drain
+from loki_py.patterns.tokens import tokens_of
 
 KEPT_NS = 3 * 3_600 * 1_000_000_000
 """How long a pattern is remembered after its last line."""
@@ -111,8 +112,7 @@ class PatternTable:
                     if start_ns <= span * SPAN_NS < end_ns
                 }
                 if chosen:
-                    text = text_of(cluster.texts, cluster.after)
-                    built.add(labels, level, text, chosen)
+                    built.add(labels, level, cluster.pattern, chosen)
         return built.rows()
 
     def counted(self, only: str | None = None) -> dict[str, PatternRows]:
@@ -121,9 +121,8 @@ class PatternTable:
         for (tenant, labels, level), tree in self._trees.items():
             for cluster in tree if only in {None, tenant} else ():
                 if cluster.samples:
-                    text = text_of(cluster.texts, cluster.after)
                     rows = built.setdefault(tenant, RowsBuilder())
-                    rows.add(labels, level, text, cluster.samples)
+                    rows.add(labels, level, cluster.pattern, cluster.samples)
         return {tenant: rows.rows() for tenant, rows in built.items()}
 
     def take(self) -> dict[str, PatternRows]:

@@ -1,10 +1,16 @@
 """Drain: which lines share a pattern, and what a pattern looks like."""
 
+import json
+import random
 from itertools import product
 
 import pytest
+from fakes.entry_batches import batch_of
 
-from loki_py.patterns.drain import CLUSTERS_MAX, Drain, text_of, tokens_of
+from loki_py.logql.parser import parse_log_query
+from loki_py.logql.row_test import row_test_of
+from loki_py.patterns.drain import CLUSTERS_MAX, Drain
+from loki_py.patterns.tokens import tokens_of
 
 
 def patterns_of(*lines):
@@ -14,7 +20,7 @@ def patterns_of(*lines):
         tokens = tokens_of(line)
         if tokens is not None:
             tree.add(tokens)
-    return [text_of(cluster.texts, cluster.after) for cluster in tree]
+    return [cluster.pattern for cluster in tree]
 
 
 @pytest.mark.parametrize(
@@ -33,8 +39,20 @@ def patterns_of(*lines):
                 '{"msg":"got 5 items from db","n":1}',
                 '{"n":2,"msg":"got 7 items from db"}',
             ],
-            "got <_> items from db",
+            '<_>"msg":"got <_> items from db"<_>',
         ),
+        (
+            [
+                '{"user": "ann", "n": 1, "ok": true}',
+                '{"user": "bob", "n": 2, "ok": true}',
+            ],
+            '{"user": "<_>", "n": <_>, "ok": true}',
+        ),
+        (
+            ["INFO  [  main]\tworker 1 up\n", "INFO  [  main]\tworker 2 up\n"],
+            "INFO  [  main]\tworker <_> up\n",
+        ),
+        (["the probe gave <nil> again"], "the probe gave <_> again"),
         (
             ["GET /a/1 200 (ok)", "GET /a/2 500 (ok)"],
             "GET <_> (ok)",
@@ -53,9 +71,9 @@ def test_unlike_lines_have_their_own_patterns():
 
 @pytest.mark.parametrize(
     "line",
-    ["", "too few words", "a " * 81, "x y z w " * 400, '{"n":1}', "{broken a b c"],
+    ["", "too few words", "a " * 81, "x y z w " * 400, '{"n":1}', "!?!? ;;"],
 )
-def test_lines_too_short_too_long_or_broken_have_no_pattern(line):
+def test_lines_too_short_or_too_long_have_no_pattern(line):
     assert tokens_of(line) is None
 
 
@@ -78,4 +96,67 @@ def test_removed_clusters_take_their_branches_along():
         tree.add(tokens_of(" ".join(words) + " end"))
 
     assert len(tree) == CLUSTERS_MAX
-    assert nodes_below(tree._by_length[5]) <= 4 * CLUSTERS_MAX
+    [root] = tree._roots.values()
+    assert nodes_below(root) <= 4 * CLUSTERS_MAX
+    for cluster in tree:
+        tree.remove(cluster)
+    assert tree._roots == {}
+
+
+WORDS = [
+    "a", "ab", "b", "1", "12", "a1", "1a", "é", "日本", "<nil>", "<_>", "<", "b>", "",
+    " ", "a b", " b=", 'say "a"', '"}', '","b":"', "\\", "a,b", "-", '"msg":"', "\n",
+]  # fmt: skip
+GAPS = [" ", " ", " ", " ", "  ", "\t", ",", "=", "(", '"', "", "\r\n"]
+
+
+def similar_lines(rng):
+    """Return lines of one format in which some words vary, and rarely the gaps."""
+    size, kind = rng.choice([2, 4, 6, 90]), rng.randrange(4)
+    fixed = [rng.choice([None, "a", "b", rng.choice(WORDS)]) for _ in range(size)]
+    keys = [
+        rng.choice(["b", "c", "ts", "<k>", "", "k 1"][: rng.choice([3, 6])])
+        for _ in fixed
+    ]
+    gaps, end = rng.choices(GAPS, k=size), rng.choice(["", "", " ", "\n"])
+    varying = rng.choice([WORDS[3:7], WORDS])
+    colon = rng.choice([":", ": "])
+    for _ in range(30):
+        words = [rng.choice(varying) if each is None else each for each in fixed]
+        if rng.random() < 0.1:
+            gaps[rng.randrange(size)] = rng.choice(GAPS)
+        text = "".join(map(str.__add__, gaps, words)).removeprefix(" ")
+        quoted = [json.dumps(word, ensure_ascii=False) for word in words]
+        if kind == 0:
+            yield text + end
+        elif kind == 1:
+            values = [
+                w if w.isalnum() else q for w, q in zip(words, quoted, strict=True)
+            ]
+            yield " ".join(map("{}={}".format, keys, values)) + end
+        elif kind == 2:
+            yield json.dumps({"a": words[0], "msg": text, "n": [words[-1]]}) + end
+        else:
+            values = [
+                w if w.isdigit() else q for w, q in zip(words, quoted, strict=True)
+            ]
+            pairs = (f'"{k}"{colon}{v}' for k, v in zip(keys, values, strict=True))
+            yield "{" + ",".join(pairs) + "}" + end
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_pattern_finds_all_its_lines(seed):
+    """By the filter `|>` of the query engine, however general the pattern became."""
+    rng, checked = random.Random(seed), 0
+    for _ in range(40):
+        tree, lines_of = Drain(), {}
+        for line in similar_lines(rng):
+            if tokens := tokens_of(line):
+                lines_of.setdefault(tree.add(tokens), []).append(line)
+        for cluster, lines in lines_of.items():
+            query = f'{{a="b"}} |> {json.dumps(cluster.pattern, ensure_ascii=False)}'
+            passes = row_test_of(parse_log_query(query).stages)
+            batch = batch_of([({"a": "b"}, 0, line, {}) for line in lines])
+            assert passes(batch).all(), (cluster.pattern, lines)
+            checked += len(lines) * (len(set(lines)) > 1)
+    assert checked > 200
