@@ -1,7 +1,7 @@
 """`ruler` and `ruler_storage`: evaluating rules, and where their results are sent."""
 
 from collections.abc import Mapping
-from typing import Annotated, ClassVar, Literal, TypeVar
+from typing import Annotated, ClassVar, Literal, Self, TypeVar
 
 from pydantic import BeforeValidator, Field, SecretStr, model_validator
 
@@ -119,6 +119,51 @@ class HttpClientTlsConfig(PrometheusSection):
     insecure_skip_verify: bool = False
 
 
+class ProxyConfig(PrometheusSection):
+    """The keys of an HTTP client that choose its proxy.
+
+    Attributes:
+        proxy_url: a secret, because it may contain a password.
+        no_proxy: hosts and domains that are called directly, with commas.
+    """
+
+    proxy_url: Secret = SecretStr("")
+    no_proxy: str = ""
+    proxy_from_environment: bool = False
+    proxy_connect_header: dict[str, tuple[Secret, ...]] = Field(default_factory=dict)
+
+
+class OAuth2Config(ProxyConfig):
+    """`oauth2` of a receiver: the grant `client_credentials`."""
+
+    client_id: str = ""
+    client_secret: Secret = SecretStr("")
+    client_secret_file: str = ""
+    scopes: tuple[str, ...] = ()
+    token_url: str = ""
+    endpoint_params: dict[str, str] = Field(default_factory=dict)
+    tls_config: HttpClientTlsConfig = HttpClientTlsConfig.model_construct()
+
+
+class SigV4Config(Section):
+    """`sigv4` of a receiver; what is not set is found as by AWS's own tools."""
+
+    region: str = ""
+    access_key: str = ""
+    secret_key: Secret = SecretStr("")
+    profile: str = ""
+    role_arn: str = ""
+    external_id: str = ""
+    use_fips_sts_endpoint: bool = False
+    service_name: str = "aps"
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if bool(self.access_key) != bool(self.secret_key):
+            raise ValueError("access_key and secret_key are set together")
+        return self
+
+
 class RemoteWriteQueueConfig(PrometheusSection):
     """`queue_config` of a receiver.
 
@@ -140,13 +185,13 @@ class RemoteWriteQueueConfig(PrometheusSection):
     retry_on_http_429: bool = True
 
 
-class RemoteWriteClientConfig(PrometheusSection):
+class RemoteWriteClientConfig(ProxyConfig):
     """One of `ruler.remote_write.clients`: a receiver, as Prometheus describes it."""
 
     without_effect: ClassVar[frozenset[str]] = frozenset(
         {
-            "enable_http2", "follow_redirects", "metadata_config", "protobuf_message",
-            "send_exemplars", "send_native_histograms",
+            "enable_http2", "metadata_config", "protobuf_message", "send_exemplars",
+            "send_native_histograms",
         }
     )  # fmt: skip
 
@@ -159,8 +204,17 @@ class RemoteWriteClientConfig(PrometheusSection):
     authorization: AuthorizationConfig = AuthorizationConfig.model_construct()
     bearer_token: Secret = SecretStr("")
     bearer_token_file: str = ""
+    sigv4: SigV4Config | None = None
+    oauth2: OAuth2Config | None = None
+    follow_redirects: bool = True
     tls_config: HttpClientTlsConfig = HttpClientTlsConfig.model_construct()
     queue_config: RemoteWriteQueueConfig = RemoteWriteQueueConfig.model_construct()
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.sigv4 is not None and self.oauth2 is not None:
+            raise ValueError("at most one of sigv4 and oauth2 is set")
+        return self
 
 
 class RemoteWriteConfig(Section):
@@ -239,6 +293,6 @@ def with_own(base: SectionT, own: SectionT) -> SectionT:
     """Return `base`, overridden by the keys that were set in `own`."""
     changes = {name: getattr(own, name) for name in own.model_fields_set}
     for name, value in changes.items():
-        if isinstance(value, Section):
+        if isinstance(value, Section) and getattr(base, name) is not None:
             changes[name] = with_own(getattr(base, name), value)
     return base.model_copy(update=changes)

@@ -8,5 +8,6 @@ texts), `evaluation` (one rule), `alert_store` (alerts survive restarts), `group
 (one evaluation of a group), `group_task` (its schedule), `service` (all groups).
 
 Sending: `notifier` to Alertmanager, `sample_files` and `remote_write` to Prometheus;
-both use `relabel`, `receivers` and `metrics`.
+both use `relabel`, `metrics` and `receivers`, which is built on `endpoints` (HTTP) and
+`authorizers`.
 """

@@ -6,7 +6,7 @@ Blocking; called on worker threads. If two rulers evaluate a group at the same t
 each writes its own object. Either one is valid, because each holds a whole evaluation.
 """
 
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,15 +15,16 @@ from typing import TypeVar
 
 import msgspec
 
-from loki_py.errors import CorruptData, ObjectNotFound
-from loki_py.model.json_types import decoder_of
+from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.model.results import Labels
 from loki_py.ruler.alerts import Alert, Alerts
 from loki_py.ruler.groups import RuleId
-from loki_py.ruler.store import key_prefix, newest_of
+from loki_py.ruler.store import decode_versioned, key_prefix, newest_of
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
 
 T = TypeVar("T")
 
@@ -70,13 +71,7 @@ def decode_alerts(data: bytes) -> GroupAlerts:
 
     Raises: CorruptData.
     """
-    try:
-        found = decoder_of(GroupAlerts).decode(data)
-    except msgspec.MsgspecError as error:
-        raise CorruptData(f"no alerts of a group: {error}") from None
-    if found.version != VERSION:
-        raise CorruptData(f"alerts of version {found.version}")
-    return found
+    return decode_versioned(data, GroupAlerts, version=VERSION, what="alerts")
 
 
 def matched(
@@ -111,23 +106,28 @@ class AlertStore:
     store: ObjectStore
     prefix: str
     _newest: str = ""
+    _newest_is_unknown: bool = False
 
     def read(self) -> GroupAlerts | None:
         """Return the newest alerts, None if there are none."""
         keys = sorted(self.store.list(self.prefix), reverse=True)
         self._newest = keys[0] if keys else ""
-        for number, key in enumerate(keys):
+        self._newest_is_unknown, found = False, None
+        for key in keys:
             try:
-                found = decode_alerts(self.store.get(key))
+                alerts = decode_alerts(self.store.get(key))
             except ObjectNotFound:
                 continue  # another ruler has just replaced it
             except CorruptData as error:
                 _log.error("alerts can not be read", key=key, error=str(error))
-                continue
-            for older in keys[number + 1 :]:
-                self.store.delete(older)
-            return found
-        return None
+                if isinstance(error, UnknownVersion):  # a newer release's: it stays
+                    self._newest_is_unknown |= key == self._newest
+                    continue
+                alerts = None
+            if found is not None:
+                remove_object(self.store, key, Reason.REPLACED, quiet=True)
+            found = found or alerts
+        return found
 
     def write(self, data: bytes, *, now_ns: int) -> None:
         """Store alerts, and delete the object that was read or written last."""
@@ -135,12 +135,13 @@ class AlertStore:
         key = f"{self.prefix}{new_ulid(now_ns, after=before)}.json"
         self.store.put(key, data)
         self._newest = key
-        if before:
-            self.store.delete(before)
+        is_ours, self._newest_is_unknown = not self._newest_is_unknown, False
+        if before and is_ours:
+            remove_object(self.store, before, Reason.REPLACED, quiet=True)
 
     def forget(self) -> None:
         for key in sorted(self.store.list(self.prefix)):
-            self.store.delete(key)
+            remove_object(self.store, key, Reason.DELETE_REQUEST)
         self._newest = ""
 
 
@@ -152,21 +153,18 @@ class StoredAlerts:
 
     def __init__(self, store: ObjectStore) -> None:
         self.store = store
-        self._read: OrderedDict[str, dict[str, GroupAlerts | None]] = OrderedDict()
+        self._read = Lru[dict[str, GroupAlerts | None]](TENANTS_MAX)
 
     def of(self, tenant: str) -> Mapping[str, GroupAlerts | None]:
         """Return the alerts by `alerts_prefix`; None if an object is damaged.
 
         Raises: Unavailable.
         """
-        known = self._read.pop(tenant, {})
+        known = self._read.get(tenant) or {}
         found = newest_of(self.store.list(alerts_prefix(tenant)))
         read = {
             key: known[key] if key in known else AlertStore(self.store, prefix).read()
             for prefix, key in found.items()
         }
-        if read:
-            self._read[tenant] = read
-        while len(self._read) > TENANTS_MAX:
-            self._read.popitem(last=False)
+        self._read.put(tenant, read)
         return {prefix: read[key] for prefix, key in found.items()}

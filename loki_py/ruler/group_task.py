@@ -16,8 +16,8 @@ from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.runtime.tasks import backoff_s, end_task
-from loki_py.runtime.tenant_turns import TenantTurns
 
 STORED_NS = 5 * 60 * 1_000_000_000
 """After so long, alerts are stored again although they did not change: their age tells
@@ -51,7 +51,7 @@ class GroupTask:
         self,
         run: GroupRun,
         store: AlertStore,
-        turns: TenantTurns,
+        turns: FairSemaphore,
         metrics: GroupMetrics,
         before: "GroupTask | None",
         *,
@@ -128,7 +128,7 @@ class GroupTask:
             self._metrics.missed.labels(*self._label).inc(due_count - 1)
             at_ns = next_ns
             try:
-                async with self._turns.turn(self.run.tenant):
+                async with self._turns.slot(self.run.tenant):
                     await self.run.evaluate(at_ns)
                 self._count()
                 await self._keep(at_ns)

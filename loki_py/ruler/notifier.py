@@ -22,7 +22,7 @@ from loki_py.logql.printer import print_expr
 from loki_py.model.results import Labels
 from loki_py.ruler.alerts import Alert, labels_with
 from loki_py.ruler.metrics import NotifierMetrics
-from loki_py.ruler.receivers import Alertmanagers, Receiver, alertmanager_server
+from loki_py.ruler.receivers import Alertmanagers, Receiver, alertmanager_target
 from loki_py.ruler.relabel import relabelled
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
@@ -125,9 +125,11 @@ class NoticeQueue:
         return len(dropped)
 
 
-PATH = "/api/v2/alerts"
 PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 15.0
 """Between two attempts."""
+
+RETRY_AFTER_S_MAX = 60.0
+"""A longer `Retry-After` is not waited for, or firing alerts would expire."""
 
 LAST_S = 2.0
 """How long notices may still be sent at the stop; the next process repeats them."""
@@ -221,7 +223,7 @@ class _Queue:
         self.config = config
         self._waiting = NoticeQueue(config.queue_max)
         self._receiver = Receiver(
-            lambda: alertmanager_server(
+            lambda: alertmanager_target(
                 url,
                 self.config.alertmanager_client,
                 tenant=tenant,
@@ -266,26 +268,26 @@ class _Queue:
             self._added.clear()
             failures = 0
             while notices := self._waiting.take():
-                if await self._send(notices, is_first=not failures):
+                asked_s = await self._send(notices, is_first=not failures)
+                if asked_s is None:
                     failures = 0
                     continue
                 failures += 1
-                await asyncio.sleep(
-                    backoff_s(failures, min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
-                )
+                pause_s = backoff_s(failures, min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
+                await asyncio.sleep(max(pause_s, min(asked_s, RETRY_AFTER_S_MAX)))
 
-    async def _send(self, notices: Sequence[Notice], *, is_first: bool) -> bool:
-        """Send a request; return False if it has to be repeated."""
+    async def _send(self, notices: Sequence[Notice], *, is_first: bool) -> float | None:
+        """Send a request; if it has to be repeated, return the least pause before."""
         try:
-            await self._receiver.post(PATH, encode_notices(notices), _HEADERS)
+            await self._receiver.post(encode_notices(notices), _HEADERS)
         except RequestFailed as error:
             self._errors.inc(len(notices))
             if is_first:
-                _log.warning("Alertmanager was not told", error=str(error))
+                _log.warning("alerts were not sent", error=str(error))
             if 400 <= error.status < 500 and error.status != 429:
                 self._dropped.inc(len(notices))
-                return True
+                return None
             self._dropped.inc(self._waiting.give_back(notices))
-            return False
+            return error.retry_after_s or 0.0
         self._sent.inc(len(notices))
-        return True
+        return None

@@ -2,28 +2,30 @@
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
 from pydantic import SecretStr
 
-from loki_py.client.connection import (
-    Connections,
-    RequestFailed,
-    Server,
-    certificate_of,
-)
+from loki_py.client.connection import RequestFailed, Server, certificate_of
 from loki_py.config.ruler_schema import (
     AlertmanagerClientConfig,
     AlertmanagerConfig,
+    HttpClientTlsConfig,
+    OAuth2Config,
     RemoteWriteClientConfig,
 )
 from loki_py.config.units import NS_PER_S
+from loki_py.ruler.authorizers import OAuth2, SigV4
+from loki_py.ruler.endpoints import USER_AGENT, Authorizer, Endpoint, Target
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import in_own_thread
 
-USER_AGENT = "loki-py-ruler"
+ALERTS_PATH = "/api/v2/alerts"
 
 
 class Receiver:
@@ -32,61 +34,61 @@ class Receiver:
     It reconnects periodically, to resolve names and read credential files again.
 
     Args:
-        server_of: reads the settings; raises OSError, ValueError.
+        target_of: reads the settings; raises OSError, ValueError.
         refresh_ns: the period.
     """
 
     def __init__(
-        self, server_of: Callable[[], Server], clock: Clock, *, refresh_ns: int
+        self, target_of: Callable[[], Target], clock: Clock, *, refresh_ns: int
     ) -> None:
-        self._server_of = server_of
+        self._target_of = target_of
         self._clock = clock
         self._refresh_ns = refresh_ns
         self._made_ns = 0
-        self._connections: Connections | None = None
+        self._endpoint: Endpoint | None = None
         self._is_closed = False
 
-    async def post(self, path: str, body: bytes, headers: Mapping[str, str]) -> None:
+    async def post(self, body: bytes, headers: Mapping[str, str]) -> None:
         """Send a request.
 
         Raises: RequestFailed.
         """
 
         def send() -> None:
-            connections = self._connected()
+            endpoint = self._connected()
             try:
-                connections.post(path, body, headers)
+                endpoint.post(body, headers)
             finally:
                 if self._is_closed:  # nobody waited for this answer
-                    connections.close()
+                    endpoint.close()
 
         await in_own_thread(send, name="ruler-send")
 
     def close(self) -> None:
         """Close connections; one that is in use is closed after its answer."""
         self._is_closed = True
-        if self._connections is not None:
-            self._connections.close()
+        if self._endpoint is not None:
+            self._endpoint.close()
 
-    def _connected(self) -> Connections:
+    def _connected(self) -> Endpoint:
         now_ns = self._clock.monotonic_ns()
-        if self._connections is None or now_ns - self._made_ns > self._refresh_ns:
-            if self._connections is not None:
-                self._connections.close()
+        if self._endpoint is None or now_ns - self._made_ns > self._refresh_ns:
+            if self._endpoint is not None:
+                self._endpoint.close()
             try:
-                self._connections = Connections(self._server_of())
+                self._endpoint = Endpoint(self._target_of())
             except (OSError, ValueError) as error:
                 raise RequestFailed(f"settings of the receiver: {error}") from error
             self._made_ns = now_ns
-        return self._connections
+        return self._endpoint
 
 
-def alertmanager_server(
+def alertmanager_target(
     url: str, client: AlertmanagerClientConfig, *, tenant: str, timeout_ns: int
-) -> Server:
+) -> Target:
     """Return an Alertmanager's address and credentials, for a `Receiver`."""
     basic = client.basic_auth_username, client.basic_auth_password.get_secret_value()
-    return Server(
+    server = Server(
         url,
         tenant=tenant,
         auth=basic if basic[0] else None,
@@ -99,35 +101,77 @@ def alertmanager_server(
         tls_name=client.tls_server_name or None,
         timeout_s=timeout_ns / NS_PER_S,
     )
+    path = server.parts.path.rstrip("/") + ALERTS_PATH
+    return Target(replace(server, url=server.parts._replace(path=path).geturl()))
 
 
-def remote_write_server(
-    client: RemoteWriteClientConfig, *, tenant: str | None
+class RemoteWriteTargets:
+    """Makes the targets of one queue; tokens and AWS credentials outlast a target.
+
+    Args:
+        tenant: None if requests name none.
+    """
+
+    def __init__(self, clock: Clock, *, tenant: str | None) -> None:
+        self._clock = clock
+        self._tenant = tenant
+        self._settings: object = None
+        self._authorizer: Authorizer | None = None
+
+    def of(self, client: RemoteWriteClientConfig) -> Target:
+        """Return the target for the current settings. Raises: OSError, ValueError."""
+        basic, auth, tenant = client.basic_auth, client.authorization, self._tenant
+        password = _secret(basic.password, basic.password_file)
+        token = _secret(client.bearer_token, client.bearer_token_file)
+        credentials = _secret(auth.credentials, auth.credentials_file)
+        own = {
+            name: value
+            for name, value in client.headers.items()
+            if tenant is None or name.lower() != "x-scope-orgid"
+        }
+        kind = auth.type if credentials else "Bearer"
+        server = _server_of(
+            client.url,
+            client.tls_config,
+            client.request_ns_max,
+            tenant=tenant,
+            auth=(basic.username, password) if basic.username else None,
+            headers={**own, **_headers_of(kind, credentials or token)},
+        )
+        authorizer = self._authorizer_of(client)
+        return Target(server, client, client.follow_redirects, authorizer)
+
+    def _authorizer_of(self, client: RemoteWriteClientConfig) -> Authorizer | None:
+        if self._settings != (client.sigv4, client.oauth2):
+            self._settings, self._authorizer = (client.sigv4, client.oauth2), None
+            if client.sigv4 is not None:
+                self._authorizer = SigV4(client.sigv4)
+            elif client.oauth2 is not None:
+                target_of = partial(_token_target, client.oauth2, client.request_ns_max)
+                self._authorizer = OAuth2(client.oauth2, target_of, self._clock)
+        return self._authorizer
+
+
+def _token_target(config: OAuth2Config, timeout_ns: int) -> tuple[Target, str]:
+    headers = _headers_of("", "")
+    server = _server_of(
+        config.token_url, config.tls_config, timeout_ns, headers=headers
+    )
+    secret = _secret(config.client_secret, config.client_secret_file)
+    return Target(server, config), secret
+
+
+def _server_of(
+    url: str, tls: HttpClientTlsConfig, timeout_ns: int, **more: Any
 ) -> Server:
-    """Return the same for remote writes; `tenant` is None if requests name none."""
-    basic, auth = client.basic_auth, client.authorization
-    password = _secret(basic.password, basic.password_file)
-    token = _secret(client.bearer_token, client.bearer_token_file)
-    credentials = _secret(auth.credentials, auth.credentials_file)
-    own = {
-        name: value
-        for name, value in client.headers.items()
-        if tenant is None or name.lower() != "x-scope-orgid"
-    }
-    tls = client.tls_config
     return Server(
-        client.url,
-        tenant=tenant,
-        auth=(basic.username, password) if basic.username else None,
-        headers={
-            **own,
-            **_headers_of(auth.type if credentials else "Bearer", credentials or token),
-        },
+        url,
         ca_file=tls.ca_file or None,
         certificate=certificate_of(tls.cert_file, tls.key_file),
         verify_tls=not tls.insecure_skip_verify,
         tls_name=tls.server_name or None,
-        timeout_s=client.request_ns_max / NS_PER_S,
+        timeout_s=timeout_ns / NS_PER_S,
+        **more,
     )
 
 

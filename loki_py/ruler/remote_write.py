@@ -6,7 +6,7 @@ a request, the halves are sent separately, so that bad samples do not cost good 
 """
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -21,10 +21,10 @@ from loki_py.config.ruler_schema import (
     with_own,
 )
 from loki_py.config.units import NS_PER_S
-from loki_py.errors import ConfigInvalid
+from loki_py.errors import ConfigInvalid, UnknownVersion
 from loki_py.model.results import Labels
 from loki_py.ruler.metrics import WriterMetrics
-from loki_py.ruler.receivers import Receiver, remote_write_server
+from loki_py.ruler.receivers import Receiver, RemoteWriteTargets
 from loki_py.ruler.relabel import relabelled
 from loki_py.ruler.sample_files import Closed, Part, SampleFiles, read_parts
 from loki_py.runtime.clock import Clock
@@ -122,10 +122,12 @@ class RemoteWriter:
                 kept = _relabelled(samples, config)
                 if not kept:
                     continue
-                request = compressed(encode_samples(kept, at_ms=at_ns // _MS))
-                part = Part(at_ns // _MS, len(kept), request)
                 queue = await self._queue(tenant, name, config)
-                await queue.add(part)
+                at_ms, count_max = at_ns // _MS, config.queue_config.samples_max
+                for first in range(0, len(kept), count_max):
+                    some = kept[first : first + count_max]
+                    request = compressed(encode_samples(some, at_ms=at_ms))
+                    await queue.add(Part(at_ms, len(some), request))
             except (OSError, ConfigInvalid) as error:
                 self.metrics.ready.labels(tenant).set(0)
                 _log.error("samples are lost", tenant=tenant, error=str(error))
@@ -175,11 +177,10 @@ class _Queue:
             settings.folder / _part_of(tenant) / _part_of(name),
             samples_max=config.queue_config.samples_max,
         )
-        told = tenant if settings.names_tenant else None
+        named = tenant if settings.names_tenant else None
+        targets = RemoteWriteTargets(clock, tenant=named)
         self._receiver = Receiver(
-            lambda: remote_write_server(self.config, tenant=told),
-            clock,
-            refresh_ns=REFRESH_NS,
+            lambda: targets.of(self.config), clock, refresh_ns=REFRESH_NS
         )
         self.label = label = tenant, name, config.url.rpartition("@")[2]
         self._sent = metrics.sent.labels(*label)
@@ -242,9 +243,14 @@ class _Queue:
                 await asyncio.to_thread(self._files.cut)
             while self._files.closed:
                 closed = self._files.closed[0]
-                await self._send_file(closed)
+                finish = self._files.done
+                try:
+                    await self._send_file(closed)
+                except UnknownVersion as error:
+                    _log.error("samples are not sent", error=str(error))
+                    finish = self._files.skip
                 async with self._one_at_a_time:
-                    await asyncio.to_thread(self._files.done, closed)
+                    await asyncio.to_thread(finish, closed)
 
     async def _send_file(self, closed: Closed) -> None:
         """Send a file, or as much of it as the receiver takes."""
@@ -254,23 +260,23 @@ class _Queue:
             _log.error("samples are lost", file=str(closed.path), error=str(error))
             self._dropped.inc(closed.count)
             return
-        if await self._send(parts):
-            self._sent_newest.set(closed.newest_ms / 1000)
-            self._splits = SPLITS_MAX
-        else:
-            # A receiver that was away for hours may refuse all that is so old.
-            self._splits = SPLITS_MIN
+        for request in _requests_of(parts, self.config.queue_config.samples_max):
+            if await self._send(request):
+                self._sent_newest.set(max(part.at_ms for part in request) / 1000)
+                self._splits = SPLITS_MAX
+            else:
+                # A receiver that was away for hours may refuse all that is so old.
+                self._splits = SPLITS_MIN
 
     async def _send(self, parts: Sequence[Part]) -> bool:
         """Send with retries; return whether the receiver took any of the samples."""
         count = sum(part.count for part in parts)
         request = b"".join(decompressed(part.request) for part in parts)
         body = compressed(request)
-        query = "".join(self.config.url.partition("?")[1:])
         failures = 0
         while parts and not self._is_too_old(parts):
             try:
-                await self._receiver.post(query, body, _HEADERS)
+                await self._receiver.post(body, _HEADERS)
             except RequestFailed as error:
                 failures += 1
                 if not self._may_be_repeated(error):
@@ -278,7 +284,8 @@ class _Queue:
                 if failures == 1:
                     _log.warning("samples are sent again", error=str(error))
                 self._retried.inc(count)
-                await asyncio.sleep(self._pause_s(failures))
+                asked_s = error.retry_after_s or 0.0
+                await asyncio.sleep(max(self._pause_s(failures), asked_s))
             else:
                 self._sent.inc(count)
                 return True
@@ -314,6 +321,18 @@ class _Queue:
             min_s=queue.pause_ns_min / NS_PER_S,
             max_s=queue.pause_ns_max / NS_PER_S,
         )
+
+
+def _requests_of(parts: Sequence[Part], samples_max: int) -> Iterator[Sequence[Part]]:
+    """Yield runs of parts with at most this many samples, or with one part."""
+    first = count = 0
+    for at, part in enumerate(parts):
+        if count and count + part.count > samples_max:
+            yield parts[first:at]
+            first, count = at, 0
+        count += part.count
+    if parts:
+        yield parts[first:]
 
 
 def _relabelled(samples: Samples, config: RemoteWriteClientConfig) -> Samples:

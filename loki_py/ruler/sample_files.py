@@ -3,13 +3,13 @@
 Format (docs/formats/samples.md):
 
     <folder>/<number>.open                      samples are still added
-    <folder>/<number>-<count>-<time>.samples    one request: samples, newest time in ms
+    <folder>/<number>-<count>-<time>.samples    complete: samples, newest time in ms
 
     file    := frame*                  frames as in `encoding.framing`, seed 0
     payload := time:u64le count:u32le request:u8[*]
 
-`request` is that of `wire.remote_write`, compressed. A file is always sent as one
-request, so a repeated request has no new samples that the receiver could refuse with
+`request` is that of `wire.remote_write`, compressed. A file is always sent as the
+same requests, so a repeated one has no new samples that the receiver could refuse with
 the duplicates. Files are written without fsync: a killed process loses nothing, a power
 failure may lose the last seconds.
 
@@ -26,7 +26,8 @@ from errno import ENOSPC
 from pathlib import Path
 from typing import BinaryIO
 
-from loki_py.encoding.framing import Damaged, Frame, encode_frame, iter_frames_or_damage
+from loki_py.encoding.framing import Frame, encode_frame, iter_frames_or_damage
+from loki_py.errors import UnknownVersion
 from loki_py.runtime.logs import logger_of
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -44,7 +45,7 @@ _log = logger_of("ruler")
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The samples of one evaluation, as a compressed request."""
+    """Samples of one evaluation, as a compressed request."""
 
     at_ms: int
     count: int
@@ -65,7 +66,7 @@ class SampleFiles:
     """The samples that wait for one receiver.
 
     Args:
-        samples_max: of a file, and so of a request.
+        samples_max: a file is closed when it has this many.
     """
 
     def __init__(self, folder: Path, *, samples_max: int) -> None:
@@ -88,7 +89,11 @@ class SampleFiles:
         self._folder.mkdir(parents=True, exist_ok=True)
         opened = [path for path in self._folder.iterdir() if _OPEN.fullmatch(path.name)]
         for left in opened:
-            parts = read_parts(left)
+            try:
+                parts = read_parts(left)
+            except UnknownVersion as error:
+                _log.error("samples are not sent", error=str(error))
+                continue
             count = sum(part.count for part in parts)
             newest_ms = max((part.at_ms for part in parts), default=0)
             if count:
@@ -102,7 +107,8 @@ class SampleFiles:
             Closed(p, n, ms, p.stat().st_size) for p, (_, n, ms) in paths
         )
         self._closed_bytes = sum(each.size for each in self.closed)
-        self._number = found[-1][0] if found else 0
+        numbers = [*(each[0] for each in found), *(int(path.stem) for path in opened)]
+        self._number = max(numbers, default=0)
 
     def add(self, part: Part) -> int:
         """Keep samples; return how many old ones are dropped for them."""
@@ -138,11 +144,15 @@ class SampleFiles:
         self._count = self._newest_ms = 0
 
     def done(self, closed: Closed) -> None:
-        """Forget a file, because it is sent or too old."""
+        """Delete a file, because it is sent or too old."""
+        self.skip(closed)
+        closed.path.unlink(missing_ok=True)
+
+    def skip(self, closed: Closed) -> None:
+        """Forget a file until the next start."""
         if closed in self.closed:
             self.closed.remove(closed)
             self._closed_bytes -= closed.size
-        closed.path.unlink(missing_ok=True)
 
     def remove_folder(self) -> None:
         """Remove the folder if it is empty, so that no start makes a queue for it."""
@@ -160,13 +170,17 @@ def read_parts(path: Path) -> Sequence[Part]:
     """Return the samples of a file; what is damaged is logged and left out.
 
     A torn end is not logged: the process was killed before that write returned.
+
+    Raises: UnknownVersion if a newer release wrote the file.
     """
     parts = []
     for item in iter_frames_or_damage(path.read_bytes(), seed=0):
-        if isinstance(item, Frame) and item.kind == _KIND:
+        if isinstance(item, Frame):
+            if item.kind != _KIND:
+                raise UnknownVersion(f"{path} has frames of kind {item.kind}")
             payload = item.payload.to_pybytes()
             at_ms, count = _HEAD.unpack_from(payload)
             parts.append(Part(at_ms, count, payload[_HEAD.size :]))
-        elif not (isinstance(item, Damaged) and item.torn):
+        elif not item.torn:
             _log.warning("samples are damaged", file=str(path), at_byte=item.offset)
     return parts

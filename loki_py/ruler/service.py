@@ -1,7 +1,7 @@
 """The ruler: polls the rule groups, and evaluates those that this process owns.
 
 Owns a task per group. It notices a change at once if `changed` is called, otherwise
-within `poll_ns`. With many tenants, a tenant's first rules may take several polls.
+within `poll_ns`. A tenant's first stored rules may take `TURNS` polls.
 """
 
 import asyncio
@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from loki_py.errors import LokiError
-from loki_py.model.tenant_shares import Shares
 from loki_py.ruler.alert_store import AlertStore, alerts_prefix
 from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.group_task import GroupTask
@@ -19,8 +18,8 @@ from loki_py.ruler.groups import NamedGroup
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.store import RuleStore
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.runtime.tasks import end_task
-from loki_py.runtime.tenant_turns import TenantTurns
 from loki_py.storage.abc import ObjectStore
 
 GROUPS_AT_ONCE = 16
@@ -32,12 +31,9 @@ GROUPS_AT_ONCE_EACH = 4
 MOVES_S = 5.0
 """How often the ruler checks whether groups have moved to another ruler."""
 
-TENANTS_EACH_TIME = 100
-"""If there are more tenants, those without rules are looked at in turn, because each
-look is a request to the object store."""
-
-TURNS = 10
-"""Each of these tenants is then checked once in this many polls."""
+TURNS = 15
+"""A tenant without rules is checked once in this many polls, because each check is a
+listing of the object store. Changes through the API are announced anyway."""
 
 _log = logger_of("ruler")
 
@@ -81,15 +77,15 @@ class Ruler:
         self._config, self._clock = evaluator.config, evaluator.clock
         self._owns = owns
         self._metrics = metrics
-        turns = Shares(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
-        self._turns = TenantTurns(turns)
+        self._turns = FairSemaphore(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
         self._tasks: dict[Place, GroupTask] = {}
         self._served: frozenset[str] = frozenset()  # tenants with groups of ours
         self._known: frozenset[str] = frozenset()  # tenants with any
         self._ending: set[asyncio.Task[None]] = set()
         self._changed = asyncio.Event()
-        self._told: set[str] = set()
+        self._told = {""}
         self._polls = 0
+        self._stored: Sequence[str] = ()  # the tenants of the last listing
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -119,7 +115,8 @@ class Ruler:
             try:
                 if "" in told or self._clock.monotonic_ns() >= poll_ns:
                     poll_ns = self._clock.monotonic_ns() + self._config.poll_ns
-                    tenants = await asyncio.to_thread(self._due_tenants, looked)
+                    due = await asyncio.to_thread(self._due_tenants, of_all="" in told)
+                    tenants = (due | looked.tenants | told) - {""}
                     looked = await asyncio.to_thread(self._look, tenants, {})
                 elif told := told | looked.unread:
                     looked = await asyncio.to_thread(self._look, told, looked.groups)
@@ -133,17 +130,19 @@ class Ruler:
                 async with asyncio.timeout(min(self._config.poll_ns / 1e9, MOVES_S)):
                     await self._changed.wait()
 
-    def _due_tenants(self, before: _Looked) -> Sequence[str]:
-        """Return the tenants whose turn it is to be looked at. Blocking.
+    def _due_tenants(self, *, of_all: bool) -> set[str]:
+        """Return the tenants with files, the new ones, and those whose turn it is.
+
+        The fewer tenants share the cost of listing them, the rarer that is. Blocking.
 
         Raises: Unavailable.
         """
-        tenants = self._groups.tenants()
         self._polls += 1
-        turn, known = self._polls % TURNS, before.tenants
-        if not known or len(tenants) <= TENANTS_EACH_TIME:
-            return tenants
-        return [t for n, t in enumerate(tenants) if t in known or n % TURNS == turn]
+        before, period = set(self._stored), -(-TURNS // max(len(self._stored), 1))
+        if of_all or self._polls % period == 0:
+            self._stored = self._groups.tenants()
+        due = self._stored if of_all else self._stored[self._polls % TURNS :: TURNS]
+        return {*due, *(set(self._stored) - before), *self._groups.tenants_with_files()}
 
     def _look(
         self, tenants: Collection[str], before: Mapping[Place, NamedGroup]

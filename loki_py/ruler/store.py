@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
-from typing import Literal
+from typing import Literal, TypeVar
 from urllib.parse import unquote
 
 import msgspec
@@ -24,6 +24,7 @@ from loki_py.errors import (
     RequestRejected,
     TenantInvalid,
     Unavailable,
+    UnknownVersion,
     ValidationFailed,
 )
 from loki_py.model.json_types import decoder_of
@@ -35,6 +36,9 @@ from loki_py.ruler.yaml_reading import read_file
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
+
+T = TypeVar("T")
 
 FILE_BYTES_MAX = 16 << 20
 
@@ -168,11 +172,15 @@ class RuleStore:
         self._read: dict[str, dict[str, NamedGroup | None]] = {}
 
     def tenants(self) -> Sequence[str]:
-        """Return all tenants, including those that have logs but no groups."""
+        """Return the tenants in the object store, including those without groups."""
         stored = set(map(unquote, self._store.folders("")))
         for gone in self._read.keys() - stored:
             self._read.pop(gone, None)
-        return sorted({*stored, *self._files.tenants()})
+        return sorted(stored)
+
+    def tenants_with_files(self) -> Sequence[str]:
+        """Return the tenants that have groups in files; lists no objects."""
+        return [each for each in self._files.tenants() if self._files.groups(each)]
 
     def groups(self, tenant: str) -> Sequence[NamedGroup]:
         """Return the groups of a tenant in Loki's order, without damaged ones."""
@@ -210,7 +218,7 @@ class RuleStore:
         stored = StoredGroup(namespace=namespace, group=group)
         self._store.put(f"{prefix}{ulid}.json", msgspec.json.encode(stored))
         for old in versions[: 1 - VERSIONS_KEPT]:
-            self._store.delete(old)
+            remove_object(self._store, old, Reason.REPLACED)
 
     def delete(self, tenant: str, namespace: str, name: str) -> bool:
         """Delete a group; return whether it was there."""
@@ -232,7 +240,7 @@ class RuleStore:
         # Oldest first: if this ends early, no earlier version is the newest.
         keys = sorted(self._store.list(prefix))
         for key in keys:
-            self._store.delete(key)
+            remove_object(self._store, key, Reason.DELETE_REQUEST)
         return bool(keys)
 
     def _read_newest(self, prefix: str) -> NamedGroup | None:
@@ -251,15 +259,29 @@ class RuleStore:
         raise Unavailable(f"{prefix} changed {READS_MAX} times while it was read")
 
 
+class _Versioned(msgspec.Struct):
+    version: int = 1
+
+
+def decode_versioned(data: bytes, kind: type[T], *, version: int, what: str) -> T:
+    """Return a JSON object; its version is checked before its other fields.
+
+    Raises: UnknownVersion, CorruptData.
+    """
+    try:
+        found = decoder_of(_Versioned).decode(data).version
+        if found != version:
+            raise UnknownVersion(f"{what} of version {found}; known is {version}")
+        decoded: T = decoder_of(kind).decode(data)
+    except msgspec.MsgspecError as error:
+        raise CorruptData(f"no {what}: {error}") from None
+    return decoded
+
+
 def decode_group(data: bytes) -> NamedGroup:
     """Return the group of an object.
 
-    Raises: CorruptData.
+    Raises: UnknownVersion, CorruptData.
     """
-    try:
-        stored = decoder_of(StoredGroup).decode(data)
-    except msgspec.MsgspecError as error:
-        raise CorruptData(f"no rule group: {error}") from None
-    if stored.version != VERSION:
-        raise CorruptData(f"rule group of version {stored.version}")
+    stored = decode_versioned(data, StoredGroup, version=VERSION, what="rule group")
     return NamedGroup(stored.namespace, stored.group)

@@ -27,6 +27,8 @@ class HttpReceiver:
     Attributes:
         statuses: of the next answers; afterwards it is 204.
         refuses: returns whether a body gets a 400.
+        headers: of every answer.
+        answer: the body of answers other than 204.
         port: 0 for any.
         certificate: its file and that of the key; None for plain HTTP.
     """
@@ -34,6 +36,8 @@ class HttpReceiver:
     statuses: list[int] = field(default_factory=list)
     refuses: Callable[[bytes], bool] = lambda _: False
     taken: list[Taken] = field(default_factory=list)
+    headers: Mapping[str, str] = field(default_factory=dict)
+    answer: bytes = b""
     port: int = 0
     certificate: tuple[Path, Path] | None = None
 
@@ -52,8 +56,12 @@ class HttpReceiver:
                 told = dict(self.headers.items())
                 receiver.taken.append(Taken(self.path, told, body, status))
                 self.send_response(status)
-                self.send_header("Content-Length", "0")
+                answer = b"" if status == 204 else receiver.answer
+                for header in receiver.headers.items():
+                    self.send_header(*header)
+                self.send_header("Content-Length", str(len(answer)))
                 self.end_headers()
+                self.wfile.write(answer)
 
             def log_message(self, *_: object) -> None:
                 pass

@@ -154,6 +154,19 @@ async def test_other_files_in_the_folder_are_left_alone(tmp_path, receiver):
     assert len(list(folder.iterdir())) == 3
 
 
+async def test_samples_of_a_newer_release_are_left_alone(tmp_path, receiver):
+    folder = tmp_path / "t" / "prom"
+    folder.mkdir(parents=True)
+    newer = b"".join(sample_files.encode_frame(2, [b"other"], seed=0))
+    for name in ("1-1-1.samples", "2.open"):
+        (folder / name).write_bytes(newer)
+    async with Writing(tmp_path, receiver.url) as one:
+        await one.write(1)
+        await until(lambda: arrived(receiver) == [1])
+
+    assert [path.read_bytes() for path in folder.iterdir()] == [newer] * 2
+
+
 async def test_full_disk_loses_samples_and_says_so(tmp_path, receiver, monkeypatch):
     """What fits again later is sent."""
     async with Writing(tmp_path, receiver.url) as one:

@@ -37,7 +37,7 @@ def test_groups_of_files_stand_beside_the_others(tmp_path, rules):
     write(tmp_path, "no tenant/web.yaml", ONE)
 
     assert names(rules) == [("stored", "two"), ("web.yaml", "one")]
-    assert rules.tenants() == ["t", "u"]
+    assert (rules.tenants(), rules.tenants_with_files()) == (["t"], ["t", "u"])
     assert rules.get("t", "web.yaml", "one") == rules.groups("t")[1].group
     assert rules.get("t", "web.yaml", "two") is None
     assert rules.get("t", "stored", "two") == RuleGroup("two")

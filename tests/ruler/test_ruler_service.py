@@ -142,11 +142,27 @@ async def test_change_in_this_process_is_noticed_at_once(rulers, world):
     await until(lambda: world.samples)
 
 
-async def test_tenants_without_rules_are_looked_at_in_turn(rulers, world, monkeypatch):
-    """Those that have some each time, and at once if somebody tells."""
-    monkeypatch.setattr(services, "TENANTS_EACH_TIME", 5)
-    for number in range(2 * TURNS):
+@pytest.mark.parametrize("tenants", [1, 3, 14, 200])
+async def test_idle_tenant_costs_few_listings(rulers, world, monkeypatch, tenants):
+    """Sixty polls are an hour by default; each tenant is still looked at."""
+    for number in range(tenants):
         rulers.objects.put(f"empty{number}/x", b"")
+    ruler = await rulers.start(world, poll_ns=3600 * S)
+    await until(lambda: ruler._stored)
+    await ruler.stop()
+    groups, listings = ruler._groups, []
+    listed = groups.tenants
+    monkeypatch.setattr(groups, "tenants", lambda: listings.append("") or listed())
+
+    for _ in range(60):
+        listings += ruler._due_tenants(of_all=False)
+
+    assert len(listings) <= 8 * tenants
+    assert Counter(filter(None, listings)) == dict.fromkeys(listed(), 60 // TURNS)
+
+
+async def test_tenant_with_rules_is_looked_at_in_each_poll(rulers, world, monkeypatch):
+    rulers.objects.put("empty/x", b"")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
     await until(lambda: world.samples)
@@ -156,8 +172,8 @@ async def test_tenants_without_rules_are_looked_at_in_turn(rulers, world, monkey
     monkeypatch.setattr(
         ruler._groups, "groups", lambda name: (counted.update([name]), groups(name))[1]
     )
-    await until(lambda: len(counted) == 2 * TURNS + 1)
-    assert counted["t"] >= 2 * max(counted[f"empty{n}"] for n in range(2 * TURNS))
+    await until(lambda: counted["empty"] == 2)
+    assert counted["t"] >= TURNS - 1
 
 
 async def test_what_could_not_be_read_is_read_again_before_the_next_poll(
@@ -375,7 +391,9 @@ def test_alerts_that_others_stored_are_read_once(monkeypatch):
     monkeypatch.setattr(objects, "get", lambda key: (read.append(key), get(key))[1])
 
     assert sorted(each.at_ns for each in alerts.of("t").values()) == [0, 1, 2]
-    stores[1].write(encode_alerts(9, ()), now_ns=2 * S)
+    with monkeypatch.context() as writing:
+        writing.setattr(objects, "get", get)
+        stores[1].write(encode_alerts(9, ()), now_ns=2 * S)
     assert sorted(each.at_ns for each in alerts.of("t").values()) == [0, 2, 9]
     assert len(read) == 4
 
@@ -399,3 +417,18 @@ def test_last_due_time_is_not_later_than_now():
     due = [last_due_ns(now, interval_ns=10, offset_ns=3) for now in (12, 13, 14, 23)]
 
     assert due == [3, 13, 13, 23]
+
+
+def test_alerts_of_a_newer_release_are_left_alone():
+    objects, prefix = MemoryStore(), alerts_prefix("t", "ns", "g")
+    AlertStore(objects, prefix).write(b'{"version":2,"at_ns":"other"}', now_ns=S)
+    [newer] = objects.list("")
+
+    for at_ns in (1, 2):
+        store = AlertStore(objects, prefix)
+        store.read()
+        store.write(encode_alerts(at_ns, ()), now_ns=S)
+
+    assert AlertStore(objects, prefix).read().at_ns == 2
+    assert len(list(objects.list(""))) == 2
+    assert newer in objects.list("")
