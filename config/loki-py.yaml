@@ -120,6 +120,13 @@ distributor:
   max_recv_msg_size: 100MB          # a push body as it comes
   max_decompressed_size: 256MB      # and after decompression
   max_inflight_size: 512MB          # all pushes at once; beyond, 503
+  otlp_config:
+    default_resource_attributes_as_index_labels:
+      [service.name, service.namespace, service.instance.id, deployment.environment,
+       deployment.environment.name, cloud.region, cloud.availability_zone, k8s.cluster.name,
+       k8s.namespace.name, k8s.pod.name, k8s.container.name, container.name,
+       k8s.replicaset.name, k8s.deployment.name, k8s.statefulset.name, k8s.daemonset.name,
+       k8s.cronjob.name, k8s.job.name]
 
 otlp:                               # OpenTelemetry's logs, over HTTP at any rate
   grpc_listen_address: ""           # empty: where HTTP is served
@@ -139,7 +146,8 @@ ingester:
   max_chunk_age: 2h                 # and any tenant when its oldest entry is so old
   chunk_retain_period: 0s           # block files stay at least so long after a flush
   handover_max_size: 0B             # chunks that who leaves for good gives to others
-  unordered_writes_window: 1h       # how far behind its stream an entry may be; 0: any
+  unordered_writes_window: 1h       # how far behind its stream an entry may be; 0: any;
+                                    # half of max_chunk_age if it is not set
   memory_ceiling: 0B                # lines in memory; 0: a quarter of what there is
   disk_ceiling_ratio: 0.95          # pushes are refused when the disk is so full
   wal:

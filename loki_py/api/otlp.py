@@ -12,12 +12,14 @@ from loki_py.api.context import ApiContext
 from loki_py.api.errors import Failure, failure_of
 from loki_py.api.push import Acceptor, Dialect, PushCaps, text_of
 from loki_py.config.limits import Overrides
+from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.distributor.service import Distributor
 from loki_py.wire.otlp import FORMAT, OtlpDecoder
 from loki_py.wire.otlp_answers import encode_status
 
 OTLP_ROUTES = {"/otlp/v1/logs": "otlp_v1_logs", "/v1/logs": "v1_logs"}
 UNAUTHORIZED = 401
+_LOKIS_DEFAULTS = DefaultOtlpRules.model_construct()
 _STATUS_HEADERS = (
     ("content-type", "application/octet-stream"),
     ("x-content-type-options", "nosniff"),
@@ -25,12 +27,16 @@ _STATUS_HEADERS = (
 
 
 def otlp_acceptor(
-    distributor: Distributor, overrides: Overrides, context: ApiContext, caps: PushCaps
+    distributor: Distributor,
+    overrides: Overrides,
+    context: ApiContext,
+    caps: PushCaps,
+    defaults: DefaultOtlpRules = _LOKIS_DEFAULTS,
 ) -> Acceptor:
     """Return what stores exports that arrive over HTTP or gRPC."""
 
     def how(tenant: str, _path: str) -> Mapping[str, Any]:
-        rules = overrides.limits_of(tenant).otlp_rules
+        rules = defaults.applied_to(overrides.limits_of(tenant).otlp_rules)
         return {"rules": rules, "now_ns": context.clock.now_ns()}
 
     return Acceptor(OtlpDecoder(), distributor, context, caps, FORMAT, how)

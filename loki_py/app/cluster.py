@@ -16,6 +16,7 @@ from loki_py.app.membership import (
 )
 from loki_py.app.parts import Hooks, Parts
 from loki_py.config.units import NS_PER_S
+from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
 from loki_py.ingester.handover import NextOwner, Successors
@@ -82,7 +83,9 @@ class Cluster:
         self._sent = TransferCounters(parts.registry, "sent")
         self._replication = ReplicationMetrics(parts.registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
-        self.sink = self._sink(client_of)
+        self.sink = self._sink(
+            client_of, BusyStreams(parts.overrides, clock.monotonic_ns)
+        )
         self.source = ReplicatedSource(
             self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
         )
@@ -178,13 +181,18 @@ class Cluster:
         index_s = index_lag_ns(self._config) / NS_PER_S
         return IngesterMembership(self._ring, lifecycler, ingester, index_s, successors)
 
-    def _sink(self, client_of: Callable[[InstanceDesc], EntrySink]) -> ReplicatedSink:
+    def _sink(
+        self,
+        client_of: Callable[[InstanceDesc], EntrySink],
+        busy: BusyStreams | None = None,
+    ) -> ReplicatedSink:
         return ReplicatedSink(
             self._ring,
             client_of,
             self._replication,
             replication_factor=self._config.common.replication_factor,
             inflight_bytes_max=self._config.ingester_client.inflight_bytes_max,
+            busy=busy,
         )
 
     @cached_property

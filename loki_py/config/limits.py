@@ -10,7 +10,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Literal, Protocol
+from typing import Annotated, Any, ClassVar, Literal, Protocol
 
 from pydantic import (
     AfterValidator,
@@ -25,7 +25,12 @@ from loki_py.config.loki_files import NO_EFFECT, is_lokis
 from loki_py.config.loki_refusals import check_refused
 from loki_py.config.mistakes import error_texts
 from loki_py.config.otlp import OtlpRules
-from loki_py.config.ruler_schema import AlertmanagerConfig, RemoteWriteClientConfig
+from loki_py.config.ruler_schema import (
+    AlertmanagerConfig,
+    PrometheusSection,
+    RemoteWriteClientConfig,
+    with_own,
+)
 from loki_py.config.scalars import value_of
 from loki_py.config.sections import ONLY_SET, Section, SizeBytes, Texts, Whole
 from loki_py.config.telling import WrongValue, kind_of, unknown_text
@@ -132,6 +137,28 @@ _LEVEL_FIELDS = (
 )  # fmt: skip
 
 
+class ShardStreams(PrometheusSection):
+    """`shard_streams`: busy and late streams are accepted; their labels do not change.
+
+    Attributes:
+        rate_bytes: per second; a busier stream is spread over all ingesters.
+        accepts_any_order: whether entries may be any time behind their stream.
+    """
+
+    without_effect: ClassVar[frozenset[str]] = frozenset(
+        {"logging_enabled", "time_sharding_ignore_recent"}
+    )
+
+    enabled: bool = True
+    rate_bytes: SizeBytes = Field(1536 << 10, alias="desired_rate")
+    accepts_any_order: bool = Field(default=False, alias="time_sharding_enabled")
+
+    @property
+    def busy_rate_bytes(self) -> int:
+        """The rate beyond which a stream is spread; 0 if none is."""
+        return self.rate_bytes if self.enabled else 0
+
+
 class Limits(Section):
     """All limits of one tenant; compared by identity."""
 
@@ -141,6 +168,7 @@ class Limits(Section):
     ingestion_burst_bytes: Mebibytes = Field(6 * MIB, alias="ingestion_burst_size_mb")
     stream_rate_bytes: SizeBytes = Field(3 * MIB, alias="per_stream_rate_limit")
     stream_burst_bytes: SizeBytes = Field(15 * MIB, alias="per_stream_rate_limit_burst")
+    shard_streams: Annotated[ShardStreams, ONLY_SET] = ShardStreams.model_construct()
     streams_local_max: Whole = Field(0, alias="max_streams_per_user")
     streams_global_max: Whole = Field(5000, alias="max_global_streams_per_user")
     # Pushing: labels.
@@ -245,7 +273,8 @@ class Limits(Section):
     ) -> "Limits":
         """Return `base` with the given limits, under Loki's names, replaced.
 
-        Lists and maps replace, they do not merge. An empty value is Loki's default.
+        Lists and maps replace, they do not merge; `shard_streams` does. An empty value
+        is Loki's default.
 
         Raises: ValueError, naming the limit.
         """
@@ -262,7 +291,10 @@ class Limits(Section):
             except ValidationError as error:
                 raise ValueError("; ".join(error_texts(error))) from None
             changes = {YAML_NAMES[n]: getattr(read, YAML_NAMES[n]) for n in known}
-        limits = (base or cls.model_construct()).model_copy(update=changes)
+        base = base or cls.model_construct()
+        if known.get("shard_streams") is not None:
+            changes["shard_streams"] = with_own(base.shard_streams, read.shard_streams)
+        limits = base.model_copy(update=changes)
         limits._given = frozenset(mapping)  # noqa: SLF001  # of this class
         return limits
 

@@ -5,10 +5,11 @@ attribute decides.
 """
 
 from enum import Enum
+from functools import lru_cache
 from typing import Self
 
 import re2
-from pydantic import model_validator
+from pydantic import Field, model_validator
 
 from loki_py.config.sections import Section, Texts
 
@@ -21,6 +22,9 @@ DEFAULT_LABELS = (
     "k8s.cronjob.name", "k8s.job.name",
 )  # fmt: skip
 """Resource attributes that are labels by default."""
+
+RULES_CACHED_MAX = 1_000
+"""Decoders cache resources for as long as they get the same object of rules."""
 
 
 class OtlpAction(Enum):
@@ -98,6 +102,31 @@ class OtlpRules(Section):
 
     def of_log(self, attribute: str) -> OtlpAction:
         return _action_of(self.log_attributes, attribute)
+
+
+class DefaultOtlpRules(Section):
+    """`distributor.otlp_config`: what holds for tenants that do not ignore defaults."""
+
+    labels: Texts = Field(
+        DEFAULT_LABELS, alias="default_resource_attributes_as_index_labels"
+    )
+
+    def applied_to(self, rules: OtlpRules) -> OtlpRules:
+        """Return a tenant's rules with these labels in place of DEFAULT_LABELS."""
+        is_unaffected = rules.resource_attributes.ignore_defaults
+        if is_unaffected or self.labels == DEFAULT_LABELS:
+            return rules
+        return _with_labels(rules, self.labels)
+
+
+@lru_cache(RULES_CACHED_MAX)
+def _with_labels(rules: OtlpRules, labels: tuple[str, ...]) -> OtlpRules:
+    first = OtlpRule.model_construct(action=OtlpAction.LABEL, attributes=labels)
+    resource = ResourceRules.model_construct(
+        ignore_defaults=True,
+        attributes_config=(first, *rules.resource_attributes.attributes_config),
+    )
+    return rules.model_copy(update={"resource_attributes": resource})
 
 
 def _action_of(rules: tuple[OtlpRule, ...], attribute: str) -> OtlpAction:

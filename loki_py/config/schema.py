@@ -8,12 +8,19 @@ is the same. The name of the field has the unit.
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
 
-from pydantic import AfterValidator, Field, PlainSerializer, PlainValidator
+from pydantic import (
+    AfterValidator,
+    Field,
+    PlainSerializer,
+    PlainValidator,
+    model_validator,
+)
 
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.config.limits import Limits
+from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.config.ring_schema import RingConfig
 from loki_py.config.ruler_schema import RulerConfig, RulerStorageConfig
 from loki_py.config.sections import (
@@ -141,6 +148,7 @@ class DistributorConfig(Section):
     body_bytes_max: SizeBytes = Field(100 * MIB, alias="max_recv_msg_size")
     decoded_bytes_max: SizeBytes = Field(256 * MIB, alias="max_decompressed_size")
     inflight_bytes_max: SizeBytes = Field(512 * MIB, alias="max_inflight_size")
+    otlp_config: DefaultOtlpRules = DefaultOtlpRules.model_construct()
 
 
 class OtlpConfig(Section):
@@ -196,7 +204,8 @@ class IngesterConfig(Section):
             unflushed lines to the next owners if they are at most this large, and
             uploads them otherwise; 0 uploads all.
         unordered_window_ns: how far behind its stream's newest entry an entry
-            may be; 0 means no window, every entry is taken.
+            may be; 0 means no window, every entry is taken. If it is not set, it is
+            half of `chunk_age_ns_max`, as in Loki.
         memory_bytes_max: the memory of all heads, including those that wait for
             the disk; a larger `head_bytes_max` is lowered to a third of it. Beyond
             it pushes wait and are refused. 0 means a quarter of the memory there is.
@@ -220,6 +229,12 @@ class IngesterConfig(Section):
     memory_bytes_max: SizeBytes = Field(0, alias="memory_ceiling")
     disk_ratio_max: Ratio = Field(0.95, alias="disk_ceiling_ratio")
     wal: WalConfig = WalConfig.model_construct()
+
+    @model_validator(mode="after")
+    def _follow_chunk_age(self) -> Self:
+        if "unordered_window_ns" not in self.model_fields_set:
+            object.__setattr__(self, "unordered_window_ns", self.chunk_age_ns_max // 2)
+        return self
 
 
 class QuerierConfig(Section):

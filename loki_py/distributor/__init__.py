@@ -2,5 +2,5 @@
 
 Reading order: `service`, `groups`, `preparation`, `validation`, `streams`, `refusals`,
 `rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`;
-with several ingesters `replication` and `replicated`.
+with several ingesters `busy_streams`, `replication` and `replicated`.
 """

@@ -68,6 +68,11 @@ class DistributorMetrics:
             "Entries that were changed, by reason.",
             ("reason", "tenant"),
         )
+        self._hidden = counter(
+            "loki_py_hidden_entries_total",
+            "Pushed entries that a delete request or retention hid at once.",
+            ("reason", "tenant"),
+        )
         # The series of each tenant, so that they can be removed together.
         self._series: dict[str, dict[tuple[Counter, tuple[str, ...]], Counter]] = {}
 
@@ -88,6 +93,9 @@ class DistributorMetrics:
     def truncated(self, tenant: str, lines: int) -> None:
         if lines:
             self._of(self._mutated_samples, tenant, (LINE_TOO_LONG, tenant)).inc(lines)
+
+    def hidden(self, tenant: str, reason: str, entries: int) -> None:
+        self._of(self._hidden, tenant, (reason, tenant)).inc(entries)
 
     def _of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
         """Return a series of the tenant, which becomes the most recently used one."""

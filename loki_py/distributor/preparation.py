@@ -27,7 +27,7 @@ from loki_py.model.batch import (
     null_mask_of,
     offsets_of,
 )
-from loki_py.model.labels import NAME_PATTERN
+from loki_py.model.labels import normalized_name
 from loki_py.model.words import Bytes
 from loki_py.wire.text import texts_of_spans
 
@@ -80,8 +80,10 @@ def _all_blocked(tenant: str, batch: EntryBatch, limits: Limits) -> Verdict:
     return Verdict(batch.slice(0, 0), (), found)
 
 
-_BAD_IN_NAME = "[^a-zA-Z0-9_]"
-_LEADING_DIGIT = "^([0-9])"
+_NORMAL_NAME = "^_?[a-zA-Z][a-zA-Z0-9]*(_[a-zA-Z0-9]+)*_?$"
+"""Matches only names that `normalized_name` does not change."""
+
+_is_normal = re.compile(_NORMAL_NAME).fullmatch
 
 
 def _character_starts(data: Bytes, at: Rows) -> Rows:
@@ -183,7 +185,7 @@ def with_plain_names(batch: EntryBatch) -> EntryBatch:
     Raises: ValidationFailed if a name is empty.
     """
     batch = _without_empty_metadata(batch)
-    if batch.metadata_rest is None and all(map(NAME_PATTERN.fullmatch, batch.metadata)):
+    if batch.metadata_rest is None and all(map(_is_normal, batch.metadata)):
         return batch
     columns: dict[str, pa.LargeStringArray] = {}
     for name, values in batch.metadata.items():
@@ -195,23 +197,24 @@ def with_plain_names(batch: EntryBatch) -> EntryBatch:
 
 
 def plain_name(name: str) -> str:
-    """Return the name as a label name: other characters become `_`.
+    """Return the name as a label name; see `normalized_name`.
 
     Raises: ValidationFailed if the name is empty.
     """
     if not name:
         raise ValidationFailed("label name is empty")
-    plain = re.sub(_BAD_IN_NAME, "_", name)
-    return f"key_{plain}" if plain[0].isdigit() else plain
+    return normalized_name(name)
 
 
 def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
     rest = batch.metadata_rest
     if rest is None:
         return None
-    if pc.any(pc.equal(rest.keys, "")).as_py():
-        raise ValidationFailed("label name is empty")
-    names = pc.replace_substring_regex(rest.keys, _BAD_IN_NAME, "_")
-    names = pc.replace_substring_regex(names, _LEADING_DIGIT, r"key_\1")
+    is_odd = pc.invert(pc.match_substring_regex(rest.keys, _NORMAL_NAME))
+    odd = rest.keys.filter(is_odd).unique()
+    if not len(odd):
+        return rest
+    plain = pa.array([plain_name(name) for name in odd.to_pylist()], odd.type)
+    names = pc.coalesce(plain.take(pc.index_in(rest.keys, odd)), rest.keys)
     mask = pa.array(null_mask_of(rest)) if rest.null_count else None
     return pa.MapArray.from_arrays(rest.offsets, names, rest.items, mask=mask)

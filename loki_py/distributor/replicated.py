@@ -12,6 +12,7 @@ from typing import Protocol
 import numpy as np
 from prometheus_client import CollectorRegistry
 
+from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replication import (
     Outcome,
     Part,
@@ -87,6 +88,7 @@ class ReplicatedSink:
         inflight_bytes_max: sent to one instance and not answered; beyond, the
             instance counts as failed at once, so that one that hangs costs no
             more memory than that.
+        busy: spreads busy streams; None leaves each stream with its owners.
     """
 
     def __init__(
@@ -97,6 +99,7 @@ class ReplicatedSink:
         *,
         replication_factor: int,
         inflight_bytes_max: int,
+        busy: BusyStreams | None = None,
     ) -> None:
         self._ring = ring
         self._client_of = client_of
@@ -105,6 +108,7 @@ class ReplicatedSink:
         self._inflight_bytes_max = inflight_bytes_max
         self._inflight_bytes: dict[str, int] = {}
         self._tokens = TokenCache()
+        self._busy = busy
         self._sends = Tasks()
 
     async def start(self) -> None:
@@ -123,7 +127,10 @@ class ReplicatedSink:
         Raises: QuorumNotReached.
         """
         table = self._ring.write_table()
-        routes = route(batch, self._tokens.tokens_of(tenant, batch.streams), table)
+        tokens = self._tokens.tokens_of(tenant, batch.streams)
+        if self._busy is not None and len(table.instances) > self._replication_factor:
+            tokens = self._busy.tokens_of(tenant, batch, tokens)
+        routes = route(batch, tokens, table)
         check_enough_replicas(
             routes,
             replication_factor=self._replication_factor,

@@ -28,7 +28,7 @@ from loki_py.errors import (
 from loki_py.model.batch import EntryBatch, joined
 from loki_py.model.components import Discard, EntrySink, PushAnswer
 from loki_py.runtime.clock import Clock
-from loki_py.runtime.tenant_threads import TenantThreads
+from loki_py.runtime.scheduler import FairThreadPool
 
 P = ParamSpec("P")
 
@@ -64,7 +64,7 @@ class Distributor:
         self._clock = clock
         self._small = Preparation()
         self._large = Preparation()  # for the thread
-        self._threads = TenantThreads(1, each_max=1, name="large-pushes")
+        self._threads = FairThreadPool(1, each_max=1, name="large-pushes")
         self._groups: PushGroups[Sender] = PushGroups(self._push_group)
         self.rate_limiter = RateLimiter()
 

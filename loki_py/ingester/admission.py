@@ -40,7 +40,8 @@ class AdmissionRules:
     Attributes:
         streams_max: active streams of the tenant; 0 is no bound.
         window_ns: how far behind its stream's newest an entry may be; 0 is no bound.
-        stream_idle_ns: a stream without appends for longer is not active.
+        stream_idle_ns: a stream without appends for longer is not active, and its
+            window starts again.
         limits: the tenant's limits, for the per-stream rate.
     """
 
@@ -129,9 +130,13 @@ def admit(
     """
     push = Admission(tenant, batch, table)
     _resolve_streams(push, rules, now_ns=now_ns)
-    if rules.limits.stream_rate_bytes:
-        _check_rates(push, rules.limits, now_ns=now_ns)
-    if rules.window_ns:
+    limits = rules.limits
+    # Loki splits a stream before it reaches its limit, unless the limit is the lower.
+    is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
+    if limits.stream_rate_bytes and not is_sharded:
+        _check_rates(push, limits, now_ns=now_ns)
+    if rules.window_ns and not limits.shard_streams.accepts_any_order:
+        table.reset_idle(push.ref_of_stream, before_ns=now_ns - rules.stream_idle_ns)
         _check_window(push, rules.window_ns)
     kept = batch if push.keep is None else batch.filter(push.keep)
     if len(kept):
@@ -244,7 +249,7 @@ def _check_window(push: Admission, window_ns: int) -> None:
     """Refuse entries that are too much older than the newest one before them."""
     batch = push.batch
     refs: Refs = push.ref_of_stream[batch.stream]
-    newest_ns = push.table.newest_ns[refs]
+    newest_ns = push.table.window_end_ns[refs]
     batch_newest_ns = int(batch.timestamp_ns.max())
     batch_oldest_ns = int(batch.timestamp_ns.min())
     if batch_oldest_ns >= max(batch_newest_ns, int(newest_ns.max())) - window_ns:

@@ -26,7 +26,7 @@ from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.views import as_views
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.turns import Background
+from loki_py.runtime.scheduler import BackgroundJob
 from loki_py.wal.log import Log
 
 
@@ -219,7 +219,7 @@ class Cutter:
     async def _cut(self, generation: Generation) -> None:
         snapshots = snapshots_of(generation, self._state.tables)
         result = CutResult()
-        background = Background(is_urgent=lambda: len(self._state.sealed) > 1)
+        background = BackgroundJob(is_urgent=lambda: len(self._state.sealed) > 1)
         local = await asyncio.to_thread(
             background.run, self._write, generation, snapshots, result
         )
@@ -247,7 +247,7 @@ class Cutter:
         self, generation: Generation, local: LocalFile, result: CutResult
     ) -> None:
         """Replace the generation's heads by the block file."""
-        register(local, self._blocks, self._state)
+        register(local, self._blocks, self._state, is_recovered=False)
         self._state.sealed.remove(generation)
         self._segment_cut = local.file.header.segment_max
         for tenant, head in generation.heads.items():
@@ -268,13 +268,22 @@ class Cutter:
         )
 
 
-def register(local: LocalFile, blocks: BlockStore, state: IngesterState) -> None:
-    """Add an open block file to the store and its streams to the tables."""
+def register(
+    local: LocalFile, blocks: BlockStore, state: IngesterState, *, is_recovered: bool
+) -> None:
+    """Add an open block file to the store and its streams to the tables.
+
+    Args:
+        is_recovered: whether an earlier process wrote it; else its heads have
+            recorded its times already.
+    """
     for tenant in local.file.tenants:
         table = state.table_of(tenant)
         refs = _refs_of(local, tenant, blocks, table)
         runs = local.file.stream_runs(tenant)
-        table.note_times(refs[runs.stream], runs.min_ns, runs.max_ns)
+        if is_recovered:
+            table.note_times(refs[runs.stream], runs.min_ns, runs.max_ns)
+            table.appended_ns[refs] = local.created_ns
         table.holders[refs] += 1
         extent = local.file.extent(tenant)
         local.parts[tenant] = TenantPart(

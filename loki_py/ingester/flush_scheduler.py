@@ -24,8 +24,8 @@ from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.labels import LabelSet
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.scheduler import BackgroundJob
 from loki_py.runtime.tasks import end_task
-from loki_py.runtime.turns import Background
 
 
 class FlushReason(Enum):
@@ -198,7 +198,7 @@ class FlushScheduler:
         is_urgent = is_behind or reason is FlushReason.FORCED
         try:
             return await asyncio.to_thread(
-                Background(is_urgent=lambda: is_urgent).run,
+                BackgroundJob(is_urgent=lambda: is_urgent).run,
                 self._flusher.flush,
                 tenant,
                 files,

@@ -453,7 +453,7 @@ class Ingester:
         self._damaged.start()
         segment_max = 0
         for local in list(self._blocks.files.values()):
-            register(local, self._blocks, self._state)
+            register(local, self._blocks, self._state, is_recovered=True)
             segment_max = max(segment_max, local.file.header.segment_max)
         for tenant, part in self._blocks.settle_records():
             self._state.tables[tenant].holders[part.refs] -= 1

@@ -37,6 +37,7 @@ class StreamTable:
     Attributes:
         newest_ns: int64 by ref, the newest timestamp ever appended.
         oldest_ns: int64 by ref, the oldest one.
+        window_end_ns: int64 by ref, the newest one since the stream was last idle.
         appended_ns: int64 by ref, the wall clock at the last append.
         tokens: float64 by ref, bytes left in the stream's rate bucket.
         refilled_ns: int64 by ref, the wall clock at the bucket's last refill.
@@ -55,6 +56,7 @@ class StreamTable:
         self._listed = 0, np.zeros(0, np.uint32), HeldStreams(())
         self.newest_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
         self.oldest_ns = np.full(_FIRST_CAPACITY, -NEVER_NS - 1, np.int64)
+        self.window_end_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
         self.appended_ns = np.zeros(_FIRST_CAPACITY, np.int64)
         self.tokens = np.zeros(_FIRST_CAPACITY, np.float64)
         self.refilled_ns = np.zeros(_FIRST_CAPACITY, np.int64)
@@ -90,7 +92,7 @@ class StreamTable:
         assert len(self._refs) == held + len(refs), "a stream was held already"
         self.index.add_all(refs, labels)
         rows = np.array(refs, np.uint32)
-        self.newest_ns[rows] = NEVER_NS
+        self.newest_ns[rows] = self.window_end_ns[rows] = NEVER_NS
         self.oldest_ns[rows] = -NEVER_NS - 1
         self.appended_ns[rows] = now_ns
         self.tokens[rows] = np.inf  # capped to the burst at the first refill
@@ -165,3 +167,8 @@ class StreamTable:
         """Widen the streams' time bounds; refs may repeat."""
         np.minimum.at(self.oldest_ns, refs, oldest_ns)
         np.maximum.at(self.newest_ns, refs, newest_ns)
+        np.maximum.at(self.window_end_ns, refs, newest_ns)
+
+    def reset_idle(self, refs: Refs, *, before_ns: int) -> None:
+        """Let streams without an append since then begin at any timestamp."""
+        self.window_end_ns[refs[self.appended_ns[refs] < before_ns]] = NEVER_NS

@@ -8,6 +8,7 @@ import mmh3
 from loki_py.errors import CorruptData
 
 NAME_PATTERN = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
+_NOT_ALPHANUMERIC = re.compile(r"[^a-zA-Z0-9]+")
 _PAIR = re.compile(r'([a-zA-Z_][a-zA-Z0-9_]*)="((?:[^"\\]|\\.)*)"(?:, )?')
 _ESCAPE = re.compile(r"\\(?:x[0-9a-f]{2}|u[0-9a-f]{4}|U[0-9a-f]{8}|[abfnrtv\"\\])")
 _SHORT = dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True))
@@ -152,6 +153,18 @@ _MAKERS: Mapping[str, Callable[[LabelSet], object]] = {
     "fingerprint": _fingerprint_of,
     "as_dict": lambda labels: dict(labels.pairs),
 }
+
+
+def normalized_name(name: str) -> str:
+    """Return the label name for an attribute or metadata name, as Loki makes it.
+
+    Each run of characters other than ASCII letters and digits becomes one `_`, except
+    for the underscores around a name such as `__name__`.
+    """
+    if len(name) >= len("____") and name.startswith("__") and name.endswith("__"):
+        return f"__{_NOT_ALPHANUMERIC.sub('_', name[2:-2])}__"
+    plain = _NOT_ALPHANUMERIC.sub("_", name)
+    return f"key_{plain}" if plain[:1].isdigit() else plain
 
 
 def token_of(tenant: str, labels: LabelSet) -> int:

@@ -1,13 +1,16 @@
 """Answer with patterns: those that ingesters count now, and those stored before.
 
 An ingester's counts are in several places, each line in one of them, so they are
-summed. Replicas count the same lines, so the highest of their counts is taken.
+summed. Replicas count the same lines, so the highest of their counts is taken. If a
+stream was spread over more ingesters than it has replicas, none saw all its lines: then
+their sum divided by the replication factor is higher, and counts.
 
 Ingesters are asked first and the store is listed after. What one stores in between is
 in both; the ingester names the files that its answer covers, and those are skipped.
 """
 
 import asyncio
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -28,10 +31,9 @@ from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Matcher, selects
 from loki_py.model.pattern_rows import SPAN_NS, PatternRows, kept_rows
 from loki_py.model.removals import Removal, Removals
-from loki_py.model.tenant_shares import Shares
 from loki_py.patterns.store import PatternStore
 from loki_py.patterns.tokens import WILDCARD
-from loki_py.runtime.tenant_turns import TenantTurns
+from loki_py.runtime.scheduler import FairSemaphore
 
 QUERIES_MAX = 4
 """Queries for patterns that run at once; others wait."""
@@ -89,9 +91,8 @@ class PatternQuerier:
     sources: PatternSources
     store: PatternStore
     removals: RemovalsInForce | None = None
-    _turns: TenantTurns = field(
-        default_factory=lambda: TenantTurns(Shares(QUERIES_MAX))
-    )
+    replication_factor: float = math.inf
+    _turns: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
 
     async def select(
         self,
@@ -106,7 +107,7 @@ class PatternQuerier:
 
         Raises: RequestRejected if the range is too large; Unavailable.
         """
-        async with self._turns.turn(tenant):
+        async with self._turns.slot(tenant):
             held = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
@@ -124,7 +125,12 @@ class PatternQuerier:
                 removals = self.removals.of(tenant)
                 removals = removals.within(start_ns=start_ns, end_ns=end_ns)
                 parts = await asyncio.to_thread(_kept_parts, parts, removals)
-            found = await asyncio.to_thread(merged_patterns, parts, step_ns=step_ns)
+            found = await asyncio.to_thread(
+                merged_patterns,
+                parts,
+                step_ns=step_ns,
+                replication_factor=self.replication_factor,
+            )
             return PatternAnswer(found, missing)
 
 
@@ -135,19 +141,26 @@ def _kept_parts(
 
 
 def merged_patterns(
-    parts: Sequence[tuple[str, PatternRows]], *, step_ns: int
+    parts: Sequence[tuple[str, PatternRows]],
+    *,
+    step_ns: int,
+    replication_factor: float = math.inf,
 ) -> list[Pattern]:
     """Return the patterns of all parts, those with most lines first.
 
     Args:
         parts: rows, and the ingester that counted them.
+        replication_factor: how many ingesters count each line, at most.
     """
     filled = [(writer, rows) for writer, rows in parts if len(rows)]
     if not filled:
         return []
     table = pa.concat_tables([_plain(writer, rows) for writer, rows in filled])
     by_writer = table.group_by([*_KEY, "writer"]).aggregate([("lines", "sum")])
-    by_stream = by_writer.group_by(_KEY).aggregate([("lines_sum", "max")])
+    by_stream = by_writer.group_by(_KEY).aggregate(
+        [("lines_sum", "max"), ("lines_sum", "sum")]
+    )
+    spread = by_stream["lines_sum_sum"].to_numpy() / replication_factor
     step_ns = max(step_ns, SPAN_NS)
     times = by_stream["time"].to_numpy()
     steps = pa.table(
@@ -155,7 +168,7 @@ def merged_patterns(
             "pattern": by_stream["pattern"],
             "level": by_stream["level"],
             "time": times - times % step_ns,
-            "lines": by_stream["lines_sum_max"],
+            "lines": np.maximum(by_stream["lines_sum_max"].to_numpy(), spread),
         }
     )
     total = steps.group_by(["pattern", "level", "time"]).aggregate([("lines", "sum")])

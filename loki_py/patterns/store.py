@@ -4,8 +4,6 @@ Blocking; called on worker threads. Files never change, so those that were read 
 stay in memory, up to a limit. Damaged files are reported and never used.
 """
 
-import threading
-from collections import OrderedDict
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -30,6 +28,7 @@ from loki_py.model.pattern_rows import (
 )
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
@@ -109,7 +108,7 @@ DAYS_READ_MAX = 62
 FILES_READ_MAX = 20_000
 """The most files that one query may read."""
 
-KEPT_BYTES_MAX = 64 << 20
+CACHE_BYTES_MAX = 64 << 20
 """Memory for files that were read lately."""
 
 FILE_BYTES = 11 << 10
@@ -144,9 +143,7 @@ class PatternStore:
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
         self._pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="patterns")
-        self._lock = threading.Lock()
-        self._kept: OrderedDict[str, PatternFile] = OrderedDict()
-        self._kept_bytes = 0
+        self._cache = Lru[PatternFile](CACHE_BYTES_MAX)
 
     def close(self) -> None:
         """End the threads; running reads are finished."""
@@ -209,11 +206,8 @@ class PatternStore:
 
     def _file(self, key: str, tenant: str) -> PatternFile | str:
         """Return the file, or why it cannot be read."""
-        with self._lock:
-            kept = self._kept.get(key)
-            if kept is not None:
-                self._kept.move_to_end(key)
-                return kept
+        if cached := self._cache.get(key):
+            return cached
         try:
             file = decode_pattern_file(self._store.get(key))
         except ObjectNotFound:
@@ -224,18 +218,8 @@ class PatternStore:
         if file.tenant != tenant:
             _log.error("a pattern file is another tenant's", key=key)
             return f"{key}: is not of this tenant"
-        self._keep(key, file)
+        self._cache.put(key, file, file.rows.nbytes + FILE_BYTES)
         return file
-
-    def _keep(self, key: str, file: PatternFile) -> None:
-        with self._lock:
-            if key in self._kept:
-                return
-            self._kept[key] = file
-            self._kept_bytes += file.rows.nbytes + FILE_BYTES
-            while self._kept_bytes > KEPT_BYTES_MAX:
-                _, oldest = self._kept.popitem(last=False)
-                self._kept_bytes -= oldest.rows.nbytes + FILE_BYTES
 
 
 class UnstoredCounts:

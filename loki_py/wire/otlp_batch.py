@@ -20,7 +20,7 @@ from loki_py.model.batch import (
     Timestamps,
     with_names_in_rest,
 )
-from loki_py.model.labels import NAME_PATTERN, LabelSet
+from loki_py.model.labels import LabelSet, normalized_name
 from loki_py.model.shares import Flags
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp_values import flattened
@@ -117,7 +117,9 @@ def resource_of(attributes: Iterable[tuple[str, Any]], rules: OtlpRules) -> Reso
     for name, value in attributes:
         match rules.of_resource(name):
             case OtlpAction.LABEL:
-                labels |= {_label_name(n): text for n, text in flattened(name, value)}
+                labels |= {
+                    normalized_name(n): text for n, text in flattened(name, value)
+                }
             case OtlpAction.METADATA:
                 metadata += flattened(name, value)
 
@@ -211,7 +213,7 @@ def _streams(
         np.stack([resource, *codes]), axis=1, return_inverse=True
     )
     texts = [each.dictionary.to_pylist() for each in encoded.values()]
-    names = [_label_name(name) for name in encoded]
+    names = [normalized_name(name) for name in encoded]
     streams = [
         LabelSet.of(
             records.resources[of_resource].labels.as_dict
@@ -224,10 +226,3 @@ def _streams(
         for of_resource, *chosen in groups.T.tolist()
     ]
     return streams, stream.ravel().astype(np.uint32)
-
-
-def _label_name(name: str) -> str:
-    if NAME_PATTERN.fullmatch(name):
-        return name
-    plain = "".join(c if c.isascii() and (c.isalnum()) else "_" for c in name)
-    return f"key_{plain}" if plain[:1].isdigit() else plain

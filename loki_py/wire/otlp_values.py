@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-_ESCAPES = {ord(char): f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"}
+_ESCAPES = {ord(char): f"\\u{ord(char):04x}" for char in "\u2028\u2029"}
 
 
 def text_of(value: Any) -> str:
@@ -45,7 +45,7 @@ def flattened(name: str, value: Any) -> Iterator[tuple[str, str]]:
 
 
 def _json_of(value: Any) -> str:
-    """Return JSON as Go's encoder writes it. Raises: ValueError for NaN and Inf."""
+    """Return Go's JSON without HTML escapes. Raises: ValueError for NaN and Inf."""
     match value:
         case dict():
             pairs = [f"{_json_of(key)}:{_json_of(value[key])}" for key in sorted(value)]
@@ -63,8 +63,7 @@ def _json_of(value: Any) -> str:
 def _text_of_float(value: float) -> str:
     """Return the shortest digits that identify the number, as Go's JSON has them."""
     if not math.isfinite(value):
-        shown = {math.inf: "+Inf", -math.inf: "-Inf"}.get(value, "NaN")
-        return f"json: unsupported value: {shown}"
+        return {math.inf: "Infinity", -math.inf: "-Infinity"}.get(value, "NaN")
     text = repr(value)
     if "e" not in text:
         return text.removesuffix(".0")

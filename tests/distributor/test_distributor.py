@@ -455,6 +455,19 @@ def test_metadata_names_become_label_names():
     assert store.ingester.rows()[0][3] == {"a_b": "1", "key_9c": "2"}
 
 
+@pytest.mark.parametrize("others", [0, 100], ids=["columns", "rest"])
+def test_runs_of_signs_in_metadata_names_become_one_underscore(others):
+    names = {"a..b": "a_b", "c[0].d": "c_0_d", "e__f": "e_f", "__g--h__": "__g_h__"}
+    names = {f"n{n}": f"n{n}" for n in range(others)} | names | {"é.i\n": "_i_"}
+    store = Store()
+
+    store.push(({"app": "a"}, [(NOW_NS, "x", dict.fromkeys(names, "1"))]))
+
+    _, batch = store.ingester.batches[0]
+    rest = batch.metadata_rest.keys.to_pylist() if others else []
+    assert {*batch.metadata, *rest} == {*names.values(), "detected_level"}
+
+
 def test_an_empty_metadata_name_is_refused():
     store = Store()
 

@@ -7,6 +7,8 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replicated import (
     ReplicatedSink,
     ReplicationMetrics,
@@ -24,7 +26,7 @@ STREAMS = [{"app": str(n)} for n in range(20)]
 class Cluster:
     """Instances on a ring, and a sink over them."""
 
-    def __init__(self, count=3, *, inflight_bytes_max=1 << 20):
+    def __init__(self, count=3, *, inflight_bytes_max=1 << 20, busy=None):
         self.ingesters = [FakeIngester() for _ in range(count)]
         self.instances = joined(count)
         self._table = build_table(
@@ -37,6 +39,7 @@ class Cluster:
             ReplicationMetrics(self.registry),
             replication_factor=3,
             inflight_bytes_max=inflight_bytes_max,
+            busy=busy,
         )
 
     def write_table(self):
@@ -149,3 +152,26 @@ async def test_what_one_replica_alone_discards_is_not_discarded():
     answer = await cluster.push()
 
     assert answer == PushAnswer()
+
+
+@pytest.mark.parametrize("enabled", [True, False])
+async def test_busy_stream_is_spread_until_it_is_quiet_again(enabled):
+    """Each row still has three replicas, and other streams stay where they are."""
+    limits = {"shard_streams": {"enabled": enabled, "desired_rate": "1KB"}}
+    now = [0]
+    overrides = StaticOverrides(Limits.from_mapping(limits))
+    cluster = Cluster(6, busy=BusyStreams(overrides, lambda: now[0]))
+
+    def holders(start):
+        held = [[r for r in i.held("t") if r[2][0] == start] for i in cluster.ingesters]
+        assert sum(map(len, held)) == 3 * 60
+        return sum(len(rows) >= 10 for rows in held)
+
+    for start, size, pause_s in (("b", 500, 0.1), ("l", 1, 5)):
+        for n in range(60):
+            now[0] += int(pause_s * 10**9)
+            quiet = [(STREAMS[1], n, "q")] if start == "b" else []
+            await cluster.push([(STREAMS[0], n, start * size), *quiet])
+    await cluster.sink.stop()
+
+    assert [holders(start) for start in "bql"] == [6 if enabled else 3, 3, 3]

@@ -128,6 +128,45 @@ def test_no_window_takes_every_order():
     assert result.rejected == {}
 
 
+def test_time_sharding_takes_every_order():
+    limits = Limits.from_mapping({"shard_streams": {"time_sharding_enabled": True}})
+    batch = batch_of((0, 0, "new"), (0, -9_000, "old"))
+
+    assert push(StreamTable(), batch, window_ns=SECOND, limits=limits).rejected == {}
+
+
+def test_idle_stream_takes_an_older_file_and_has_a_window_again():
+    table = StreamTable()
+    push(table, batch_of((0, 0, "today")), window_ns=SECOND)
+    refused = []
+
+    for idle_s, seconds in ((0, -900), (3601, -900), (0, -899), (0, -950)):
+        table.appended_ns[:] = NOW - idle_s * SECOND
+        refused += [
+            bool(push(table, batch_of((0, seconds, "x")), window_ns=SECOND).rejected)
+        ]
+
+    assert refused == [True, False, False, True]
+    assert table.newest_ns[0] == NOW
+
+
+@pytest.mark.parametrize(
+    ("sharding", "is_refused"),
+    [
+        ({"desired_rate": "50B"}, False),
+        ({"desired_rate": "50B", "enabled": False}, True),
+        ({"desired_rate": "101B"}, True),
+    ],
+)
+def test_stream_that_loki_would_shard_has_no_rate_limit(sharding, is_refused):
+    rates = {"per_stream_rate_limit": "100B", "per_stream_rate_limit_burst": "100B"}
+    limits = Limits.from_mapping({**rates, "shard_streams": sharding})
+
+    result = push(StreamTable(), batch_of((0, 0, "x" * 200)), limits=limits)
+
+    assert bool(result.rejected) == is_refused
+
+
 def test_stream_over_its_rate_is_refused_whole_with_429():
     """All entries of the stream are refused, other streams are not touched."""
     table = StreamTable()

@@ -63,6 +63,15 @@ def test_patterns_with_most_lines_come_first_and_few_are_too_many():
     assert [each.pattern for each in found[:2]] == ["5002", "5001"]
 
 
+@pytest.mark.parametrize(("counts", "lines"), [([6, 6, 5], 6), ([3] * 6, 6)])
+def test_stream_counts_once_however_it_is_spread(counts, lines):
+    parts = [part(f"i-{n}", (API, "x", {1: each})) for n, each in enumerate(counts)]
+
+    [found] = merged_patterns(parts, step_ns=SPAN_NS, replication_factor=3)
+
+    assert found.samples == [(SPAN_NS, lines)]
+
+
 def test_nothing_counted_is_no_pattern():
     assert merged_patterns([("a", NO_ROWS)], step_ns=SPAN_NS) == []
 

@@ -175,7 +175,7 @@ def test_record_without_time_gets_the_observed_time_and_else_the_present():
                     ]
                 }
             },
-            '{"a":[],"b":"\\u003c\\u0026\\u003e"}',
+            '{"a":[],"b":"<&>"}',
         ),
         ({}, ""),
     ],

@@ -1,0 +1,56 @@
+"""Spread the pushes of busy streams over all ingesters.
+
+Loki splits such a stream by a label, `__stream_shard__`. Here only its place on the
+ring changes from push to push: queries ask all ingesters anyway, so its labels can
+stay.
+"""
+
+from collections.abc import Callable
+
+import numpy as np
+
+from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.model.batch import EntryBatch
+from loki_py.ring.lookup import Tokens
+
+WINDOW_S = 2
+"""A stream is busy if it exceeded the rate in this window or the one before."""
+
+COUNTERS = 1 << 16
+"""Streams share counters by their tokens; at worst a quiet one is spread too."""
+
+_STEP = 0x9E3779B9
+"""2^32 divided by the golden ratio, so that its multiples cover the ring evenly."""
+
+
+class BusyStreams:
+    """Counts the recent bytes of the streams that pass one distributor."""
+
+    def __init__(self, overrides: Overrides, monotonic_ns: Callable[[], int]) -> None:
+        self._overrides = overrides
+        self._monotonic_ns = monotonic_ns
+        self._window = 0
+        self._bytes = np.zeros((2, COUNTERS))  # of this window and the one before
+        self._turns = np.zeros(COUNTERS, np.uint32)
+
+    def tokens_of(self, tenant: str, batch: EntryBatch, tokens: Tokens) -> Tokens:
+        """Return the tokens of a push's streams, those of busy ones moved on."""
+        rate_bytes = self._overrides.limits_of(tenant).shard_streams.busy_rate_bytes
+        if not rate_bytes:
+            return tokens
+        window = self._monotonic_ns() // (WINDOW_S * NS_PER_S)
+        if window != self._window:
+            self._bytes[1] = self._bytes[0] if window == self._window + 1 else 0
+            self._bytes[0] = 0
+            self._window = window
+        counter = tokens % COUNTERS
+        sizes = batch.line_bytes() + batch.metadata_bytes()
+        pushed = np.bincount(batch.stream, sizes, minlength=len(tokens))
+        np.add.at(self._bytes[0], counter, pushed)
+        is_busy = self._bytes[:, counter].max(axis=0) > rate_bytes * WINDOW_S
+        if not is_busy.any():
+            return tokens
+        self._turns[counter[is_busy]] += 1
+        moved = tokens + self._turns[counter] * np.uint32(_STEP)
+        return np.where(is_busy, moved, tokens)
