@@ -1,6 +1,6 @@
 """Process pushes before an ingester stores them.
 
 Reading order: `service`, `groups`, `preparation`, `validation`, `streams`, `refusals`,
-`rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`;
-with several ingesters `busy_streams`, `replication` and `replicated`.
+`rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`,
+`hidden`; with several ingesters `busy_streams`, `replication` and `replicated`.
 """

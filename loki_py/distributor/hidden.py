@@ -1,0 +1,164 @@
+"""Count and log stored entries that a delete request or retention hides at once.
+
+Such a push is answered with 204, so this is how an operator notices it. A push only
+compares its time range with the removals that are known; one background task lists
+requests and applies them, and skips pushes if it falls behind.
+"""
+
+import asyncio
+from collections import deque
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+
+from loki_py.config.units import MINUTE_NS, NS_PER_S
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.distributor.metrics import TENANTS_MAX, DistributorMetrics
+from loki_py.errors import LokiError
+from loki_py.model.batch import EntryBatch
+from loki_py.model.components import EntrySink, PushAnswer
+from loki_py.model.removals import Removal, Removals
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.logs import logger_of
+from loki_py.runtime.lru import Lru
+from loki_py.runtime.tasks import TaskService, in_own_thread
+
+LATE_NS = 10 * NS_PER_S
+"""Only pushes with older entries make us list delete requests. No request ends in the
+future, so it hides newer entries only in the moment after it was made."""
+
+RETRY_NS = MINUTE_NS
+"""After a listing has failed, none is tried for this long."""
+
+WAITING_BYTES_MAX = 32 << 20
+PUSH_BYTES_MIN = 4 << 10
+"""Memory for pushes that wait to be checked, and what each counts at least."""
+
+LOG_NS = 5 * MINUTE_NS
+"""How often each cause is logged for a tenant."""
+
+log = logger_of("distributor")
+
+
+@dataclass(frozen=True, slots=True)
+class _Stored:
+    tenant: str
+    batch: EntryBatch
+    refused: tuple[int, ...]
+    size_bytes: int
+
+
+class HiddenEntries(TaskService):
+    """An `EntrySink` in front of another one; used on one event loop."""
+
+    def __init__(
+        self,
+        sink: EntrySink,
+        removals: RemovalsInForce,
+        metrics: DistributorMetrics,
+        clock: Clock,
+    ) -> None:
+        self._sink = sink
+        self._removals = removals
+        self._metrics = metrics
+        self._clock = clock
+        self._waiting: deque[_Stored] = deque()
+        self._waiting_bytes = 0
+        self._added = asyncio.Event()
+        self._retry_ns = 0
+        self._logged_ns = Lru[int](TENANTS_MAX)
+
+    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        answer = await self._sink.push(tenant, batch)
+        if self._waiting_bytes < WAITING_BYTES_MAX and self._may_hide(tenant, batch):
+            size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
+            size_bytes = max(size_bytes, PUSH_BYTES_MIN)
+            refused = tuple(answer.rejected)
+            self._waiting.append(_Stored(tenant, batch, refused, size_bytes))
+            self._waiting_bytes += size_bytes
+            self._added.set()
+        return answer
+
+    def _may_hide(self, tenant: str, batch: EntryBatch) -> bool:
+        now_ns = self._clock.now_ns()
+        is_late = int(batch.timestamp_ns.min(initial=now_ns)) < now_ns - LATE_NS
+        if is_late and self._needs_listing(tenant):
+            return True
+        return bool(self._removals_of(tenant, batch))
+
+    def _needs_listing(self, tenant: str) -> bool:
+        is_known = self._removals.is_prepared(tenant)
+        return not is_known and self._clock.monotonic_ns() >= self._retry_ns
+
+    def _removals_of(self, tenant: str, batch: EntryBatch) -> Removals:
+        removals, times = self._removals.of(tenant), batch.timestamp_ns
+        if not (removals and len(times)):
+            return Removals()
+        return removals.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
+
+    async def _run(self) -> None:
+        while True:
+            await self._added.wait()
+            self._added.clear()
+            while self._waiting:
+                try:
+                    await self._check(self._waiting[0])
+                except Exception:  # the push is stored, whatever happens here
+                    log.exception("hidden entries were not counted")
+                self._waiting_bytes -= self._waiting.popleft().size_bytes
+
+    async def _check(self, push: _Stored) -> None:
+        if self._needs_listing(push.tenant):
+            try:
+                await self._removals.prepare(push.tenant)
+            except (LokiError, OSError) as error:
+                self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
+                log.warning("delete requests cannot be listed", reason=str(error))
+        if removals := self._removals_of(push.tenant, push.batch):
+            count = partial(_hidden_counts, push, removals)
+            for request, entries in await in_own_thread(count, name="hidden-entries"):
+                self._report(push.tenant, request, entries)
+
+    def _report(self, tenant: str, request: Removal | None, entries: int) -> None:
+        reason = "retention" if request is None else "delete_request"
+        self._metrics.hidden(tenant, reason, entries)
+        cause, now_ns = (tenant, request and request.id), self._clock.monotonic_ns()
+        logged_ns = self._logged_ns.get(cause)
+        if logged_ns is not None and now_ns - logged_ns < LOG_NS:
+            return
+        self._logged_ns.put(cause, now_ns)
+        if request is None:
+            log.warning(
+                "pushed entries are older than the retention period, and hidden",
+                tenant=tenant,
+                entries=entries,
+                remedy="raise retention_period or retention_stream",
+            )
+            return
+        log.warning(
+            "pushed entries are hidden by a delete request",
+            tenant=tenant,
+            entries=entries,
+            request_id=request.id,
+            remedy=f"DELETE /loki/api/v1/delete?request_id={request.id}&force=true",
+        )
+
+
+def _hidden_counts(
+    push: _Stored, removals: Removals
+) -> list[tuple[Removal | None, int]]:
+    """Return how many entries each request hides, and retention (None); each once."""
+    batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))
+    causes: list[tuple[Removal | None, Removals]] = [
+        *((request, Removals((request,))) for request in removals.requests),
+        (None, replace(removals, requests=())),
+    ]
+    counts = []
+    for request, alone in causes:
+        if alone and len(batch):
+            is_visible = alone.over(batch.streams).kept(batch)
+            if count := len(batch) - int(np.count_nonzero(is_visible)):
+                counts.append((request, count))
+                batch = batch.filter(is_visible)
+    return counts

@@ -1,0 +1,98 @@
+"""Pushed entries that are hidden at once are counted and logged; no push waits."""
+
+import asyncio
+import threading
+from types import SimpleNamespace
+
+import pytest
+from fakes.ingesters import FakeIngester, batch_of
+from fakes.memory_store import MemoryStore
+from prometheus_client import CollectorRegistry
+
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.config.units import DAY_NS, HOUR_NS
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.store import DeleteStore
+from loki_py.distributor import hidden
+from loki_py.distributor.hidden import HiddenEntries
+from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.errors import Unavailable
+from loki_py.runtime.clock import ManualClock
+
+
+@pytest.fixture
+async def store(monkeypatch):
+    """A tenant with a retention of a week, and a delete request for the last day."""
+    objects, clock, registry = MemoryStore(), ManualClock(), CollectorRegistry()
+    now_ns, requests = clock.now_ns(), DeleteStore(objects)
+    request = requests.create(
+        "t", '{app="a"} |= "x"', start_ns=now_ns - DAY_NS, end_ns=now_ns, now_ns=now_ns
+    )
+    clock.advance(HOUR_NS)
+    overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
+    removals = RemovalsInForce(requests, overrides, clock)
+    sink = HiddenEntries(FakeIngester(), removals, DistributorMetrics(registry), clock)
+    logged = []
+    log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))
+    monkeypatch.setattr(hidden, "log", log)
+
+    async def push(*rows):
+        """Rows are (app, age in hours, line)."""
+        now_ns = clock.now_ns()
+        entries = [({"app": a}, now_ns - h * HOUR_NS, line) for a, h, line in rows]
+        assert (await sink.push("t", batch_of(entries))).rejected == {}
+
+    async def count(reason):
+        async with asyncio.timeout(10):
+            while sink._waiting:  # noqa: ASYNC110  # it has no event for that
+                await asyncio.sleep(0.001)
+        labels = {"reason": reason, "tenant": "t"}
+        return registry.get_sample_value("loki_py_hidden_entries_total", labels)
+
+    await sink.start()
+    yield SimpleNamespace(
+        push=push,
+        count=count,
+        logged=logged,
+        request=request,
+        objects=objects,
+        sink=sink,
+    )
+    await sink.stop()
+
+
+async def test_hidden_entries_are_counted_each_time_and_logged_once(store):
+    for _ in range(2):
+        await store.push(("a", 2, "x"), ("a", 2, "y"), ("b", 2, "x"), ("a", 0, "x"))
+        await store.push(("a", 200, "x"), ("b", 200, "y"), ("b", 100, "y"))
+
+    assert await store.count("delete_request") == 2
+    assert await store.count("retention") == 4
+    by_request, _by_retention = store.logged
+    assert by_request["remedy"].endswith(f"request_id={store.request.id}&force=true")
+
+
+async def test_ordinary_push_causes_no_work(store):
+    await store.push(("a", 0, "x"))
+
+    assert not store.sink._waiting
+
+
+async def test_silent_bucket_delays_no_push_and_fills_no_memory(store, monkeypatch):
+    monkeypatch.setattr(hidden, "WAITING_BYTES_MAX", 3 * hidden.PUSH_BYTES_MIN)
+    ends, listings = threading.Event(), []
+
+    def silent(prefix):
+        listings.append(prefix)
+        ends.wait(60)
+        raise Unavailable("silent")
+
+    monkeypatch.setattr(store.objects, "list", silent)
+    for _ in range(20):
+        await store.push(("a", 200, "x"))
+        await asyncio.sleep(0)
+    assert len(store.sink._waiting) == 3
+    ends.set()
+
+    assert await store.count("retention") == 3
+    assert len(listings) == 1
