@@ -36,7 +36,7 @@ MAY_DO_IO = {
     "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
     "deletion.due", "deletion.in_force",
     "deletion.service", "deletion.store",
-    "distributor.groups", "distributor.replicated",
+    "distributor.groups", "distributor.hidden", "distributor.replicated",
     "distributor.service",
     "ingester.blockstore", "ingester.block_units", "ingester.cells", "ingester.cutter",
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
@@ -57,7 +57,7 @@ MAY_DO_IO = {
     "ruler.alert_store", "ruler.group_run", "ruler.group_task",
     "ruler.notifier", "ruler.receivers", "ruler.remote_write", "ruler.sample_files",
     "ruler.service", "ruler.store",
-    "ruler.catalog", "ruler.trial",
+    "ruler.authorizers", "ruler.catalog", "ruler.endpoints", "ruler.trial",
 }  # fmt: skip
 IO_MODULES = {
     "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "os", "pathlib",
