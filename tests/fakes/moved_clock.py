@@ -1,8 +1,8 @@
-"""A wall clock that a test sets, for running Python processes and their children.
+"""A clock that a test moves, for running Python processes and their children.
 
-Only `time.time` and `time.time_ns` follow it. Timeouts of C libraries and signatures of
-S3 requests keep the machine's time, so the clock can be years off. To shift the time of
-a whole process by minutes, see `skewed_clock.py`.
+Only `time.time_ns` and `time.monotonic_ns` follow it, which the store's clock calls.
+Timers of asyncio, deadlines of gRPC and signatures of S3 requests keep the machine's
+time, so it can be years off. `skewed_clock.py` shifts the time of a whole process.
 """
 
 import struct
@@ -12,22 +12,23 @@ from pathlib import Path
 SITECUSTOMIZE = """
 import mmap, os, time
 
-with open(os.path.join(os.path.dirname(__file__), "offset"), "rb") as file:
-    offset = memoryview(mmap.mmap(file.fileno(), 8, prot=mmap.PROT_READ)).cast("q")
-real_ns = time.time_ns
-time.time_ns = lambda: real_ns() + offset[0]
-time.time = lambda: (real_ns() + offset[0]) / 1e9
+with open(os.path.join(os.path.dirname(__file__), "offsets"), "rb") as file:
+    offsets = memoryview(mmap.mmap(file.fileno(), 16, prot=mmap.PROT_READ)).cast("q")
+wall_ns, monotonic_ns = time.time_ns, time.monotonic_ns
+time.time_ns = lambda: wall_ns() + offsets[0]
+time.monotonic_ns = lambda: monotonic_ns() + offsets[1]
 """
 
 
 class MovedClock:
-    """Runs at the usual speed from the time that it was last set to."""
+    """Runs at the usual speed from the time that it was last moved to."""
 
     def __init__(self, folder: Path, now_ns: int) -> None:
         self._folder = folder / "moved_clock"
         self._folder.mkdir()
         (self._folder / "sitecustomize.py").write_text(SITECUSTOMIZE)
-        (self._folder / "offset").write_bytes(bytes(8))
+        (self._folder / "offsets").touch()
+        self._advanced_ns = 0
         self.set(now_ns)
 
     @property
@@ -39,9 +40,13 @@ class MovedClock:
         return time.time_ns() + self._offset_ns
 
     def set(self, now_ns: int) -> None:
+        """Make the wall clock jump, as when a machine's clock is set."""
         self._offset_ns = now_ns - time.time_ns()
-        with (self._folder / "offset").open("r+b") as file:
-            file.write(struct.pack("q", self._offset_ns))
+        with (self._folder / "offsets").open("r+b") as file:
+            file.write(struct.pack("qq", self._offset_ns, self._advanced_ns))
 
     def advance(self, duration_ns: int) -> None:
+        """Let time pass: the monotonic clock moves too."""
+        assert duration_ns >= 0
+        self._advanced_ns += duration_ns
         self.set(self.now_ns() + duration_ns)

@@ -1,0 +1,234 @@
+"""LogQL queries, each with plain Python that gives its result for a list of entries."""
+
+import json
+import random
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+
+from store_model.entries import (
+    DAY_NS,
+    HOUR_NS,
+    MINUTE_NS,
+    SECOND_NS,
+    SERVICES,
+    WORDS,
+    Entry,
+    Pairs,
+    Row,
+)
+
+
+@dataclass(frozen=True)
+class Filter:
+    """A selector and its stages.
+
+    Attributes:
+        parser: the parser among the stages, if any.
+    """
+
+    text: str
+    matches: Callable[[Entry], bool]
+    parser: str = ""
+
+    def then(self, text: str, matches: Callable[[Entry], bool]) -> "Filter":
+        before = self.matches
+        return Filter(
+            f"{self.text} {text}", lambda e: before(e) and matches(e), self.parser
+        )
+
+    def containing(self, needle: str) -> "Filter":
+        quoted = json.dumps(needle, ensure_ascii=False)
+        return self.then(f"|= {quoted}", lambda e: needle in e.line)
+
+    def parsed(self, parser: str) -> "Filter":
+        return Filter(f"{self.text} | {parser}", self.matches, parser)
+
+    def where(self, name: str, value: str, *, is_equal: bool = True) -> "Filter":
+        text = f'| {name}{"=" if is_equal else "!="}"{value}"'
+        return self.then(text, lambda e: (self.label(e, name) == value) == is_equal)
+
+    def label(self, entry: Entry, name: str) -> str:
+        if name in entry.fields and entry.parser == self.parser:
+            return entry.fields[name]
+        return entry.labels.get(name, "")
+
+
+EVERYTHING = Filter('{service_name=~".+"}', lambda _: True)
+
+
+def selector(name: str, value: str) -> Filter:
+    return Filter(f'{{{name}="{value}"}}', lambda e: e.labels[name] == value)
+
+
+def random_filter(rng: random.Random, sample: Entry) -> Filter:
+    """Return a filter; most of them match `sample`."""
+    service = sample.labels["service_name"]
+    found = rng.choice(
+        (
+            EVERYTHING,
+            selector("service_name", service),
+            selector("service_name", rng.choice(SERVICES)),
+            selector("host", sample.labels["host"]),
+        )
+    )
+    parsed = found.parsed(sample.parser or "json")
+    word = rng.choice(WORDS)
+    return rng.choice(
+        (
+            found,
+            found.containing(word),
+            found.containing(sample.id),
+            found.containing("level=error"),
+            found.then('!= "cart"', lambda e: "cart" not in e.line),
+            found.then('|~ "(?i)timeout"', lambda e: "timeout" in e.line.lower()),
+            found.where("pod", "pod-1"),
+            found.where("trace_id", sample.labels.get("trace_id", "none")),
+            found.where("detected_level", "error"),
+            parsed.where("level", "error"),
+            parsed.where("level", "error", is_equal=False),
+            parsed.where("level", "info").where("status", "500"),
+            found.containing(word).parsed(parsed.parser).where("status", "404"),
+        )
+    )
+
+
+@dataclass(frozen=True)
+class LogQuery:
+    filter: Filter
+    start_ns: int
+    end_ns: int
+    limit: int = 1_000_000
+    direction: str = "backward"
+
+    def params(self) -> dict[str, object]:
+        span = {"start": self.start_ns, "end": self.end_ns, "limit": self.limit}
+        return {"query": self.filter.text, "direction": self.direction, **span}
+
+    def difference(self, result: list, entries: Iterable[Entry]) -> str:
+        """Return what is wrong with a result; entries of one timestamp may tie."""
+        found = rows_of(result)
+        matching = {
+            e.row
+            for e in entries
+            if self.start_ns <= e.timestamp_ns < self.end_ns and self.filter.matches(e)
+        }
+        distinct = set(found)
+        if len(distinct) < len(found):
+            return f"{len(found) - len(distinct)} lines are there twice"
+        if not distinct <= matching:
+            return f"unexpected: {some_of(distinct - matching)}"
+        is_backward = self.direction == "backward"
+        first = sorted((row[1] for row in matching), reverse=is_backward)[: self.limit]
+        if sorted((row[1] for row in found), reverse=is_backward) != first:
+            return f"{len(found)} lines of {len(first)}; {some_of(matching - distinct)}"
+        return ""
+
+
+def rows_of(result: list) -> list[Row]:
+    """Return the entries of a result whose labels are categorized."""
+    rows = []
+    for stream in result:
+        labels = tuple(sorted(stream["stream"].items()))
+        for timestamp, line, others in stream["values"]:
+            metadata = tuple(sorted(others["structuredMetadata"].items()))
+            rows.append((labels, int(timestamp), line, metadata))
+    return rows
+
+
+def some_of(items: Iterable[object]) -> str:
+    shown = sorted(map(repr, items))
+    return f"{len(shown)}, such as {shown[0][:400]}" if shown else "none"
+
+
+AGGREGATIONS = {
+    "count_over_time": ("sum", sum, lambda _: 1),
+    "bytes_over_time": ("sum", sum, lambda e: len(e.line.encode())),
+    "sum_over_time": ("sum", sum, lambda e: int(e.fields["http_ms"])),
+    "max_over_time": ("max", max, lambda e: int(e.fields["http_ms"])),
+}
+UNWRAPPING = ("sum_over_time", "max_over_time")
+
+
+@dataclass(frozen=True)
+class MetricQuery:
+    """An aggregation by some labels; start and end are multiples of the step."""
+
+    filter: Filter
+    start_ns: int
+    end_ns: int
+    by: Sequence[str]
+    function: str = "count_over_time"
+    step_ns: int = HOUR_NS
+    range_steps: int = 1
+
+    def params(self) -> dict[str, object]:
+        step_s = self.step_ns // SECOND_NS
+        stages = " | unwrap http_ms" if self.function in UNWRAPPING else ""
+        if self.filter.parser == "json":
+            stages = " | drop __error__, __error_details__" + stages
+        query = (
+            f"{AGGREGATIONS[self.function][0]} by ({', '.join(self.by)}) ("
+            f"{self.function}({self.filter.text}{stages} "
+            f"[{step_s * self.range_steps}s]))"
+        )
+        span = {"start": self.start_ns, "end": self.end_ns, "step": step_s}
+        return {"query": query, **span}
+
+    def difference(self, result: list, entries: Iterable[Entry]) -> str:
+        found = {
+            (tuple(sorted(series["metric"].items())), at_s * SECOND_NS): float(value)
+            for series in result
+            for at_s, value in series["values"]
+        }
+        wanted = self._points(entries)
+        wrong = [
+            (point, found.get(point), "instead of", wanted.get(point))
+            for point in found.keys() | wanted.keys()
+            if found.get(point) != wanted.get(point)
+        ]
+        return f"wrong points: {some_of(wrong)}" if wrong else ""
+
+    def _points(self, entries: Iterable[Entry]) -> dict[tuple[Pairs, int], float]:
+        _, combine, value_of = AGGREGATIONS[self.function]
+        samples = defaultdict(list)
+        by = sorted(self.by)
+        for entry in filter(self.filter.matches, entries):
+            if self.function in UNWRAPPING and entry.parser != self.filter.parser:
+                continue
+            labels = tuple((n, v) for n in by if (v := self.filter.label(entry, n)))
+            first_step = -(-entry.timestamp_ns // self.step_ns)  # (t - range, t]
+            for step in range(first_step, first_step + self.range_steps):
+                if self.start_ns <= step * self.step_ns <= self.end_ns:
+                    samples[labels, step * self.step_ns].append(value_of(entry))
+        return {point: float(combine(values)) for point, values in samples.items()}
+
+
+Query = LogQuery | MetricQuery
+
+
+def random_query(rng: random.Random, sample: Entry) -> Query:
+    """Return a query about the time around an entry."""
+    filter_ = random_filter(rng, sample)
+    lengths_ns = (0, 1, 7 * MINUTE_NS, 3 * HOUR_NS, 3 * DAY_NS, 3 * DAY_NS)
+    start_ns = sample.timestamp_ns - rng.choice(lengths_ns)
+    end_ns = sample.timestamp_ns + rng.choice(lengths_ns) + 1
+    if rng.random() < 0.4:
+        limit = rng.choice((1, 20, 1000))
+        direction = rng.choice(("forward", "backward"))
+        return LogQuery(filter_, start_ns, end_ns, limit, direction)
+    names = ["service_name", "host", "detected_level", "pod"]
+    functions = ["count_over_time", "count_over_time", "bytes_over_time"]
+    if filter_.parser:
+        names += ["level", "status"]
+        functions += UNWRAPPING
+    step_ns = rng.choice((5 * MINUTE_NS, 7 * MINUTE_NS, HOUR_NS, DAY_NS))
+    return MetricQuery(
+        filter_,
+        start_ns // step_ns * step_ns,
+        (end_ns // step_ns + 1) * step_ns,
+        by=rng.sample(names, rng.randint(1, 2)),
+        function=rng.choice(functions),
+        step_ns=step_ns,
+        range_steps=rng.choice((1, 1, 3)),
+    )
