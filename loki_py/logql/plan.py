@@ -11,11 +11,13 @@ from typing import Any, Protocol
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
+from loki_py.logql.exec.empty_labels import long_sum_without_empty
 from loki_py.logql.exec.grid import Grid, instant_grid, range_grid
 from loki_py.logql.exec.log_leaf import LogEvaluator
 from loki_py.logql.exec.range_plan import (
     evaluator_of,
     ranges_of,
+    rewritten,
     scan_of,
     windows_of,
     with_pushed_groupings,
@@ -221,6 +223,8 @@ def _metric_plan(
     expr: ast.MetricExpr, grid: Grid, *, instant: bool, series_max: int
 ) -> MetricPlan:
     grouped = with_pushed_groupings(expr)
+    if instant:
+        grouped = rewritten(grouped, long_sum_without_empty)
     ranges = ranges_of(grouped)
     leaves = []
     for aggregation in ranges:

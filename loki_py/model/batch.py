@@ -7,7 +7,6 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from loki_py.model import views
 from loki_py.model.labels import LabelSet
@@ -85,11 +84,8 @@ class EntryBatch:
         """Return per entry the bytes of metadata names and values, int64[n]."""
         total = np.zeros(len(self), dtype=np.int64)
         for name, values in self.metadata.items():
-            total += value_bytes_of(values)
-            present = len(name.encode())
-            total += present
-            if values.null_count:
-                total[null_mask_of(values)] -= present
+            sizes = np.diff(offsets_of(values)) + len(name.encode())
+            total += sizes * ~null_mask_of(values) if values.null_count else sizes
         if self.metadata_rest is not None:
             total += _map_bytes(self.metadata_rest)
         return total
@@ -217,7 +213,13 @@ def has_empty(values: "pa.LargeStringArray") -> bool:
 
 def null_mask_of(values: "pa.Array") -> npt.NDArray[np.bool_]:
     """Return bool[n], true where the value is null."""
-    mask: npt.NDArray[np.bool_] = pc.is_null(values).to_numpy(zero_copy_only=False)
+    if values.null_count in {0, len(values)}:
+        return np.full(len(values), values.null_count > 0)
+    # Arrow's own conversion of bits to bytes takes twenty times as long.
+    first, skipped = divmod(values.offset, 8)
+    validity = np.frombuffer(values.buffers()[0], np.uint8)[first:]
+    bits = np.unpackbits(validity, count=skipped + len(values), bitorder="little")
+    mask: npt.NDArray[np.bool_] = bits[skipped:] == 0
     return mask
 
 

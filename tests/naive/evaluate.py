@@ -38,7 +38,7 @@ def answer(question, entries):
     """
     if isinstance(question.expr, ast.LogQuery):
         return log_answer(question, entries)
-    evaluation = Evaluation(entries)
+    evaluation = Evaluation(entries, instant=question.instant)
     if question.instant:
         found = evaluation.at(question.expr, question.end_ns)
         if isinstance(found, float) or sorts(question.expr):

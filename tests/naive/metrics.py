@@ -43,8 +43,9 @@ def per_second(nanoseconds):
 class Evaluation:
     """A metric query over entries; series are dicts of labels to one value."""
 
-    def __init__(self, entries):
+    def __init__(self, entries, *, instant=False):
         self.entries = entries
+        self.instant = instant
         self.samples = {}
 
     def at(self, node, when):
@@ -114,7 +115,9 @@ class Evaluation:
         groups = {}
         for labels, value in inner.items():
             key = grouped(labels, node.grouping)
-            if node.grouping is not None and node.grouping.without:
+            if node.grouping is not None and (
+                node.grouping.without or loses_empty(node, instant=self.instant)
+            ):
                 key = with_values(key)
             groups.setdefault(key, []).append((labels, value))
         if node.parameter is not None:
@@ -124,6 +127,23 @@ class Evaluation:
             key: function([value for _, value in members])
             for key, members in groups.items()
         }
+
+
+def loses_empty(node, *, instant):
+    """Return whether Loki rewrites an aggregation so that it drops empty labels."""
+    operand, function = node.operand, node.function.value
+    if not isinstance(operand, ast.RangeAggregation) or node.parameter is not None:
+        return False
+    is_long = instant and operand.range.range_ns > 3_600e9
+    if function == "sum" and operand.function in {*COUNTING, SUM_OVER_TIME}:
+        return is_long
+    is_sharded = operand.function in COUNTING or operand.function.value.startswith(
+        ("sum_", "avg_", "min_", "max_")
+    )
+    stages = operand.range.query.stages
+    parts = [part for s in stages for part in getattr(s, "assignments", [s])]
+    removes = any(isinstance(p, ast.Drop | ast.Keep | ast.LabelRename) for p in parts)
+    return operand.grouping is None and (function == "avg" or (is_sharded and removes))
 
 
 def by_label(node, operand):
@@ -209,7 +229,11 @@ def series_labels(row, node):
     labels = row.labels()
     grouping, unwrap = node.grouping, node.range.unwrap
     if grouping is not None and not grouping.without:
-        return grouped(sorted(labels.items()), grouping)
+        pairs = grouped(sorted(labels.items()), grouping)
+        is_average = node.function is ast.RangeFunction.AVG_OVER_TIME
+        if is_average and "__error" not in repr(unwrap.filters):
+            return with_values(pairs)
+        return pairs
     if unwrap is not None:
         labels.pop(unwrap.label, None)
     pairs = tuple(sorted(labels.items()))

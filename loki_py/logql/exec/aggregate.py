@@ -7,6 +7,7 @@ import numpy as np
 
 from loki_py.logql import ast
 from loki_py.logql.ast import Grouping, VectorFunction
+from loki_py.logql.exec.empty_labels import ignores_empty
 from loki_py.logql.exec.grid import Fields, Ints
 from loki_py.logql.exec.label_keys import Key, grouped_keys, numbered
 from loki_py.logql.exec.reductions import AGGREGATIONS
@@ -34,8 +35,11 @@ def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
     reduction = function.reduction
     groups: dict[Key, int] = {}
     parts: list[tuple[Ints, Fields]] = []
+    grouping, keeps_empty = node.grouping or ONE_GROUP, not ignores_empty(node)
     for table in tables:
-        group = numbered(grouped_keys(table.keys, node.grouping or ONE_GROUP), groups)
+        group = numbered(
+            grouped_keys(table.keys, grouping, keeps_empty=keeps_empty), groups
+        )
         states = reduction.begin(table.value, table.start, table.value)
         parts.append(
             _spread(table.cells(group), table.length, states, reduction.by_key)

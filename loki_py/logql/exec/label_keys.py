@@ -53,8 +53,10 @@ def _escaped(part: str) -> str:
     return part
 
 
-def grouped_keys(keys: Sequence[Key], grouping: Grouping) -> list[Key]:
-    """Return the key of each series' group; `without` also drops empty values."""
+def grouped_keys(
+    keys: Sequence[Key], grouping: Grouping, *, keeps_empty: bool = True
+) -> list[Key]:
+    """Return the key of each series' group; `without` always drops empty values."""
     names = frozenset(grouping.labels)
     if not names and not grouping.without:
         return [b""] * len(keys)
@@ -65,7 +67,9 @@ def grouped_keys(keys: Sequence[Key], grouping: Grouping) -> list[Key]:
         labels = labels_of(key)
         if grouping.without:
             return key_of(tuple(p for p in labels if p[1] and p[0] not in names))
-        return key_of(tuple(pair for pair in labels if pair[0] in names))
+        return key_of(
+            tuple(p for p in labels if (keeps_empty or p[1]) and p[0] in names)
+        )
 
     groups = {key: group_of(key) for key in set(keys)}
     return list(map(groups.__getitem__, keys))

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from loki_py.logql import ast
 from loki_py.logql.ast import Grouping, RangeFunction, VectorFunction
 from loki_py.logql.exec.aggregate import ONE_GROUP, SORTS, TOPS
+from loki_py.logql.exec.empty_labels import average_without_empty
 from loki_py.logql.exec.frame import ERROR
 from loki_py.logql.exec.grid import Grid, Windows
 from loki_py.logql.exec.range_leaf import (
@@ -52,11 +53,11 @@ def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
     and makes few series of many; the same holds for `max` of `max_over_time`. Where
     series must stay apart, as in `avg by (a) (avg_over_time(…))`, only `a` is built.
     """
-    expr = _rewritten(expr, _with_pushed_sum)
+    expr = rewritten(rewritten(expr, average_without_empty), _with_pushed_sum)
     uses: dict[ast.MetricExpr, set[_Use]] = {}
     for aggregation, use in _uses_in(expr, None):
         uses.setdefault(aggregation, set()).add(use)
-    return _rewritten(
+    return rewritten(
         expr,
         lambda node: (
             _projected(node, uses[node])
@@ -66,15 +67,15 @@ def with_pushed_groupings(expr: ast.MetricExpr) -> ast.MetricExpr:
     )
 
 
-def _rewritten(
+def rewritten(
     expr: ast.MetricExpr, rewrite: Callable[[ast.MetricExpr], ast.MetricExpr]
 ) -> ast.MetricExpr:
     """Return the expression with every node rewritten, operands first."""
     match expr:
         case ast.VectorAggregation() | ast.LabelReplace():
-            expr = replace(expr, operand=_rewritten(expr.operand, rewrite))
+            expr = replace(expr, operand=rewritten(expr.operand, rewrite))
         case ast.BinaryOperation(_, left, right):
-            left, right = _rewritten(left, rewrite), _rewritten(right, rewrite)
+            left, right = rewritten(left, rewrite), rewritten(right, rewrite)
             expr = replace(expr, left=left, right=right)
     return rewrite(expr)
 
