@@ -120,19 +120,21 @@ static inline const u8 *copy_escape(const u8 *at, u8 **to) {
     return at + 2;
 }
 
-/* Copy a text as what it means. */
+/* A bit for each of the next bytes that is a quote, a backslash or a control character. */
+static inline u32 string_stops(const u8 *at) {
+    v128_t control = wasm_u8x16_lt(wasm_v128_load(at), all(' '));
+    return wasm_i8x16_bitmask(equal(at, all('"')) | equal(at, all('\\')) | control);
+}
+
+/* Copy a string without its quotes and escapes. */
 static inline const u8 *copy_text(const u8 *at, u8 **to) {
     at = expect(at, '"');
     if (!at)
         return NULL;
     u8 *out = *to;
     for (;;) {
-        v128_t part = wasm_v128_load(at);
-        wasm_v128_store(out, part);
-        v128_t stops = wasm_v128_or(wasm_i8x16_eq(part, all('"')),
-                                    wasm_i8x16_eq(part, all('\\')));
-        stops = wasm_v128_or(stops, wasm_u8x16_lt(part, all(' ')));
-        u32 found = wasm_i8x16_bitmask(stops);
+        u32 found = string_stops(at);
+        wasm_v128_store(out, wasm_v128_load(at));
         if (!found) { /* a branch, so that the next load need not wait for this one */
             at += STEP, out += STEP;
             continue;
@@ -151,12 +153,12 @@ static inline const u8 *past_text(const u8 *at) {
     at = expect(at, '"');
     if (!at)
         return NULL;
-    for (;; at++) {
-        if (*at == '"')
-            return at + 1;
-        if (*at < ' ')
-            return NULL;
-        at += *at == '\\';
+    for (;; at += 2) {
+        while (!string_stops(at))
+            at += STEP;
+        at += __builtin_ctz(string_stops(at));
+        if (*at != '\\')
+            return *at == '"' ? at + 1 : NULL;
     }
 }
 

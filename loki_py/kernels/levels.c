@@ -42,10 +42,12 @@ static u8 level_of_value(const struct levels *levels, const u8 *at, const u8 *en
     return found ? found[1] : UNKNOWN;
 }
 
+static u64 json_name_sizes; /* a bit for each size, modulo 64 */
+
 static bool is_level_key(const struct levels *levels, const u8 *at, const u8 *end) {
     u8 *to = levels->key;
     const u8 *behind = copy_text(at, &to);
-    return behind && behind <= end
+    return behind && behind <= end && json_name_sizes >> (to - levels->key) % 64 & 1
         && find(levels->json_names, levels->key, to - levels->key, false);
 }
 
@@ -113,16 +115,14 @@ static u8 level_in_fields(const struct levels *levels, const u8 *first, const u8
     return level_of_value(levels, found, value);
 }
 
-static bool begins_word[256];
+/* Few pairs of letters begin a level word, so few positions are compared with the words. */
+static bool begins_word[32 * 32];
 
-static void note_beginnings(words list) {
-    for (; *list; list += 2 + *list)
-        begins_word[list[2]] = begins_word[list[2] & ~0x20] = true;
-}
+static inline u32 pair_at(const u8 *at) { return at[0] % 32 * 32 + at[1] % 32; }
 
 static u8 level_in_text(const struct levels *levels, const u8 *first, const u8 *end) {
     for (const u8 *at = first; at < end; at++) {
-        if (!begins_word[*at] || (at > first && !levels->before[at[-1]]))
+        if (!(begins_word[pair_at(at)] & (levels->before[at[-1]] | (at == first))))
             continue;
         for (words word = levels->texts; *word; word += 2 + *word)
             if (end - at >= *word && spells(at, word + 2, *word, true)
@@ -143,7 +143,11 @@ static bool is_json(const u8 *first, const u8 *end) {
 }
 
 KERNEL(find_levels, struct levels)(struct levels *levels) {
-    note_beginnings(levels->texts);
+    for (words word = levels->texts; *word; word += 2 + *word)
+        begins_word[pair_at(word + 2)] = true;
+    json_name_sizes = 0;
+    for (words name = levels->json_names; *name; name += 2 + *name)
+        json_name_sizes |= 1ull << *name % 64;
     for (u32 row = 0; row < levels->count; row++) {
         const u8 *first = levels->text + (levels->line[row] - levels->line[0]);
         const u8 *end = first + (levels->line[row + 1] - levels->line[row]);

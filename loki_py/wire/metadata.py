@@ -23,7 +23,10 @@ def metadata_columns(
     if not len(names):
         return {}, None
     encoded = names.dictionary_encode()
-    codes = encoded.indices.to_numpy()
+    # Codes of one byte are sorted in a single pass.
+    codes = np.minimum(encoded.indices.to_numpy(), METADATA_COLUMNS_MAX).astype(
+        np.uint8
+    )
     order = np.argsort(codes, kind="stable")
     edges = np.searchsorted(codes[order], np.arange(METADATA_COLUMNS_MAX + 1))
     columns = {}
@@ -31,13 +34,13 @@ def metadata_columns(
         pairs = order[edges[code] : edges[code + 1]]
         pair_of = np.full(count, -1, np.int64)
         pair_of[rows[pairs]] = pairs
-        missing = pair_of < 0
-        mask = missing if missing.any() else None
-        columns[name] = values.take(pa.array(pair_of, mask=mask))
+        validity = pa.py_buffer(np.packbits(pair_of >= 0, bitorder="little"))
+        buffers = [validity, pa.py_buffer(pair_of)]
+        columns[name] = values.take(pa.Array.from_buffers(pa.int64(), count, buffers))
     if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
         return columns, None
     beyond = order[edges[-1] :]
-    beyond = beyond[np.argsort(rows[beyond], kind="stable")]
+    beyond = beyond[np.lexsort((encoded.indices.to_numpy()[beyond], rows[beyond]))]
     offsets = np.searchsorted(rows[beyond], np.arange(count + 1))
     index = pa.array(beyond)
     rest = pa.MapArray.from_arrays(
