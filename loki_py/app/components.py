@@ -27,11 +27,13 @@ from loki_py.compaction.service import CompactionSettings, Compactor, CompactorM
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.due import Due, DueRemovals
+from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid, DataUnreadable, RequestRejected
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
+from loki_py.model.components import EntrySink
 from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.index_service import IndexQuerier
 from loki_py.querier.query_shards import ShardCalls
@@ -126,11 +128,7 @@ def _querier_brings(parts: Parts) -> Brought:
         ),
     }
     if parts.config.pattern_ingester.enabled:
-        held = (
-            parts.cluster.source if parts.cluster else OneInstance(parts.own_ingester)
-        )
-        removals = parts.deletion.in_force if parts.deletion else None
-        asked["patterns"] = PatternQuerier(held, parts.pattern_store, removals)
+        asked["patterns"] = _pattern_querier_of(parts)
     if parts.deletion is not None:
         asked["deletions"] = parts.deletion.deletions
     services = dict(parts.query_services)
@@ -140,15 +138,27 @@ def _querier_brings(parts: Parts) -> Brought:
     return Brought(services, asked=asked)
 
 
+def _pattern_querier_of(parts: Parts) -> PatternQuerier:
+    store = parts.pattern_store
+    removals = parts.deletion.in_force if parts.deletion else None
+    if parts.cluster is None:
+        return PatternQuerier(OneInstance(parts.own_ingester), store, removals)
+    factor = parts.config.common.replication_factor
+    return PatternQuerier(parts.cluster.source, store, removals, factor)
+
+
 def _distributor_brings(parts: Parts) -> Brought:
-    config = parts.config
-    distributor = Distributor(
-        parts.cluster.sink if parts.cluster else parts.own_ingester,
-        overrides=parts.overrides,
-        clock=parts.clock,
-        metrics=DistributorMetrics(parts.registry),
-    )
+    config, metrics = parts.config, DistributorMetrics(parts.registry)
     services: dict[str, Service] = {}
+    sink: EntrySink = parts.cluster.sink if parts.cluster else parts.own_ingester
+    if parts.deletion is not None:
+        sink = hidden = HiddenEntries(
+            sink, parts.deletion.in_force, metrics, parts.clock
+        )
+        services |= {**parts.deletion.services, "hidden-entries": hidden}
+    distributor = Distributor(
+        sink, overrides=parts.overrides, clock=parts.clock, metrics=metrics
+    )
     checks: list[ReadinessCheck] = []
     if parts.cluster is not None:
         services |= parts.cluster.distributor_services(distributor.rate_limiter)
@@ -157,7 +167,9 @@ def _distributor_brings(parts: Parts) -> Brought:
         config.distributor.decoded_bytes_max,
         BytesInFlight(config.distributor.inflight_bytes_max),
     )
-    exports = otlp_acceptor(distributor, parts.overrides, parts.api, caps)
+    exports = otlp_acceptor(
+        distributor, parts.overrides, parts.api, caps, config.distributor.otlp_config
+    )
     if config.otlp.grpc_listen_port:
         listener = OtlpGrpc(
             OtlpCalls(exports), config.otlp, config.server, parts.certificates

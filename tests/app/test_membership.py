@@ -35,6 +35,7 @@ class FakeIngester:
     error = None
     is_closed = False
     flushes = 0
+    hot_bytes = 1
 
     def close_to_pushes(self):
         self.is_closed = True
@@ -44,6 +45,9 @@ class FakeIngester:
         if self.error:
             raise self.error
         self.flushes += 1
+
+    async def shrink_hot_tier(self, bytes_max):
+        self.hot_bytes = bytes_max
 
 
 @pytest.fixture
@@ -85,6 +89,7 @@ async def test_leaving_for_good_releases_once_all_is_flushed(member):
 
     assert member.ingester.is_closed
     assert member.ingester.flushes == 1
+    assert member.ingester.hot_bytes == 0
     assert member.ring.released == ["ingester-0"]
 
 
