@@ -129,3 +129,36 @@ groups:
         annotations:
           summary: >-
             {{ $labels.remote_name }} refuses recorded series of {{ $labels.tenant }}.
+
+      - alert: LokiPyCompactorFailing
+        expr: increase(loki_compactor_failures_total[30m]) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} fails to compact a tenant; /compactor says why.
+
+      - alert: LokiPyCompactorStalled
+        expr: |
+          changes(loki_compactor_last_successful_run_timestamp_seconds[3h]) == 0
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has finished no round of compaction for hours.
+
+      - alert: LokiPyDeletionHeld
+        expr: loki_compactor_deletion_held == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} doubts its clock or overrides, and removes nothing.
+
+      - alert: LokiPyObjectsSetAside
+        expr: loki_compactor_set_aside_objects > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot read some objects; run loki-py verify.

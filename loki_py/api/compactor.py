@@ -1,8 +1,9 @@
 """Routes about the compactor: run it now, see what it does."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from html import escape
-from typing import Annotated
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
@@ -13,8 +14,6 @@ from loki_py.api.pages import page_of
 from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
-from loki_py.compaction.day import TenantDay
-from loki_py.compaction.days import Work
 from loki_py.compaction.service import Compactor
 
 router = APIRouter(route_class=LokiRoute)
@@ -34,53 +33,50 @@ Closed = Annotated[
 @actions.api_route("/compactor/run", methods=GET_POST)
 async def run(compactor: TheCompactor, *, closed: Closed = False) -> Answer:
     """Do all that is due; answers with what was done, when it is done."""
-    done = await compactor.run(closed=closed)
-    return json_answer({"days": _shown(done), "set_aside": _aside(compactor)})
+    days = [asdict(work) for work in await compactor.run(closed=closed)]
+    return json_answer({"days": days, **_problems(compactor)})
+
+
+@actions.api_route("/compactor/plan", methods=GET_POST)
+async def plan(compactor: TheCompactor, *, closed: Closed = False) -> Answer:
+    """List the objects that a run would remove, and why; nothing is changed."""
+    planned, failed = await compactor.preview(closed=closed)
+    objects, days = [asdict(each) for each in planned], [asdict(w) for w in failed]
+    return json_answer({"objects": objects, "days": days, **_problems(compactor)})
+
+
+@actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
+async def confirm(compactor: TheCompactor) -> Response:
+    """Accept the clock and the overrides as they are, so that deletion goes on."""
+    await compactor.confirm()
+    return Response(status_code=204)
 
 
 @router.get("/compactor", response_class=HTMLResponse)
 async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
-    """What is due, running, done and set aside; as JSON where that is accepted."""
-    rounds = compactor.rounds
-    running = () if rounds.running is None else (rounds.running,)
+    """What is due, running, done, held and set aside; JSON where that is accepted."""
+    progress = compactor.progress
+    running = () if progress.running is None else (progress.running,)
     shown = {
-        "running": [_named(place) for place in running],
-        "due": [_named(place) for place in rounds.due],
-        "done": _shown(rounds.done),
-        "set_aside": _aside(compactor),
+        "running": [{"tenant": tenant, "day": ""} for tenant in running],
+        "due": [{"tenant": tenant, "day": ""} for tenant in progress.due],
+        "done": [asdict(work) for work in progress.done],
+        **_problems(compactor),
     }
     if "application/json" in request.headers.get("accept", ""):
         return json_answer(shown)
     return HTMLResponse(_page(shown))
 
 
-def _named(place: TenantDay) -> dict[str, object]:
-    return {"tenant": place.tenant, "day": place.day}
-
-
-def _shown(done: Mapping[TenantDay, Work]) -> list[dict[str, object]]:
-    return [
-        {
-            **_named(place),
-            "entries": sum(merged.rows for merged in work.merged),
-            "duplicates": sum(merged.duplicates for merged in work.merged),
-            "removed": sum(merged.removed for merged in work.merged),
-            "line_bytes": sum(merged.line_bytes for merged in work.merged),
-            "packs_written": sum(merged.packs_written for merged in work.merged),
-            "packs_replaced": sum(len(merged.replaced_packs) for merged in work.merged),
-            "objects_deleted": work.deleted,
-            "problem": work.problem,
-        }
-        for place, work in done.items()
-    ]
-
-
-def _aside(compactor: Compactor) -> list[dict[str, object]]:
-    return [
-        {**_named(place), "reason": reason}
-        for place, reasons in compactor.aside().items()
-        for reason in reasons
-    ]
+def _problems(compactor: Compactor) -> dict[str, list[dict[str, Any]]]:
+    held = compactor.held()
+    return {
+        "held": [{"reason": held}] if held else [],
+        "set_aside": [
+            {"tenant": tenant, "day": day, "reason": reason}
+            for tenant, day, reason in compactor.set_aside()
+        ],
+    }
 
 
 def _page(shown: Mapping[str, Sequence[Mapping[str, object]]]) -> str:

@@ -49,7 +49,7 @@ Force = Annotated[
     str,
     Query(
         description="`true` cancels it although "
-        "`compactor.delete_request_cancel_period` is over."
+        "`compactor.delete_request_cancel_period` is over, or it is processed."
     ),
 ]
 

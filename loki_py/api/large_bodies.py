@@ -25,7 +25,7 @@ SMALL_BYTES_MAX = 2 << 20
 IDLE_S = 60.0
 """How long the process waits for the next large body."""
 
-COMMAND = (sys.executable, "-m", "loki_py.app.body_process")
+COMMAND = (sys.executable, "-P", "-m", "loki_py.app.body_process")
 _SIZE = struct.Struct("<Q")
 
 

@@ -1,9 +1,9 @@
 """What one server process is made of, and the only place that constructs services.
 
 Reading order: `serve`, `wiring`, `components` and `parts`, with `stores`,
-`former_store`, `retention_log`, `cluster`, `member_settings`, `membership`, `security`
-and `ruler`; `routes` are added after the start. `machine` and `memory` are about the
-machine, `http_protocol` and `websockets` about connections. `body_process` and
-`merge_process` are processes of their own, `index_rebuild` is a repair. `stop_deadline`
-bounds the stop.
+`former_store`, `retention_log`, `cluster`, `member_settings`, `membership`, `security`,
+`compactor` and `ruler`; `routes` are added after the start. `machine` and `memory` are
+about the machine, `http_protocol` and `websockets` about connections. `body_process`
+and `merge_process` are processes of their own, `store_checks` serves commands.
+`stop_deadline` bounds the stop.
 """

@@ -7,7 +7,6 @@ follow from the row. Nothing is started here.
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
 
 from starlette.types import ASGIApp
 
@@ -15,22 +14,16 @@ from loki_py.api.bodies import BytesInFlight
 from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
 from loki_py.api.otlp_grpc import OtlpCalls, OtlpGrpc
 from loki_py.api.push import PUSH_ROUTES, PushCaps, PushRoute, loki_route
+from loki_py.app.compactor import compactor_brings
 from loki_py.app.member_settings import check_cluster, is_clustered
 from loki_py.app.membership import Shutdown
 from loki_py.app.parts import Brought, Parts
 from loki_py.app.ruler import ruler_brings
-from loki_py.compaction.cleaning import Cleaner
-from loki_py.compaction.days import Days
-from loki_py.compaction.jobs import Removing
-from loki_py.compaction.process import MergeProcess
-from loki_py.compaction.service import CompactionSettings, Compactor, CompactorMetrics
 from loki_py.config.schema import Config
-from loki_py.config.units import NS_PER_S
-from loki_py.deletion.due import Due, DueRemovals
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
-from loki_py.errors import ConfigInvalid, DataUnreadable, RequestRejected
+from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
 from loki_py.model.components import EntrySink
@@ -41,54 +34,6 @@ from loki_py.querier.served_leaves import ServedLeaves
 from loki_py.querier.tail import TailMetrics, TailQuerier
 from loki_py.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.runtime.logs import logger_of
-
-LISTING_NS = 60 * NS_PER_S
-"""A listing of the object store may miss delete requests that are this recent."""
-
-
-def _removing_of(
-    removals: DueRemovals | None, tenant: str, expired_ns: int
-) -> Removing:
-    """Return what the compactor removes; nothing if the requests cannot be read."""
-    try:
-        due = removals.of(tenant, expired_ns) if removals else Due()
-    except (DataUnreadable, RequestRejected) as error:
-        log = logger_of("compactor")
-        log.warning("nothing is removed", tenant=tenant, reason=str(error))
-        return Removing()
-    through_ns = max(due.through_ns - LISTING_NS, 0)
-    return Removing(due.requests, through_ns, due.retention, due.now_ns)
-
-
-def _compactor_brings(parts: Parts) -> Brought:
-    ring = parts.cluster.compactors if parts.cluster else None
-    store, own = parts.store.store, parts.config.compactor
-    due = parts.deletion.due if parts.deletion else None
-
-    def removed(tenant: str, removing: Removing, through_ns: int) -> None:
-        """Mark requests as processed; they still apply to entries that come later."""
-        assert due is not None
-        done = [each.id for each in removing.requests if each.created_ns <= through_ns]
-        due.carried_out(tenant, done)
-
-    merging = MergeProcess((parts.config, parts.instance_id))
-    on_merged = parts.reader.index_added if "querier" in parts.roles else None
-    compactor = Compactor(
-        store,
-        merging,
-        Days(store, merging, Cleaner(store, parts.clock, own.grace_ns), on_merged),
-        CompactionSettings(own.interval_ns, own.closed_ns),
-        parts.clock,
-        CompactorMetrics(parts.registry),
-        owns=(lambda _: True) if ring is None else ring.owns,
-        removing_of=partial(_removing_of, due),
-        on_replaced=parts.local_copies.drop_replaced,
-        on_removed=removed,
-    )
-    members: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
-    services = {**members, "compactor": compactor}
-    return Brought(services, asked={"compactor": compactor})
-
 
 _log = logger_of("targets")
 
@@ -202,7 +147,7 @@ COMPONENTS: Mapping[str, Component] = {
     # Loki's query frontend is asked in the place of queriers.
     "querier": Component(frozenset({"read", "query-frontend"}), _querier_brings),
     "distributor": Component(frozenset({"write"}), _distributor_brings),
-    "compactor": Component(frozenset({"backend"}), _compactor_brings),
+    "compactor": Component(frozenset({"backend"}), compactor_brings),
     "ruler": Component(frozenset({"backend"}), ruler_brings),
 }
 """In the order in which they start."""

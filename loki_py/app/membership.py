@@ -14,7 +14,6 @@ from typing import Self
 import mmh3
 
 from loki_py.app.member_settings import address_of
-from loki_py.compaction.day import TenantDay
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady
 from loki_py.ingester.handover import Successors
@@ -185,10 +184,10 @@ class Member:
 
 
 class CompactorRing(Member):
-    """The compactors of a cluster; each day of a tenant belongs to one of them."""
+    """The compactors of a cluster; each tenant belongs to one of them."""
 
-    def owns(self, place: TenantDay) -> bool:
-        return self.has(f"{place.tenant}/{place.day}")
+    def owns(self, tenant: str) -> bool:
+        return self.has(tenant)
 
 
 class RulerRing(Member):

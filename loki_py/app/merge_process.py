@@ -1,6 +1,6 @@
 """The process that merges packs, run by `compaction/process.py`; pipes to it.
 
-It ends with its standard input, so whatever becomes of who started it.
+It ends when its standard input does, so it never outlives its parent for long.
 """
 
 import os
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from loki_py.app.memory import keep_freed_memory, leave_out_unused
 
 if TYPE_CHECKING:
-    from loki_py.compaction.day import DayMerger
+    from loki_py.compaction.workspace import Workspace
     from loki_py.config.schema import Config
 
 NICENESS = 10
@@ -31,43 +31,45 @@ ENVIRONMENT = {
 
 
 def main() -> None:
-    """Answer questions until there are no more."""
+    """Run jobs until there are no more."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # meant for who started it
     os.environ.update(ENVIRONMENT)
     keep_freed_memory()
     leave_out_unused()
-    questions = os.fdopen(os.dup(sys.stdin.fileno()), "rb")
-    answers = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
+    jobs = os.fdopen(os.dup(sys.stdin.fileno()), "rb")
+    results = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what else is printed
-    merger = merger_of(*pickle.load(questions))  # noqa: S301  our own process's
+    workspace = workspace_of(*pickle.load(jobs))  # noqa: S301  our own process's
     os.nice(NICENESS)
     while True:
         try:
-            question = pickle.load(questions)  # noqa: S301  our own process's
+            job, args, options = pickle.load(jobs)  # noqa: S301  our own process's
         except EOFError:
             return
         try:
-            found = question(merger)
+            found = job(workspace, *args, **options)
         except Exception as error:  # noqa: BLE001  raised where the compactor waits
             found = error
-        pickle.dump(found, answers)
-        answers.flush()
+        pickle.dump(found, results)
+        results.flush()
 
 
-def merger_of(config: "Config", instance_id: str) -> "DayMerger":
-    """Return the merger of a configuration, ready."""
+def workspace_of(config: "Config", instance_id: str) -> "Workspace":
+    """Return the workspace of a configuration, ready."""
     from prometheus_client import CollectorRegistry  # noqa: PLC0415  see `main`
 
     from loki_py.app.stores import store_of  # noqa: PLC0415
-    from loki_py.compaction.day import DayMerger  # noqa: PLC0415  imports pyarrow
+    from loki_py.compaction.workspace import Workspace  # noqa: PLC0415
     from loki_py.runtime.clock import SystemClock  # noqa: PLC0415
+    from loki_py.runtime.logs import configure_logs  # noqa: PLC0415
 
+    configure_logs(config.server.log_level, log_format=config.server.log_format)
     clock = SystemClock()
     store = store_of(config, clock, CollectorRegistry())
     store.open()
     # Of its own: compactors may share the directory above.
     folder = Path(config.common.path_prefix) / "compactor" / instance_id
-    return DayMerger(store.store, instance_id, folder, clock)
+    return Workspace(store.store, instance_id, folder, clock)
 
 
 if __name__ == "__main__":

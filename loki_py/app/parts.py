@@ -16,11 +16,9 @@ from loki_py.app.member_settings import index_lag_ns, is_clustered
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import Config
-from loki_py.deletion.due import DiskShare, DueRemovals, Quotas
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
-from loki_py.errors import ConfigInvalid
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.kv.news import TenantNews
@@ -64,17 +62,14 @@ class DeletionParts:
     Attributes:
         in_force: what queries leave out.
         deletions: takes the requests.
-        due: what the compactor removes.
     """
 
     in_force: RemovalsInForce
     deletions: Deletions
-    due: DueRemovals
     services: Mapping[str, Service] = field(default_factory=dict)
 
 
 def deletion_parts_of(parts: "Parts") -> DeletionParts:
-    """Raise ConfigInvalid if `disk_share_max` is set but the disk is not ours alone."""
     store, overrides, clock = parts.store.store, parts.overrides, parts.clock
     requests, own = DeleteStore(store), parts.config.compactor
     in_force = RemovalsInForce(requests, overrides, clock)
@@ -82,33 +77,7 @@ def deletion_parts_of(parts: "Parts") -> DeletionParts:
     deletions = Deletions(
         requests, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, tell
     )
-    again = DeleteStore(store)  # for other threads
-    removed = Counter(
-        "loki_py_oldest_days_removed",
-        "How often the oldest days of a tenant went because of a limit of bytes.",
-        ["limit"],
-        registry=parts.registry,
-    )
-    share = _share_of(parts.config, is_alone=parts.cluster is None)
-    quotas = Quotas(
-        store, again, overrides, clock, share, lambda limit: removed.labels(limit).inc()
-    )
-    due = DueRemovals(again, overrides, clock, own.cancel_ns, quotas)
-    return DeletionParts(in_force, deletions, due, services)
-
-
-def _share_of(config: Config, *, is_alone: bool) -> DiskShare | None:
-    """Return how much of its disk the store may take, None if all of it."""
-    share = config.storage.disk_share_max
-    if not share:
-        return None
-    if not is_alone or config.common.storage.s3.bucket:
-        raise ConfigInvalid(
-            "storage.disk_share_max is for one process that stores on its own disk"
-        )
-    return DiskShare(
-        share, Path(config.common.path_prefix), Path(config.chunks_directory)
-    )
+    return DeletionParts(in_force, deletions, services)
 
 
 @dataclass(frozen=True)

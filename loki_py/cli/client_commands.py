@@ -15,7 +15,8 @@ import typer
 
 from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
-from loki_py.cli.inert import read_text, shown, shown_json
+from loki_py.cli.index_commands import verify
+from loki_py.cli.inert import read_text, say, shown, shown_json
 from loki_py.cli.options import (
     Coloured,
     Quiet,
@@ -77,16 +78,31 @@ def compact(
     closed: Annotated[
         bool, option("Also days that are not over yet.", "--closed")
     ] = False,
+    dry_run: Annotated[
+        bool, option("Only list what would be removed, and why.", "--dry-run")
+    ] = False,
+    confirm: Annotated[
+        bool, option("Accept the clock or overrides that hold deletion.", "--confirm")
+    ] = False,
     connection: Connection,
 ) -> None:
     """Merge the packs of a store now; print what was done, a JSON object a line."""
-    params = [("closed", "true")] if closed else []
+    if dry_run and confirm:
+        raise typer.BadParameter("--confirm cannot be tried with --dry-run")
     client = connection.client()
-    done = json.loads(client.post(path_of("/compactor/run", params), b"", {}))
-    for day in done["days"] + done["set_aside"]:
-        print(shown_json(json.dumps(day, ensure_ascii=False)))
-    if not done["days"] + done["set_aside"]:
-        print("nothing to merge", file=sys.stderr)
+    if confirm:
+        client.post("/compactor/confirm", b"", {})
+    params = [("closed", "true")] if closed else []
+    # A route of its own: an older server would ignore a parameter, and really remove.
+    path = "/compactor/plan" if dry_run else "/compactor/run"
+    done = json.loads(client.post(path_of(path, params), b"", {}))
+    rows = [*done.get("objects", ()), *done["days"], *done["set_aside"]]
+    for row in rows:
+        print(shown_json(json.dumps(row, ensure_ascii=False)))
+    if not rows:
+        print(f"nothing to {'remove' if dry_run else 'merge'}", file=sys.stderr)
+    for held in done.get("held", ()):
+        say(f"deletion is held: {held['reason']}")
     if done["set_aside"] or any(day["problem"] for day in done["days"]):
         raise typer.Exit(1)
 
@@ -259,5 +275,6 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "volume_range": volume_range,
     "detected-fields": detected_fields,
     "compact": compact,
+    "verify": verify,
     "fmt": fmt,
 }

@@ -1,41 +1,96 @@
-"""`loki-py index`: repair the index of a store."""
+"""`loki-py verify` and `loki-py index`: check a store, and repair its index.
 
+They open the object store themselves, with the settings of the server.
+"""
+
+import time
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from loki_py.cli.inert import say, shown
 from loki_py.cli.options import argument, option
 
+if TYPE_CHECKING:
+    from loki_py.config.schema import Config
+
+PROGRESS_S = 2.0
+"""The pause between two lines of progress."""
+
 app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
+
+Tenants = Annotated[list[str] | None, argument("None means all.", "TENANT…")]
+ConfigFile = Annotated[Path | None, option("That of the server.", "--config", "-c")]
+DataDir = Annotated[str, typer.Option(help="The server's directory. Default: ./data.")]
+Assignments = Annotated[
+    list[str] | None, typer.Option("--set", help="key.path=value of any key.")
+]
+
+
+def verify(
+    tenants: Tenants = None,
+    *,
+    config: ConfigFile = None,
+    data_dir: DataDir = "",
+    assignments: Assignments = None,
+) -> None:
+    """Check a bucket or directory against its index and checksums; change nothing."""
+    from loki_py.app.store_checks import verify_all  # noqa: PLC0415  # quick start
+
+    sizes: dict[str, int] = {}
+    next_s = 0.0
+
+    def show_progress(tenant: str, done_bytes: int, total_bytes: int) -> None:
+        nonlocal next_s
+        is_new, sizes[tenant] = tenant not in sizes, total_bytes
+        if is_new or time.monotonic() >= next_s:
+            next_s = time.monotonic() + PROGRESS_S
+            say(
+                f"{tenant}: {done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB read"
+            )
+
+    settings, count = _settings_of(config, data_dir, assignments), 0
+    for _, findings in verify_all(settings, tenants or (), show_progress):
+        count += len(findings)
+        for each in findings:
+            print(f"{shown(each.problem)}\n  repair: {each.repair}")
+    print(
+        f"tenants: {len(sizes)}, packs: {sum(sizes.values()) / 1e6:,.1f} MB, "
+        f"problems: {count}"
+    )
+    if count:
+        raise typer.Exit(1)
 
 
 @app.command()
 def rebuild(
-    tenants: Annotated[list[str] | None, argument("None means all.", "TENANT…")] = None,
+    tenants: Tenants = None,
     *,
-    config: Annotated[
-        Path | None, option("That of the server.", "--config", "-c")
-    ] = None,
-    data_dir: Annotated[
-        str, typer.Option(help="Where everything is kept; ./data if not given.")
-    ] = "",
-    assignments: Annotated[
-        list[str] | None, typer.Option("--set", help="key.path=value of any key.")
-    ] = None,
+    config: ConfigFile = None,
+    data_dir: DataDir = "",
+    assignments: Assignments = None,
 ) -> None:
-    """Make the index anew from the packs; no server may write to the store."""
-    from loki_py.app.index_rebuild import rebuild_all  # noqa: PLC0415  # quick start
-    from loki_py.cli import settings as reading  # noqa: PLC0415
+    """Make the index match the packs; no server may write to the store."""
+    from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
-    shortcuts = {"common.path_prefix": data_dir}
-    settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
-    has_problems = False
+    settings, has_problems = _settings_of(config, data_dir, assignments), False
     for tenant, day, packs_count, problems in rebuild_all(settings, tenants or ()):
         for problem in problems:
             has_problems = True
-            print(f"{tenant} {day}: left as it is: {problem}")
+            print(shown(f"{tenant} {day}: left as it is: {problem}"))
         if not problems:
-            print(f"{tenant} {day}: {packs_count} packs")
+            print(shown(f"{tenant} {day}: {packs_count} packs"))
     if has_problems:
         raise typer.Exit(1)
+
+
+def _settings_of(
+    config: Path | None, data_dir: str, assignments: list[str] | None
+) -> "Config":
+    from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start
+
+    shortcuts = {"common.path_prefix": data_dir}
+    settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
+    reading.start_logs(settings, ())
+    return settings

@@ -1,6 +1,10 @@
 """Merge flushed packs into few large ones, and remove what is no longer needed.
 
-Reading order: `merge`, `plan`; with I/O: `external_sort`, `output`, `rewrite`,
-`day`, `cleaning`,
-`jobs`, `process`, `days`, `service`.
+A merge hides the objects that it replaces. They are destroyed after a delay, if the new
+packs verify and the reason still holds; otherwise the merge is undone.
+
+Reading order: pure: `catalog`, `schedule`, `size_limits`, `plan`, `merge`. In the child
+process of `process`: `external_sort`, `output`, `rewrite`, `workspace`, `merging`,
+`index_jobs`. In the server: `holds`, `policy`, `cleaning`, `reports`, `tenant`,
+`preview`, `service`. For the command line: `verify`.
 """

@@ -1,129 +1,202 @@
-"""Delete objects that no query needs any more: replaced ones, and leftovers.
+"""Finish or undo the merges of a tenant. Only here are its packs and index destroyed.
 
-Running queries may still read them, so they stay for a grace period. An index file is
-deleted after its packs and before the file that replaced it. So after a crash we find
-the remains again, and queries still know to ignore them.
+The last index file of a merge hides the sources and records why. The merge stays open
+for a delay, and then ends in one of two ways:
 
-Blocking.
+- Finished, if the new packs verify and every reason still holds: the sources are
+  deleted, index files first.
+- Undone, as soon as a reason no longer holds or a new pack is lost: the sources stay.
+
+Either way the last file is then exchanged for a copy that replaces nothing. So sources
+that are left, or that are restored from a backup later, count again.
+
+Blocking; used by one thread at a time.
 """
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection
+from dataclasses import dataclass
 
-from loki_py.compaction.day import AtStep, TenantDay
-from loki_py.index.files import IndexFile
-from loki_py.model.object_keys import made_ns_of, parts_of_key
-from loki_py.runtime.clock import Clock
+from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
+from loki_py.compaction.index_jobs import copy_index, is_still_expired
+from loki_py.compaction.process import JobRunner
+from loki_py.compaction.reports import Report
+from loki_py.compaction.size_limits import Cutoff
+from loki_py.compaction.workspace import AtStep
+from loki_py.deletion.due import Due
+from loki_py.errors import CorruptData, ObjectNotFound
+from loki_py.index.files import MergeRecord
+from loki_py.model.removals import Removals
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import check_pack, problem_of
+from loki_py.storage.removal import Reason, remove_object
 
 
-@dataclass(frozen=True, slots=True)
-class FileFacts:
-    """What is remembered of an index file.
-
-    Attributes:
-        replaces: keys of the index files that it stands for.
-        packs: keys of its packs.
-        oldest_ns, newest_ns: bounds of its entries, both included; 0 if there are none.
-        deleted_through_ns: see `IndexFile`.
-    """
-
-    replaces: frozenset[str]
-    packs: frozenset[str]
-    oldest_ns: int
-    newest_ns: int
-    deleted_through_ns: int = 0
-
-    @classmethod
-    def of(cls, file: IndexFile) -> "FileFacts":
-        oldest, newest = file.chunks["from"].min(), file.chunks["through"].max()
-        return cls(
-            frozenset(file.replaces),
-            frozenset(pack.key for pack in file.packs),
-            int(oldest or 0),  # type: ignore[arg-type]
-            int(newest or 0),  # type: ignore[arg-type]
-            file.deleted_through_ns,
-        )
-
-
-def living(files: Mapping[str, FileFacts]) -> list[str]:
-    """Return the keys of the files that no other one replaces, oldest first."""
-    replaced = frozenset[str]().union(*(file.replaces for file in files.values()))
-    return sorted(files.keys() - replaced)
+def reason_of(record: MergeRecord) -> Reason:
+    """Return why the sources of a merge are deleted; of several, the gravest."""
+    if record.size_limit:
+        return Reason.SIZE_LIMIT
+    if record.requests or record.late_requests:
+        return Reason.DELETE_REQUEST
+    return Reason.EXPIRED if record.retention else Reason.REPLACED
 
 
 @dataclass(frozen=True, slots=True)
 class Cleaner:
-    """Deletes objects that have not been needed for `grace_ns`."""
+    """Ends the open merges of one tenant by the rules that are in force now.
+
+    Attributes:
+        suspect: packs that could not be read lately.
+    """
 
     store: ObjectStore
-    clock: Clock
-    grace_ns: int
+    jobs: JobRunner
+    catalog: Catalog
+    due: Due
+    cutoff: Cutoff
+    report: Report
+    suspect: Collection[str] = ()
     at_step: AtStep = lambda _: None
-    _unnamed_ns: dict[str, int] = field(default_factory=dict)
 
-    def delete_replaced(self, files: Mapping[str, FileFacts]) -> int:
-        """Delete what was replaced long enough ago; return how many objects.
+    def clean(self, ripe: Collection[str]) -> None:
+        """Undo the merges that are no longer justified, and finish those that are due.
 
         Args:
-            files: all index files of a day, by key.
+            ripe: the last index files of the merges whose delay is over.
+
+        Raises: Unavailable; the next round goes on.
         """
-        left = dict(files)
-        since_ns = self.clock.now_ns() - self.grace_ns
-        deleted = 0
-        for key in sorted(files):
-            by = [other for other, file in left.items() if key in file.replaces]
-            if not by or min(map(_made_ns, by)) > since_ns:
-                continue
-            gone = left.pop(key)
-            needed = frozenset[str]().union(*(file.packs for file in left.values()))
-            for pack in sorted(gone.packs - needed):
-                self.store.delete(pack)
-                self.at_step("pack deleted")
-                deleted += 1
-            self.store.delete(key)
-            self.at_step("index file deleted")
-            deleted += 1
-        for key, file in left.items():
-            # All that the day had is deleted or expired.
-            is_last = not file.packs and left.keys().isdisjoint(file.replaces)
-            if is_last and _made_ns(key) <= since_ns:
-                self.store.delete(key)
-                deleted += 1
-        return deleted
+        catalog = self.catalog
+        for merge in reversed(catalog.open_merges()):
+            if self.remains_of(merge) and (objection := self.objection_to(merge)):
+                self._undo(merge, objection)
+        waiting = catalog.open_merges()
+        # The new packs of a merge are needed to verify it, even if they have been
+        # merged again. So it ends before the merge that replaced them.
+        while first := _next_of(waiting, catalog):
+            waiting.remove(first)
+            self._end(first, is_ripe=first.key in ripe)
 
-    def delete_unnamed(self, place: TenantDay, files: Mapping[str, FileFacts]) -> int:
-        """Delete packs that no index file has named for the grace period.
+    def remains_of(self, merge: FileSummary) -> list[str]:
+        """Return the objects that finishing the merge deletes, in that order."""
+        catalog = self.catalog
+        sources = catalog.sources_of(merge)
+        packs = set(merge.merge.packs if merge.merge else ())
+        others = (file for key, file in catalog.files.items() if key not in sources)
+        return [*sources, *sorted(packs & catalog.packs - pack_keys_of(others))]
 
-        Interrupted flushes and merges leave them. We measure the period on our own
-        monotonic clock: a jump of the wall clock must not age a pack whose index file
-        is about to be written. A day without any index file is left alone, because its
-        index was probably lost.
+    def objection_to(self, merge: FileSummary) -> str:
+        """Return why the sources of a merge are needed after all, or ""."""
+        record, due = merge.merge, self.due
+        if record is None:
+            return "an earlier release made it, and did not record why"
+        if lost := set(record.siblings) - self.catalog.files.keys():
+            return f"its index file {min(lost)} is lost"
+        in_force = {each.id for each in due.requests} | due.processed
+        lapsed = set(record.requests) - in_force - due.lifted
+        if lapsed := lapsed | set(record.late_requests) - in_force:
+            return f"delete request {min(lapsed)} is no longer in force"
+        if record.size_limit and merge.day >= self.cutoff.first_day:
+            return f"the day fits {record.size_limit} again"
+        if record.retention and not self._is_still_expired(merge, record):
+            return "the retention period is longer now"
+        return ""
+
+    def _is_still_expired(self, merge: FileSummary, record: MergeRecord) -> bool:
+        assert record.retention is not None
+        due = self.due
+        if record.retention == due.retention and record.now_ns <= due.now_ns:
+            return True
+        then = Removals((), record.retention, record.now_ns)
+        now = Removals((), due.retention, due.now_ns)
+        is_known = merge.replaces <= self.catalog.files.keys()
+        return is_known and self.jobs.run(is_still_expired, merge.replaces, then, now)
+
+    def _end(self, merge: FileSummary, *, is_ripe: bool) -> None:
+        """Finish the merge if it is ripe; undo it at any time if a new pack is bad."""
+        catalog, remains = self.catalog, self.remains_of(merge)
+        if remains:
+            assert merge.merge is not None
+            is_ripe = is_ripe and not _is_blocked(merge, catalog)
+            if bad := self._bad_packs(merge, check_all=is_ripe):
+                self._undo(merge, min(bad.values()), without=bad.keys())
+                return
+            if not is_ripe:
+                return
+            for key in remains:
+                self._remove(key, reason_of(merge.merge))
+        if merge.key not in catalog.replaced():
+            self._close(merge)
+
+    def _bad_packs(self, merge: FileSummary, *, check_all: bool) -> dict[str, str]:
+        """Return the problem of each new pack that does not verify."""
+        problems = {}
+        for file in _outputs_of(merge, self.catalog):
+            for ref in file.packs:
+                is_suspect = (
+                    ref.key in self.suspect or ref.key not in self.catalog.packs
+                )
+                try:
+                    if check_all or is_suspect:
+                        check_pack(self.store, ref)
+                except (CorruptData, ObjectNotFound) as error:
+                    problems[ref.key] = problem_of(ref.key, error)
+        return problems
+
+    def _undo(
+        self, merge: FileSummary, why: str, *, without: Collection[str] = ()
+    ) -> None:
+        """Let the sources count again.
+
+        Args:
+            without: new packs that are bad. The index stops naming them only if all
+                sources are there; otherwise queries have to report the loss.
         """
-        if not files:
-            return 0
-        named = frozenset[str]().union(*(file.packs for file in files.values()))
-        prefix = place.prefix("packs")
-        unnamed = set(self.store.list(prefix)) - named
-        now_ns = self.clock.monotonic_ns()
-        for key in [key for key in self._unnamed_ns if key.startswith(prefix)]:
-            if key not in unnamed:
-                del self._unnamed_ns[key]
-        deleted = 0
-        for key in sorted(unnamed):
-            if now_ns - self._unnamed_ns.setdefault(key, now_ns) >= self.grace_ns:
-                self.store.delete(key)
-                del self._unnamed_ns[key]
-                deleted += 1
-        return deleted
+        catalog = self.catalog
+        packs = set(merge.merge.packs if merge.merge else ())
+        if not (packs <= catalog.packs and merge.replaces <= catalog.files.keys()):
+            without = ()
+        for file in _outputs_of(merge, catalog):
+            if file is merge or not pack_keys_of([file]).isdisjoint(without):
+                self._close(file, without)
+        self.report.undone(merge.day, why)
 
-    def waits_for(self, place: TenantDay) -> bool:
-        """Return whether there are packs that may have to be deleted later."""
-        prefix = place.prefix("packs")
-        return any(key.startswith(prefix) for key in self._unnamed_ns)
+    def _close(self, file: FileSummary, without: Collection[str] = ()) -> None:
+        """Exchange an index file for one that replaces nothing."""
+        catalog = self.catalog
+        others = (each for each in catalog.live() if each is not file)
+        needed = pack_keys_of([file]).difference(without, pack_keys_of(others))
+        if needed and file.key not in catalog.replaced():
+            catalog.add([self.jobs.run(copy_index, file.key, set(without))])
+        self._remove(file.key, Reason.REPLACED)
+
+    def _remove(self, key: str, reason: Reason) -> None:
+        size_bytes = remove_object(self.store, key, reason)
+        self.catalog.remove(key)
+        self.report.deleted(key, reason, size_bytes)
+        self.at_step(f"{key.split('/')[1]} deleted")
 
 
-def _made_ns(key: str) -> int:
-    parts = parts_of_key(key)
-    assert parts is not None
-    return made_ns_of(parts.ulid)
+def _outputs_of(merge: FileSummary, catalog: Catalog) -> list[FileSummary]:
+    """Return the index files that a merge wrote and that exist, the last one first."""
+    siblings = merge.merge.siblings if merge.merge else ()
+    return [merge, *filter(None, map(catalog.files.get, siblings))]
+
+
+def _follows(merge: FileSummary, other: FileSummary, catalog: Catalog) -> bool:
+    """Return whether a merge replaced what the other one wrote."""
+    return any(file.key in merge.replaces for file in _outputs_of(other, catalog))
+
+
+def _is_blocked(merge: FileSummary, catalog: Catalog) -> bool:
+    """Return whether an earlier merge with sources left needs this one's sources."""
+    earlier = (each for each in catalog.open_merges() if _follows(merge, each, catalog))
+    return any(map(catalog.sources_of, earlier))
+
+
+def _next_of(waiting: list[FileSummary], catalog: Catalog) -> FileSummary | None:
+    """Return a merge that still exists and follows none of the others."""
+    waiting[:] = [merge for merge in waiting if merge.key in catalog.files]
+    for merge in waiting:
+        if not any(_follows(merge, other, catalog) for other in waiting):
+            return merge
+    return None

@@ -1,18 +1,15 @@
-"""Decide which packs of a tenant's day are merged, and which stay as they are.
+"""Decide how the packs of some index files are rewritten, and which stay as they are.
 
-Because of late and early entries, the packs written on one day can hold rows of several
-days. A merge divides rows by the UTC day of their timestamp, so that whole packs can
-expire. The packs of one index file do not overlap, because their writer sorted all rows
-first. So a day of rows is merged only if packs of several index files cover it.
+A merge divides rows by the UTC day of their timestamp, so that whole days can expire.
 
 Pure.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from itertools import compress
 
 import numpy as np
-import numpy.typing as npt
 import polars as pl
 
 from loki_py.chunks.sorting import file_order_of
@@ -20,16 +17,11 @@ from loki_py.config.units import DAY_NS
 from loki_py.index.files import IndexFile, PackEntry, PackRef
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet, labels_of_canonical
-from loki_py.model.removals import StreamRemovals
+from loki_py.model.removals import FIRST_NS, StreamRemovals
 from loki_py.model.runs import StreamRuns
 
-SPANS_MAX = 400
-"""If a day of writing has rows of more days than this, some share a pack."""
-
-SPANS_AT_ONCE_MAX = 32
-"""Packs that are written at once; each needs memory for a row group."""
-
-_Mask = npt.NDArray[np.bool_]
+DAYS_AT_ONCE_MAX = 32
+"""Days that one pass over the packs writes; each needs memory for a row group."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +42,13 @@ class StoredPack:
     def runs(self) -> StreamRuns:
         names = ("stream", "from", "through")
         return StreamRuns(*(self.chunks[name].to_numpy() for name in names))
+
+    @property
+    def days(self) -> range:
+        """The days from its oldest entry to its newest, counted from 1970."""
+        runs = self.runs
+        first, last = int(runs.min_ns.min()), int(runs.max_ns.max())
+        return range(first // DAY_NS, last // DAY_NS + 1)
 
     @property
     def rows(self) -> int:
@@ -91,24 +90,23 @@ class Stored:
 
 
 def stored_of(files: Sequence[IndexFile]) -> Stored:
-    """Return what the files describe.
+    """Return what the files describe; a pack that several name counts once.
 
     Raises: CorruptData if labels are not canonical.
     """
     texts = {text for file in files for text in file.labels.to_pylist()}
     streams = sorted((labels_of_canonical(text) for text in texts), key=file_order_of)
     number_of = {labels.text: number for number, labels in enumerate(streams)}
-    packs: list[StoredPack] = []
+    packs: dict[str, StoredPack] = {}
     for position, file in enumerate(files):
         of_file = [number_of[text] for text in file.labels.to_pylist()]
         numbers = np.array(of_file, np.uint32)
         stream = pl.Series("stream", numbers[file.chunks["series"].to_numpy()])
         chunks = file.chunks.with_columns(stream).drop("series").sort("row_first")
-        packs += [
-            StoredPack(ref, position, chunks.filter(pl.col("pack") == number))
-            for number, ref in enumerate(file.packs)
-        ]
-    return Stored(tuple(streams), tuple(packs))
+        for number, ref in enumerate(file.packs):
+            own = chunks.filter(pl.col("pack") == number)
+            packs.setdefault(ref.key, StoredPack(ref, position, own))
+    return Stored(tuple(streams), tuple(packs.values()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,105 +130,56 @@ class Merge:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What becomes of a day's packs.
+    """What becomes of the packs.
 
     Attributes:
-        kept: packs that stay.
-        merges: all other rows that stay, each in one of them.
-        rows_gone: rows that are removed without being read.
+        unchanged: packs that stay.
+        rewritten: the packs to read, without the chunks that are removed entirely.
+        rows_gone: the rows of those chunks.
     """
 
-    kept: tuple[StoredPack, ...]
-    merges: tuple[Merge, ...]
+    unchanged: tuple[StoredPack, ...]
+    rewritten: tuple[StoredPack, ...]
     rows_gone: int
 
 
-def plan_of(stored: Stored, removals: StreamRemovals) -> Plan:
-    """Return what to do with the packs; `removals` refers to `stored.streams`."""
-    packs, touched, rows_gone = _without_gone(stored.packs, removals)
-    if not packs:
-        return Plan((), (), rows_gone)
-    oldest = min(int(pack.chunks["from"].min()) for pack in packs)  # type: ignore[arg-type]
-    newest = max(int(pack.chunks["through"].max()) for pack in packs)  # type: ignore[arg-type]
-    days = newest // DAY_NS - oldest // DAY_NS + 1
-    span_ns = DAY_NS * -(-days // SPANS_MAX)
-    first = oldest // span_ns
-    count = newest // span_ns - first + 1
-    covered = np.array([_spans_of(pack, span_ns, first, count) for pack in packs])
-    merging = _merging_spans(packs, covered)
-    kept: list[StoredPack] = []
-    merges: list[Merge] = []
-    for pack, spans, is_touched in zip(packs, covered, touched, strict=True):
-        if merging[spans].any():
-            continue
-        if is_touched:
-            start_ns = (first + int(np.flatnonzero(spans)[0])) * span_ns
-            merges.append(Merge((pack,), start_ns, start_ns + span_ns, span_ns))
-        else:
-            kept.append(pack)
-    for spans in _passes(covered, merging):
-        chosen = np.flatnonzero(covered[:, spans].any(axis=1)).tolist()
-        edges = ((first + spans[0]) * span_ns, (first + spans[-1] + 1) * span_ns)
-        merges.append(Merge(tuple(packs[p] for p in chosen), *edges, span_ns))
-    return Plan(tuple(kept), tuple(merges), rows_gone)
+def plan_of(stored: Stored, removals: StreamRemovals, *, rewrite_all: bool) -> Plan:
+    """Return what to do with the packs; `removals` refers to `stored.streams`.
 
-
-def _without_gone(
-    packs: Sequence[StoredPack], removals: StreamRemovals
-) -> tuple[list[StoredPack], list[bool], int]:
-    """Return the packs without the chunks that are removed entirely.
-
-    Also returns whether each pack may lose rows, and the rows of those chunks.
+    Args:
+        rewrite_all: if false, only the packs that may lose rows are rewritten.
     """
-    if not removals.removals:
-        return list(packs), [False] * len(packs), 0
-    left: list[StoredPack] = []
-    touched: list[bool] = []
+    unchanged: list[StoredPack] = []
+    rewritten: list[StoredPack] = []
     rows_gone = 0
-    for pack in packs:
+    for pack in stored.packs:
+        if not removals.touched(pack.runs).any():
+            (rewritten if rewrite_all else unchanged).append(pack)
+            continue
         gone = removals.gone(pack.runs)
         rows_gone += int(pack.chunks["rows"].to_numpy()[gone].sum())
         if not gone.all():
-            left.append(replace(pack, chunks=pack.chunks.filter(~gone)))
-            touched.append(bool(removals.touched(pack.runs).any()))
-    return left, touched, rows_gone
+            rewritten.append(replace(pack, chunks=pack.chunks.filter(~gone)))
+    return Plan(tuple(unchanged), tuple(rewritten), rows_gone)
 
 
-def _spans_of(pack: StoredPack, span_ns: int, first: int, count: int) -> _Mask:
-    """Return bool by span from number `first` on: whether the pack may have rows."""
-    changes = np.zeros(count + 1, np.int64)
-    np.add.at(changes, pack.chunks["from"].to_numpy() // span_ns - first, 1)
-    np.add.at(changes, pack.chunks["through"].to_numpy() // span_ns - first + 1, -1)
-    covered: _Mask = np.cumsum(changes[:-1]) > 0
-    return covered
+def passes_of(
+    packs: Sequence[StoredPack], days_of: Callable[[StoredPack], Collection[int]]
+) -> Iterator[Merge]:
+    """Yield merges that together cover each row of the packs once.
 
-
-def _merging_spans(packs: Sequence[StoredPack], covered: _Mask) -> _Mask:
-    """Return bool by span, whether its packs are merged.
-
-    That is if they are of several files, or have rows of several spans.
+    Args:
+        days_of: reads on which days a pack has entries. It is needed where a few
+            stray timestamps stretch a pack over years.
     """
-    files = np.array([pack.file for pack in packs])
-    merging: _Mask = covered[covered.sum(axis=1) > 1].any(axis=0)
-    for span in np.flatnonzero(covered.any(axis=0) & ~merging).tolist():
-        merging[span] = len(np.unique(files[covered[:, span]])) > 1
-    return merging
-
-
-def _passes(covered: _Mask, merging: _Mask) -> Iterator[list[int]]:
-    """Yield the spans that are merged together, ascending.
-
-    A span joins the ones before it if at least half of its packs are read anyway.
-    """
-    spans: list[int] = []
-    chosen = np.zeros(len(covered), np.bool_)
-    for span in np.flatnonzero(merging).tolist():
-        packs = covered[:, span]
-        is_near = 2 * int((packs & chosen).sum()) >= int(packs.sum())
-        if spans and not (is_near and len(spans) < SPANS_AT_ONCE_MAX):
-            yield spans
-            spans, chosen = [], np.zeros(len(covered), np.bool_)
-        spans.append(span)
-        chosen |= packs
-    if spans:
-        yield spans
+    days = [
+        set(pack.days if len(pack.days) <= DAYS_AT_ONCE_MAX else days_of(pack))
+        for pack in packs
+    ]
+    every = sorted(set[int]().union(*days))
+    for at in range(0, len(every), DAYS_AT_ONCE_MAX):
+        some = every[at : at + DAYS_AT_ONCE_MAX]
+        chosen = compress(packs, (not own.isdisjoint(some) for own in days))
+        start_ns = max(some[0] * DAY_NS, FIRST_NS)
+        end_ns = min((some[-1] + 1) * DAY_NS, -FIRST_NS - 1)
+        yield Merge(tuple(chosen), start_ns, end_ns, DAY_NS)

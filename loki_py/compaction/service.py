@@ -1,344 +1,270 @@
-"""Keep the closed days of all tenants merged, and delete what no query needs any more.
+"""Run the compactor's rounds over all tenants that belong to this process.
 
 The work follows from the object store alone, so a crash loses nothing. If two
-compactors both think they own a day, they waste work but lose no data.
+compactors both think they own a tenant, they waste work but lose no data. One tenant's
+failure is counted, and the others go on.
 
-Owns one task; the work is done on threads, and in the process that merges.
+Owns two tasks, and one more during a round; the work is done on threads and in the
+merge process.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+import contextlib
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
-from functools import partial
+from typing import Any, Protocol, TypeVar
 
-from prometheus_client import CollectorRegistry
-
-from loki_py.compaction.day import Outcome, TenantDay
-from loki_py.compaction.days import Days, Work
-from loki_py.compaction.jobs import Removing, are_without
-from loki_py.compaction.process import Merging
-from loki_py.config.units import DAY_NS
+from loki_py.compaction.catalog import folder_of
+from loki_py.compaction.policy import DiskShare, disk_cutoff_of
+from loki_py.compaction.preview import Planned, preview_of
+from loki_py.compaction.reports import CompactorMetrics, Report, Work
+from loki_py.compaction.size_limits import Cutoff
+from loki_py.compaction.tenant import Round, TenantCompactor, Tools
 from loki_py.errors import LokiError, NotReady
-from loki_py.model.object_keys import ObjectKind, parts_of_key
-from loki_py.model.removals import Removals
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import end_task
-from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import tenants_in
 
-RECENT_NS = 7 * DAY_NS
-"""After a start, older days that have a single index file are assumed to be merged."""
+T = TypeVar("T")
+
+IDLE_ROUNDS = 6
+"""An idle tenant is listed in one round of this many, because listings cost money."""
+
+LINGER_S = 10
+"""The merge process waits this long for more work: starting it takes a second."""
 
 log = logger_of("compactor")
 
 
-OnRemoved = Callable[[str, Removing, int], None]
-"""Called with a tenant, delete requests, and a time: no pack written until then has
-their entries any more. Only the compactor that owns the tenant's day "" calls it."""
+class HotTier(Protocol):
+    """The local copies of flushed entries in this process."""
 
-OnReplaced = Callable[[str, Collection[str]], Awaitable[None]]
-"""Called with a tenant and packs whose entries are in others now."""
+    def hot_tier_bytes(self) -> int: ...
 
-
-@dataclass(frozen=True, slots=True)
-class CompactionSettings:
-    """When the compactor works.
-
-    Attributes:
-        interval_ns: how often to look for work; 0 works only on request.
-        closed_ns: how long after its end a day is closed.
-    """
-
-    interval_ns: int
-    closed_ns: int
-
-
-@dataclass(frozen=True, slots=True)
-class _Removed:
-    """The deletions that a round carries out for a tenant.
-
-    Attributes:
-        through_ns: days that were written until then are closed.
-        others: the index files of each closed day that another compactor owns.
-    """
-
-    removing: Removing
-    through_ns: int
-    others: list[frozenset[str]]
+    async def shrink_hot_tier(self, bytes_max: int) -> int: ...
 
 
 @dataclass(slots=True)
-class Rounds:
-    """The compactor's progress, for its status page.
+class Progress:
+    """What the status page shows.
 
     Attributes:
-        due: days that wait.
-        running: the day that is worked on.
-        done: the work of the last round that had any, by day.
+        due: tenants that wait in this round.
+        running: the tenant that is worked on.
+        done: the work of the last round that had any.
     """
 
-    due: tuple[TenantDay, ...] = ()
-    running: TenantDay | None = None
-    done: Mapping[TenantDay, Work] = field(default_factory=dict)
-
-
-class CompactorMetrics:
-    """Everything the compactor counts; each attribute is one metric."""
-
-    def __init__(self, registry: CollectorRegistry) -> None:
-        new = Metrics(registry, "loki_compactor_")
-        counter, gauge = new.counter, new.gauge
-        self.running = gauge("running", "1 while days are merged, else 0.")
-        self.last_success = gauge(
-            "last_successful_run_timestamp_seconds",
-            "When all that was due had been looked at.",
-        )
-        self.failures = counter("failures_total", "Days to be tried again.")
-        self.merges = counter("merges_total", "Merges published.")
-        self.entries = counter("entries_total", "Entries written by merges.")
-        self.line_bytes = counter(
-            "line_bytes_total", "Bytes of lines written by merges."
-        )
-        self.duplicates = counter("duplicates_total", "Duplicates dropped by merges.")
-        self.removed = counter(
-            "removed_entries_total", "Deleted and expired entries dropped by merges."
-        )
-        self.deleted_objects = counter(
-            "deleted_objects_total", "Objects deleted that no query needed any more."
-        )
+    due: Sequence[str] = ()
+    running: str | None = None
+    done: Sequence[Work] = ()
 
 
 @dataclass(slots=True, eq=False)
 class Compactor:
-    """Merges days, one at a time.
+    """Works on one tenant at a time.
 
     Attributes:
-        owns: returns whether this compactor is responsible for a day.
-        removing_of: returns what is to be removed of a tenant at a time; blocking.
+        interval_ns: between rounds; 0 works only on request.
+        owns: returns whether this compactor is responsible for a tenant.
+        disk: the limit of a single process on its own disk, and what gives way first.
     """
 
-    store: ObjectStore
-    merging: Merging
-    days: Days
-    settings: CompactionSettings
-    clock: Clock
+    tools: Tools
     metrics: CompactorMetrics
-    owns: Callable[[TenantDay], bool]
-    removing_of: Callable[[str, int], Removing]
-    on_removed: OnRemoved
-    on_replaced: OnReplaced | None = None
-    rounds: Rounds = field(default_factory=Rounds)
-    _removed: dict[str, _Removed] = field(default_factory=dict)
-    _told: dict[str, frozenset[str]] = field(default_factory=dict)
+    interval_ns: int
+    owns: Callable[[str], bool] = lambda _: True
+    disk: tuple[DiskShare, HotTier] | None = None
+    progress: Progress = field(default_factory=Progress)
+    _tenants: dict[str, TenantCompactor] = field(default_factory=dict)
+    _rests: dict[str, int] = field(default_factory=dict)
     _one_at_a_time: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _is_stopping: bool = False
-    _task: asyncio.Task[None] | None = None
+    _has_worked: asyncio.Event = field(default_factory=asyncio.Event)
+    _tasks: list[asyncio.Task[None]] = field(default_factory=list)
+    _work: asyncio.Task[Any] | None = None
 
     async def start(self) -> None:
-        """Begin to look for work."""
-        if self.settings.interval_ns:
-            self._task = asyncio.create_task(self._run(), name="compactor")
+        for work in (self._run(), self._release_when_idle()):
+            self._tasks.append(asyncio.create_task(work, name="compactor"))
 
     async def stop(self) -> None:
-        """Abort the running merge; the next compactor begins it again."""
-        self._is_stopping = True
-        while self._one_at_a_time.locked():
-            await asyncio.to_thread(self.merging.end)
-            await asyncio.sleep(0.01)
-        await end_task(self._task)
+        """Abort the running round; the next compactor begins it again."""
+        for task in self._tasks:
+            await end_task(task)
+        with contextlib.suppress(LokiError, OSError):  # its caller has got that
+            await end_task(self._work)
+        await asyncio.to_thread(self.tools.jobs.release, for_good=True)
 
-    def aside(self) -> Mapping[TenantDay, list[str]]:
-        """Return why some data is not merged, by day."""
-        return self.days.aside()
+    def held(self) -> str:
+        """Return why deletion is suspended or lags behind, or ""."""
+        return self.tools.policy.holds.notice()
 
-    async def run(self, *, closed: bool = False) -> Mapping[TenantDay, Work]:
-        """Do all that is due; return what was done.
+    def set_aside(self) -> list[tuple[str, str, str]]:
+        """Return tenant, day and problem of each object that cannot be read."""
+        return [
+            (tenant, folder_of(key), problem)
+            for tenant, own in self._tenants.copy().items()
+            for key, problem in own.set_aside().items()
+        ]
 
-        Args:
-            closed: treat all days as closed, including today.
+    async def run(self, *, closed: bool = False) -> Sequence[Work]:
+        """Do all that is due now; return what was done.
 
         Raises: Unavailable if the object store cannot be listed.
         """
-        async with self._one_at_a_time:
-            self.days.look_again()
-            return await self._round(self.clock.now_ns(), closed=closed)
+        return await self._alone(lambda: self._round(Round(True, closed)))
+
+    async def run_scheduled(self) -> Sequence[Work]:
+        """Do a round as the timer does."""
+        return await self._alone(lambda: self._round(Round()))
+
+    async def preview(
+        self, *, closed: bool = False
+    ) -> tuple[list[Planned], list[Work]]:
+        """Return what `run` would remove, and the tenants for which that is unknown.
+
+        Raises: Unavailable.
+        """
+        kind = Round(True, closed)
+        return await self._alone(lambda: asyncio.to_thread(self._preview, kind))
+
+    async def confirm(self) -> None:
+        """Accept the clock and the overrides as they are.
+
+        Raises: Unavailable.
+        """
+        await self._alone(lambda: asyncio.to_thread(self.tools.policy.holds.confirm))
+        self.metrics.held.set(0)
 
     async def _run(self) -> None:
-        while True:
-            await asyncio.sleep(self.settings.interval_ns / 1e9)
-            # Expired entries are removed once a day. Otherwise each round would rewrite
-            # packs for the few entries that expired since the last one.
-            today_ns = self.clock.now_ns() // DAY_NS * DAY_NS
-            try:
-                async with self._one_at_a_time:
-                    await self._round(today_ns, closed=False)
-            except (LokiError, OSError) as error:
-                log.warning("nothing was compacted", reason=str(error))
-            except Exception:
-                log.exception("compaction broke")
+        # The time is recorded at once, so that the next start has something to compare.
+        await self._logged(self._alone(self._check_holds))
+        while self.interval_ns:
+            await asyncio.sleep(self.interval_ns / 1e9)
+            await self._logged(self.run_scheduled())
 
-    async def _round(
-        self, expired_ns: int, *, closed: bool
-    ) -> Mapping[TenantDay, Work]:
-        """Bring all days that are due up to date."""
-        done: dict[TenantDay, Work] = {}
-        self.metrics.running.set(1)
+    async def _logged(self, work: Coroutine[Any, Any, object]) -> None:
         try:
-            due = await asyncio.to_thread(self._find_due, expired_ns, closed=closed)
-            for number, (place, (keys, removing)) in enumerate(due.items()):
-                self.rounds.due = tuple(due)[number + 1 :]
-                self.rounds.running = place
-                work = Work()
-                await self._work_on(place, keys, removing, work)
-                if work:
-                    done[place] = work
-                    self.rounds.done = done
-            await asyncio.to_thread(self._tell_removed, done)
-            await asyncio.to_thread(self._delete_patterns, expired_ns)
-        finally:
-            self.rounds.running, self.rounds.due = None, ()
-            self.metrics.running.set(0)
-            await asyncio.to_thread(self.merging.end)
-        self.metrics.last_success.set(self.clock.now_ns() / 1e9)
+            await work
+        except Exception as error:  # noqa: BLE001  # the next round may work
+            Report("", self.metrics).failed("", error)
+
+    async def _alone(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Do work when no other is running.
+
+        It goes on if the caller is cancelled, because its threads would.
+        """
+        await self._one_at_a_time.acquire()
+        self._work = task = asyncio.create_task(work(), name="compaction")
+        task.add_done_callback(self._after_work)
+        await asyncio.wait({task})
+        if task.cancelled():
+            raise NotReady("the compactor is stopping")
+        return task.result()
+
+    def _after_work(self, _: object) -> None:
+        self._one_at_a_time.release()
+        self._has_worked.set()
+
+    async def _release_when_idle(self) -> None:
+        while await self._has_worked.wait():
+            self._has_worked.clear()
+            await asyncio.sleep(LINGER_S)
+            async with self._one_at_a_time:
+                if not self._has_worked.is_set():
+                    await asyncio.to_thread(self.tools.jobs.release)
+
+    async def _check_holds(self) -> None:
+        holds = self.tools.policy.holds
+        await asyncio.to_thread(holds.update)
+        self.metrics.held.set(bool(holds.reason()))
+        if holds.reason():
+            log.warning("nothing is removed", reason=holds.reason())
+        elif holds.notice():
+            log.info("the store has been paused", reason=holds.notice())
+
+    async def _round(self, kind: Round) -> list[Work]:
+        with self.metrics.running.track_inprogress():
+            await self._check_holds()
+            await asyncio.to_thread(self._find_tenants)
+            reports = {name: Report(name, self.metrics) for name in self._tenants}
+            due = [name for name in self._tenants if self._is_due(name, kind)]
+            for at, name in enumerate(due):
+                with self._working_on(reports[name], waiting=due[at + 1 :]):
+                    await self._tenants[name].merge(kind, reports[name])
+            disk = await self._make_room()
+            for name, own in self._tenants.items():
+                # After a failure it is unknown what the tenant's rules and objects are.
+                if "" not in reports[name].days and (name in due or disk.limit):
+                    with self._working_on(reports[name]):
+                        await own.finish(kind, disk, reports[name])
+        for name in due:
+            is_busy = self._tenants[name].is_busy or reports[name].days
+            self._rests[name] = 0 if is_busy else IDLE_ROUNDS - 1
+        done = [work for report in reports.values() for work in report.days.values()]
+        self.progress.done = done or self.progress.done
+        self.metrics.set_aside.set(len(self.set_aside()))
+        self.metrics.last_success.set(self.tools.clock.now_ns() / 1e9)
         return done
 
-    def _find_due(
-        self, expired_ns: int, *, closed: bool
-    ) -> dict[TenantDay, tuple[frozenset[str], Removing]]:
-        """Return the days that need work, with their index files. Blocking."""
-        now_ns = self.clock.now_ns()
-        found: dict[TenantDay, tuple[frozenset[str], Removing]] = {}
-        seen: set[TenantDay] = set()
-        for tenant, days in self._tenants("index"):
-            removing = self.removing_of(tenant, expired_ns)
-            through_ns = now_ns
-            others = []
-            for place, keys in days.items():
-                end_ns = _end_ns_of(place.day)
-                is_closed = closed or end_ns + self.settings.closed_ns <= now_ns
-                if not is_closed:
-                    through_ns = min(through_ns, end_ns - DAY_NS)
-                    continue
-                if not self.owns(place):
-                    others.append(keys)
-                    continue
-                seen.add(place)
-                is_old = end_ns + RECENT_NS < now_ns
-                if not self.days.is_done(place, keys, removing, is_old=is_old):
-                    found[place] = keys, removing
-            if self.owns(TenantDay(tenant, "")):
-                self._removed[tenant] = _Removed(removing, through_ns, others)
-        self.days.keep_only(seen)
-        return found
+    def _find_tenants(self) -> None:
+        """Keep a `TenantCompactor` for each tenant that is ours now. Blocking."""
+        self._tenants = {
+            name: self._tenants.get(name) or TenantCompactor(name, self.tools)
+            for name in filter(self.owns, tenants_in(self.tools.store))
+        }
+        self._rests = {name: self._rests.get(name, 0) for name in self._tenants}
 
-    def _tell_removed(self, done: Mapping[TenantDay, Work]) -> None:
-        """Report the finished delete requests of tenants that are done. Blocking."""
-        removed, self._removed = self._removed, {}
-        unfinished = {place.tenant for place, work in done.items() if work.problem}
-        unfinished.update(place.tenant for place in self.days.aside())
-        for tenant in removed.keys() - unfinished:
-            each = removed[tenant]
-            told = self._told.get(tenant, frozenset())
-            closed = [
-                request
-                for request in each.removing.requests
-                if request.created_ns <= each.through_ns
-            ]
-            new = Removing(tuple(each for each in closed if each.id not in told))
-            if new and all(self._are_without(keys, new) for keys in each.others):
-                self.on_removed(tenant, new, each.through_ns)
-                self._told[tenant] = frozenset(request.id for request in closed)
+    def _is_due(self, tenant: str, kind: Round) -> bool:
+        """Return whether the tenant is listed in this round, and count the round."""
+        self._rests[tenant] -= 1
+        return kind.is_manual or self._rests[tenant] < 0
 
-    def _are_without(self, keys: frozenset[str], removing: Removing) -> bool:
-        return self.merging.ask(partial(are_without, keys=keys, removing=removing))
-
-    def _delete_patterns(self, expired_ns: int) -> None:
-        """Delete the patterns of days of which no line is left. Blocking."""
-        for tenant, days in self._tenants("patterns"):
-            removals = self.removing_of(tenant, expired_ns).removals()
-            for place, keys in days.items():
-                if self.owns(place) and _is_gone(place.day, removals):
-                    for key in keys:
-                        self.store.delete(key)
-                    self.metrics.deleted_objects.inc(len(keys))
-
-    def _tenants(
-        self, kind: ObjectKind
-    ) -> Iterator[tuple[str, dict[TenantDay, frozenset[str]]]]:
-        """Yield each tenant that has objects of a kind, with their keys by day."""
-        for folder in self.store.folders(""):
-            days: dict[TenantDay, set[str]] = {}
-            for key in self.store.list(f"{folder}/{kind}/"):
-                if (parts := parts_of_key(key)) and _is_day(parts.day):
-                    days.setdefault(TenantDay(parts.tenant, parts.day), set()).add(key)
-            if days:
-                tenant = next(iter(days)).tenant
-                yield tenant, {place: frozenset(keys) for place, keys in days.items()}
-
-    async def _work_on(
-        self, place: TenantDay, keys: frozenset[str], removing: Removing, work: Work
-    ) -> None:
-        """Bring a day up to date; a failure is logged, and the next round retries."""
-        if self._is_stopping:
-            raise NotReady("the compactor is stopping")
-        started_ns = self.clock.monotonic_ns()
-        day_log = log.bind(tenant=place.tenant, day=place.day)
+    @contextlib.contextmanager
+    def _working_on(
+        self, report: Report, waiting: Sequence[str] = ()
+    ) -> Iterator[None]:
+        self.progress.running, self.progress.due = report.tenant, waiting
         try:
-            await asyncio.to_thread(self.days.update, place, keys, removing, work)
-        except (LokiError, OSError) as error:
-            work.problem = str(error)
-            self.metrics.failures.inc()
-            day_log.warning("day not compacted", reason=str(error))
-        seconds = (self.clock.monotonic_ns() - started_ns) / 1e9
-        for merged in work.merged:
-            self._tell(place, merged, seconds)
-            if self.on_replaced is not None:
-                await self.on_replaced(place.tenant, merged.replaced_packs)
-        self.metrics.deleted_objects.inc(work.deleted)
+            yield
+        except Exception as error:  # noqa: BLE001  # the other tenants go on
+            report.failed("", error)
+        finally:
+            self.progress.running, self.progress.due = None, ()
 
-    def _tell(self, place: TenantDay, merged: Outcome, seconds: float) -> None:
-        """Count and log a merge."""
-        metrics = self.metrics
-        metrics.merges.inc()
-        metrics.entries.inc(merged.rows)
-        metrics.line_bytes.inc(merged.line_bytes)
-        metrics.duplicates.inc(merged.duplicates)
-        metrics.removed.inc(merged.removed)
-        log.info(
-            "day compacted",
-            tenant=place.tenant,
-            day=place.day,
-            entries=merged.rows,
-            duplicates=merged.duplicates,
-            removed=merged.removed,
-            packs=merged.packs_written,
-            seconds=round(seconds, 1),
-        )
+    async def _make_room(self) -> Cutoff:
+        """Drop the local copies that exceed the disk's share; return what else must."""
+        if self.disk is None:
+            return Cutoff()
+        share, hot_tier = self.disk
+        room_bytes = await asyncio.to_thread(self._room_bytes)
+        object_bytes = await asyncio.to_thread(share.object_bytes)
+        await hot_tier.shrink_hot_tier(max(room_bytes - object_bytes, 0))
+        return await asyncio.to_thread(self._disk_cutoff)
 
+    def _room_bytes(self) -> int:
+        """Return the room for the object store and the hot tier together. Blocking."""
+        assert self.disk is not None
+        share, hot_tier = self.disk
+        other_bytes = max(share.local_bytes() - hot_tier.hot_tier_bytes(), 0)
+        return share.bytes_max() - other_bytes
 
-def _is_day(text: str) -> bool:
-    """Return whether a folder's name is a day: others may write to the store."""
-    try:
-        datetime.fromisoformat(text)
-    except ValueError:
-        return False
-    return True
+    def _disk_cutoff(self) -> Cutoff:
+        if self.disk is None:
+            return Cutoff()
+        catalogs = (own.catalog for own in self._tenants.values())
+        return disk_cutoff_of(catalogs, self._room_bytes())
 
-
-def _end_ns_of(day: str) -> int:
-    """Return when a day, yyyy-mm-dd, is over."""
-    seconds = int(datetime.fromisoformat(f"{day}T00:00:00+00:00").timestamp())
-    return seconds * 1_000_000_000 + DAY_NS
-
-
-def _is_gone(day: str, removals: Removals) -> bool:
-    """Return whether all lines of a day are expired or deleted, of any stream."""
-    end_ns = _end_ns_of(day)
-    return end_ns <= removals.kept_from_ns or any(
-        not (each.matchers or each.filter)
-        and each.start_ns <= end_ns - DAY_NS
-        and end_ns <= each.end_ns
-        for each in removals.requests
-    )
+    def _preview(self, kind: Round) -> tuple[list[Planned], list[Work]]:
+        self.tools.policy.holds.update(write=False)
+        self._find_tenants()
+        reports = {name: Report(name, self.metrics) for name in self._tenants}
+        for name, own in self._tenants.items():
+            with self._working_on(reports[name]):
+                own.update_due()
+                own.refresh()
+        rows, disk = [], self._disk_cutoff()
+        for name, own in self._tenants.items():
+            if not reports[name].days:
+                with self._working_on(reports[name]):
+                    rows += preview_of(own, self.tools, kind, disk, reports[name])
+        return rows, [work for each in reports.values() for work in each.days.values()]

@@ -32,13 +32,11 @@ class _Known:
     """A tenant's deletions as last listed.
 
     Attributes:
-        by_limits: those that no deletion mode turns off.
         listed_ns: when, monotonic; None if they have changed since.
         changes: how often they changed.
     """
 
     removals: tuple[Removal, ...] = ()
-    by_limits: tuple[Removal, ...] = ()
     listed_ns: int | None = None
     changes: int = 0
     listing: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -62,9 +60,8 @@ class RemovalsInForce:
         """Return what queries of the tenant must omit; call `prepare` first."""
         limits = self._overrides.limits_of(tenant)
         known = self._tenants.get(tenant)
-        requests = known.removals if known is not None else ()
-        if known is not None and limits.deletion_mode == DISABLED:
-            requests = known.by_limits
+        is_off = limits.deletion_mode == DISABLED
+        requests = () if known is None or is_off else known.removals
         retention = self._retention_of(limits)
         if not requests and retention is FOR_EVER:
             return NO_REMOVALS
@@ -92,8 +89,6 @@ class RemovalsInForce:
             changes, now_ns = known.changes, self._clock.monotonic_ns()
             listed = await asyncio.to_thread(self._store.list, tenant)
             known.removals = tuple(removal_of(each.request) for each in listed)
-            by_limits = [each.request for each in listed if each.request.by]
-            known.by_limits = tuple(map(removal_of, by_limits))
             if changes == known.changes:
                 known.listed_ns = now_ns
 

@@ -5,7 +5,7 @@ from enum import Enum
 
 import msgspec
 
-from loki_py.errors import CorruptData, QueryInvalid, ValidationFailed
+from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
@@ -31,7 +31,7 @@ class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
         query: a log query; what it returns is deleted.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
         created_ns: when it was asked.
-        by: the limit that asked for it; "" if the tenant did.
+        by: "", or the size limit for which an earlier release made the request.
     """
 
     id: str
@@ -40,6 +40,10 @@ class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
     end_ns: int
     created_ns: int
     by: str = ""
+    version: int = VERSION
+
+
+class _Versioned(msgspec.Struct):
     version: int = VERSION
 
 
@@ -59,12 +63,13 @@ def decode_request(data: bytes) -> DeleteRequest:
     Raises: CorruptData.
     """
     try:
+        version = decoder_of(_Versioned).decode(data).version
+        if version != VERSION:
+            raise UnknownVersion(f"request has version {version}; known is {VERSION}")
         request = decoder_of(DeleteRequest).decode(data)
         removal_of(request)
     except (msgspec.MsgspecError, ValidationFailed) as error:
         raise CorruptData(f"no delete request: {error}") from None
-    if request.version != VERSION:
-        raise CorruptData(f"delete request of version {request.version}")
     return request
 
 

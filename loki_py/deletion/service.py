@@ -70,7 +70,8 @@ class Deletions:
         """Cancel a request; entries that the compactor has removed do not return.
 
         Args:
-            force: cancel it although its data may be partly removed.
+            force: cancel it although its entries may be removed already. A processed
+                request then stops hiding later pushes.
 
         Raises: RequestRejected, Unavailable.
         """
@@ -79,7 +80,7 @@ class Deletions:
         if found is None:
             raise RequestRejected(UNKNOWN, status=404)
         state, created_ns = found
-        if state is RequestState.PROCESSED:
+        if state is RequestState.PROCESSED and not force:
             raise ValidationFailed(PROCESSED)
         if not force and self.clock.now_ns() - created_ns > self.cancel_ns:
             raise ValidationFailed(

@@ -1,17 +1,17 @@
 """Delete requests in the object store; empty marker objects record their state.
 
     <tenant>/deletes/<ulid>-<id>.request      what is to be deleted
-    <tenant>/deletes/<ulid>-<id>.cancelled    it is not, after all
-    <tenant>/deletes/<ulid>-<id>.processed    it is gone from all packs
+    <tenant>/deletes/<ulid>-<id>.cancelled    it has no effect any more
+    <tenant>/deletes/<ulid>-<id>.processed    its entries are in no live file
 
-Keys ascend with the time of the requests, and a listing tells the state of each.
+Keys ascend with the time of the requests, and a listing shows the state of each.
 
 Blocking; called on worker threads.
 """
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from loki_py.deletion.requests import (
     DeleteRequest,
@@ -29,6 +29,7 @@ REQUESTS_MAX = 10_000
 """Requests of a tenant that are not cancelled: every query looks at them."""
 
 _ID_BYTES = 4
+_ORDER_NS = 1_000_000_000
 _NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed)")
 
 
@@ -39,6 +40,16 @@ def marker_of(key: str, state: RequestState) -> str:
 
 def id_of(key: str) -> str:
     return key.rpartition("-")[2].partition(".")[0]
+
+
+def _live_of(states: Mapping[str, set[RequestState]]) -> dict[str, RequestState]:
+    """Return the current state of the requests that are not cancelled."""
+    processed = RequestState.PROCESSED
+    return {
+        key: processed if processed in found else RequestState.RECEIVED
+        for key, found in states.items()
+        if RequestState.CANCELLED not in found
+    }
 
 
 class DeleteStore:
@@ -60,28 +71,24 @@ class DeleteStore:
         start_ns: int,
         end_ns: int,
         now_ns: int,
-        by: str = "",
     ) -> DeleteRequest:
         """Store a request, and return it.
-
-        Args:
-            by: the limit that asks for it, "" if the tenant does.
 
         Raises: LimitExceeded, Unavailable.
         """
         live = self._live(tenant)
         if len(live) >= REQUESTS_MAX:
             raise LimitExceeded(f"{len(live)} delete requests; limit is {REQUESTS_MAX}")
-        # The compactor notes until when requests are carried out, so none may seem
-        # older than those before it, whatever the clock does.
-        ulid = new_ulid(now_ns, after=max(live, default=""))
+        # Requests of one millisecond are listed in order too. A request that was made
+        # with a clock far ahead must not date the later ones.
+        bound = f"{prefix_of(tenant, 'deletes')}{new_ulid(now_ns + _ORDER_NS)}"
+        ulid = new_ulid(now_ns, after=max((k for k in live if k < bound), default=""))
         request = DeleteRequest(
             id=os.urandom(_ID_BYTES).hex(),
             query=query,
             start_ns=start_ns,
             end_ns=end_ns,
             created_ns=max(now_ns, made_ns_of(ulid)),
-            by=by,
         )
         name = f"{ulid}-{request.id}.{RequestState.RECEIVED.value}"
         self._store.put(
@@ -94,13 +101,34 @@ class DeleteStore:
 
         Raises: DataUnreadable if a file is damaged; Unavailable.
         """
-        live = self._live(tenant)
+        return self.list_with_lifted(tenant)[0]
+
+    def list_with_lifted(
+        self, tenant: str
+    ) -> tuple[Sequence[ListedRequest], frozenset[str]]:
+        """Return `list`, and the ids of those that were processed and then cancelled.
+
+        Requests that size limits of earlier releases made are left out: they would
+        hide later pushes, and the compactor applies the limits without them.
+
+        Raises: DataUnreadable if a file is damaged; Unavailable.
+        """
+        states = self._states(tenant)
+        live = _live_of(states)
         known = self._read.get(tenant, {})
         read = {key: known.get(key) or self._get(key) for key in live}
         self._read[tenant] = read
         if not read:
             self._read.pop(tenant, None)
-        return [ListedRequest(read[key], state) for key, state in live.items()]
+        lifted = {RequestState.PROCESSED, RequestState.CANCELLED}
+        return (
+            [
+                ListedRequest(read[k], state)
+                for k, state in live.items()
+                if not read[k].by
+            ],
+            frozenset(id_of(key) for key, found in states.items() if found >= lifted),
+        )
 
     def find(self, tenant: str, request_id: str) -> tuple[RequestState, int] | None:
         """Return a request's state and creation time; None if cancelled or unknown.
@@ -121,20 +149,23 @@ class DeleteStore:
                 self._store.put(marker_of(key, state), b"")
 
     def _live(self, tenant: str) -> dict[str, RequestState]:
-        """Return the state of requests that are not cancelled by key, oldest first."""
-        states: dict[str, RequestState] = {}
-        # In sorted keys `.cancelled` comes before `.processed`, and the first one wins.
-        for key in sorted(self._store.list(prefix_of(tenant, "deletes"))):
-            if name := _NAME.fullmatch(key.rpartition("/")[2]):
+        return _live_of(self._states(tenant))
+
+    def _states(self, tenant: str) -> dict[str, set[RequestState]]:
+        """Return all states that each request has had, by its key, oldest first."""
+        states: dict[str, set[RequestState]] = {}
+        prefix = prefix_of(tenant, "deletes")
+        for key in self._store.list(prefix):
+            if name := _NAME.fullmatch(key.removeprefix(prefix)):
                 request = marker_of(key, RequestState.RECEIVED)
-                states.setdefault(request, RequestState(name[1]))
-        return {k: s for k, s in states.items() if s is not RequestState.CANCELLED}
+                states.setdefault(request, set()).add(RequestState(name[1]))
+        return states
 
     def _get(self, key: str) -> DeleteRequest:
         try:
             return decode_request(self._store.get(key))
         except (CorruptData, ObjectNotFound) as error:
             raise DataUnreadable(
-                f"delete request {id_of(key)} can not be read, so nobody knows what it "
+                f"delete request {id_of(key)} cannot be read, so it is unknown what it "
                 f"deletes; cancel it to go on without it: {key}: {error}"
             ) from error

@@ -8,7 +8,8 @@ A look-up works on totals by pack, so its cost hardly grows with the number of c
 The chunks of a pack are taken out when a query gets to that pack.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import compress
@@ -58,7 +59,7 @@ class _Piece:
     """The chunks of some index files, sorted by pack and row; it never changes.
 
     Attributes:
-        packs: each pack, with the number of its index file and its number of chunks.
+        packs: each pack, with its number of chunks.
         series, numbers: by chunk; the latter has a row for each of CHUNK_NUMBERS.
         starts: where the chunks of each pack begin, and the end.
         all_series: which series occur, ascending.
@@ -66,13 +67,13 @@ class _Piece:
 
     def __init__(
         self,
-        packs: Sequence[tuple[PackRef, int, int]],
+        packs: Sequence[tuple[PackRef, int]],
         series: _Numbers,
         numbers: _Rows,
     ) -> None:
         self.packs, self.series, self.numbers = packs, series, numbers
-        self.refs = [ref for ref, _, _ in packs]
-        self.starts = np.cumsum([0, *(count for _, _, count in packs)])
+        self.refs = [ref for ref, _ in packs]
+        self.starts = np.cumsum([0, *(count for _, count in packs)])
         self.all_series = np.bincount(series).nonzero()[0].astype(np.uint32)
         self.min_ns, self.max_ns = (
             int(numbers[_FROM].min()),
@@ -100,9 +101,9 @@ class _Piece:
             self._totals[matchers] = totals
         return totals
 
-    def without_files(self, files: Collection[int]) -> "_Piece | None":
-        """Return the piece without the chunks of some files; None if that is all."""
-        stays = [file not in files for _, file, _ in self.packs]
+    def without_packs(self, keys: Collection[str]) -> "_Piece | None":
+        """Drop the chunks of these packs; return None if none remain."""
+        stays = [ref.key not in keys for ref in self.refs]
         if all(stays) or not any(stays):
             return self if stays[0] else None
         kept = np.repeat(stays, np.diff(self.starts))
@@ -271,43 +272,40 @@ def _stretches(mask: _Mask) -> Iterator[slice]:
 class ChunkTable:
     """Chunks of many index files; files come and go.
 
-    One writer at a time, readers whenever they like.
+    A pack that several files name counts once. One writer at a time, readers whenever
+    they like.
     """
 
     def __init__(self) -> None:
-        self._file_numbers: dict[str, int] = {}
-        self._replaced: set[str] = set()
+        self._packs_of: dict[str, tuple[str, ...]] = {}
+        self._references: Counter[str] = Counter()
         self._state = _State(SeriesTable(), ())
-        self._files_seen = 0
 
     def add(self, key: str, file: IndexFile) -> None:
-        """Take the file's chunks in, and ignore the files it replaces from now on.
-
-        A file that another one replaces stays ignored, in whatever order they
-        come. Adding a key twice changes nothing.
-        """
-        if key in self._file_numbers:
+        """Add the file's chunks; adding a key twice changes nothing."""
+        if key in self._packs_of:
             return
-        replaced = self._numbers_of(file.replaces)
-        self._replaced.update(file.replaces)
-        self._files_seen += 1
-        state = self._without_files(replaced)
-        if key not in self._replaced and len(file.chunks):
-            state = self._with_file(state, file, self._files_seen)
-        self._state = self._without_spare(state)
+        packs = tuple(pack.key for pack in file.packs)
+        new = [at for at, pack in enumerate(packs) if pack not in self._references]
+        if new:
+            self._state = self._with_packs(self._state, file, new)
+        self._references.update(packs)
         # Last, since a reader that finds the key relies on the file's chunks.
-        self._file_numbers[key] = self._files_seen
+        self._packs_of[key] = packs
 
-    def remove(self, key: str) -> None:
-        """Forget the file; unknown keys are fine.
-
-        What the file replaced stays replaced: a file that is gone was itself
-        replaced by one that holds the same chunks.
-        """
-        number = self._file_numbers.pop(key, None)
-        if number is not None:
-            self._replaced.discard(key)
-            self._state = self._without_spare(self._without_files([number]))
+    def remove(self, keys: Iterable[str]) -> None:
+        """Forget these files; unknown keys are fine."""
+        unused = set[str]()
+        for key in keys:
+            for pack in self._packs_of.pop(key, ()):
+                self._references[pack] -= 1
+                if not self._references[pack]:
+                    del self._references[pack]
+                    unused.add(pack)
+        if unused:
+            left = (piece.without_packs(unused) for piece in self._state.pieces)
+            state = replace(self._state, pieces=tuple(filter(None, left)))
+            self._state = self._without_spare(state)
 
     def __len__(self) -> int:
         """How many chunks there are."""
@@ -315,8 +313,8 @@ class ChunkTable:
 
     @property
     def keys(self) -> frozenset[str]:
-        """The files taken in, replaced ones included."""
-        return frozenset(self._file_numbers)
+        """The files that were added."""
+        return frozenset(self._packs_of)
 
     @property
     def nbytes(self) -> int:
@@ -336,9 +334,12 @@ class ChunkTable:
         return ChunkSelection(self._state, tuple(matchers), (start_ns, end_ns), skip)
 
     @staticmethod
-    def _with_file(state: _State, file: IndexFile, number: int) -> _State:
+    def _with_packs(state: _State, file: IndexFile, new: Sequence[int]) -> _State:
+        """Return the state with the chunks of the packs at these positions."""
         table, series = state.series.with_texts(file.labels)
         chunks = file.chunks
+        if len(new) < len(file.packs):
+            chunks = chunks.filter(chunks["pack"].is_in(new))
         pack, row_first = (
             np.diff(chunks[name].to_numpy().astype(np.int64)) for name in _ORDER
         )
@@ -346,21 +347,11 @@ class ChunkTable:
             chunks = chunks.sort(_ORDER)
         counts = np.bincount(chunks["pack"].to_numpy()).tolist()
         piece = _Piece(
-            [
-                (file.packs[at], number, count)
-                for at, count in enumerate(counts)
-                if count
-            ],
+            [(file.packs[at], counts[at]) for at in new],
             series[chunks["series"].to_numpy()],
             np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
         )
         return _State(table, _few((*state.pieces, piece)))
-
-    def _without_files(self, numbers: Sequence[int]) -> _State:
-        if not numbers:
-            return self._state
-        kept = (piece.without_files(numbers) for piece in self._state.pieces)
-        return replace(self._state, pieces=tuple(piece for piece in kept if piece))
 
     @staticmethod
     def _without_spare(state: _State) -> _State:
@@ -373,10 +364,6 @@ class ChunkTable:
         number = np.cumsum(is_used, dtype=np.uint32) - np.uint32(1)
         pieces = [_Piece(p.packs, number[p.series], p.numbers) for p in state.pieces]
         return _State(state.series.only(is_used), pieces)
-
-    def _numbers_of(self, keys: Sequence[str]) -> list[int]:
-        held = self._file_numbers
-        return [held[key] for key in keys if key in held]
 
 
 def _few(pieces: Sequence[_Piece]) -> Sequence[_Piece]:

@@ -8,9 +8,10 @@ Pure: bytes in, bytes out.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
+import msgspec
 import numpy as np
 import polars as pl
 import pyarrow as pa
@@ -19,6 +20,8 @@ import pyarrow.parquet as pq
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.model.json_types import decoder_of
+from loki_py.model.removals import Retention
 
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokiidx1"
@@ -26,7 +29,8 @@ WHAT = "index file"
 
 KEY_VERSION = b"loki_py.index.version"
 KEY_REPLACES = b"loki_py.replaces"
-KEY_DELETED_THROUGH = b"loki_py.deleted_through_ns"
+KEY_DELETES_APPLIED = b"loki_py.deletes_applied"
+KEY_MERGE = b"loki_py.merge"
 
 ZSTD_LEVEL = 3
 DICTIONARY_BYTES_MAX = 256 << 20
@@ -86,6 +90,27 @@ class PackEntry:
     chunks: pl.DataFrame
 
 
+class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a merge replaced and why, so that this can be checked again later.
+
+    Attributes:
+        packs: keys of the replaced packs.
+        siblings: the other index files of the merge, written before this one.
+        requests: ids of delete requests whose entries were dropped.
+        late_requests: the same for requests that had been processed before.
+        retention, now_ns: entries that these rules had expired by then were dropped.
+        size_limit: the setting for which all entries were dropped, or "".
+    """
+
+    packs: tuple[str, ...] = ()
+    siblings: tuple[str, ...] = ()
+    requests: tuple[str, ...] = ()
+    late_requests: tuple[str, ...] = ()
+    retention: Retention | None = None
+    now_ns: int = 0
+    size_limit: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class IndexFile:
     """A decoded index file.
@@ -97,7 +122,8 @@ class IndexFile:
         chunks: one row per chunk: `series` (u32, position in `labels`), `pack`
             (u32, position in `packs`), and the numbers of
             `model.chunk_refs.CHUNK_COLUMNS`, times in ns.
-        deleted_through_ns: delete requests made up to this time have been applied.
+        deletes_applied: ids of delete requests that match no entry of the packs.
+        merge: why the files in `replaces` were replaced.
     """
 
     tenant: str
@@ -106,7 +132,8 @@ class IndexFile:
     labels: pa.StringArray
     packs: tuple[PackRef, ...]
     chunks: pl.DataFrame
-    deleted_through_ns: int = 0
+    deletes_applied: frozenset[str] = frozenset()
+    merge: MergeRecord | None = None
 
 
 def encode_index_file(
@@ -115,7 +142,8 @@ def encode_index_file(
     tenant: str,
     writer: str,
     replaces: Sequence[str] = (),
-    deleted_through_ns: int = 0,
+    deletes_applied: Collection[str] = (),
+    merge: MergeRecord | None = None,
 ) -> bytes:
     """Return the bytes of one index file, chunks in the order given."""
     tables = [_table_of(pack) for pack in packs]
@@ -126,8 +154,10 @@ def encode_index_file(
         KEY_WRITER: writer,
         KEY_REPLACES: json.dumps(list(replaces)),
     }
-    if deleted_through_ns:
-        values[KEY_DELETED_THROUGH] = str(deleted_through_ns)
+    if deletes_applied:
+        values[KEY_DELETES_APPLIED] = json.dumps(sorted(deletes_applied))
+    if merge is not None:
+        values[KEY_MERGE] = msgspec.json.encode(merge).decode()
     sink = pa.BufferOutputStream()
     pq.write_table(
         table.replace_schema_metadata(values),
@@ -159,7 +189,9 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
         values = parquet.schema_arrow.metadata or {}
         _check_version(values)
         table = parquet.read(use_threads=False).unify_dictionaries().combine_chunks()
-    except (pa.ArrowException, OSError) as error:
+        record = values.get(KEY_MERGE)
+        merge = decoder_of(MergeRecord).decode(record) if record else None
+    except (pa.ArrowException, OSError, msgspec.MsgspecError) as error:
         raise CorruptData(f"index file: {error}") from error
     labels, series = _coded(table["labels"])
     packs, pack = _packs_of(table)
@@ -171,7 +203,8 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
         labels,
         packs,
         pl.DataFrame({"series": series, "pack": pack, **numbers}),
-        int(values.get(KEY_DELETED_THROUGH, 0)),
+        frozenset(json.loads(values.get(KEY_DELETES_APPLIED, "[]"))),
+        merge,
     )
 
 

@@ -6,11 +6,11 @@
     <tenant>/deletes/…                                         see `deletion.store`
     <tenant>/rules/…                                           see `ruler.store`
     <tenant>/alerts/…                                          see `ruler.alert_store`
+    @compactor/…                                               see `compaction.holds`
 
-Tenant and writer are percent-encoded, so that neither can add a part or hide
-one. The day is the one on which the object was written (UTC), that of patterns
-the one that they are about. Keys of one kind, tenant and day ascend with the
-time they were made.
+Tenant and writer are percent-encoded, so that neither can add a part or hide one. The
+day (UTC) is that of the newest entry that an object is about, whatever the writer's
+clock says. Earlier releases used the day of writing for packs and index files.
 """
 
 import re
@@ -52,29 +52,32 @@ class ObjectKey:
 
 
 def pack_key(tenant: str, *, now_ns: int, ulid: str, writer: str) -> str:
-    return ObjectKey(tenant, "packs", _day_of(now_ns), ulid, writer).text
+    return ObjectKey(tenant, "packs", day_of(now_ns), ulid, writer).text
 
 
 def index_key(tenant: str, *, now_ns: int, ulid: str, writer: str) -> str:
-    return ObjectKey(tenant, "index", _day_of(now_ns), ulid, writer).text
+    return ObjectKey(tenant, "index", day_of(now_ns), ulid, writer).text
 
 
 def pattern_key(tenant: str, *, about_ns: int, ulid: str, writer: str) -> str:
     """Return the key of an object with patterns of the day of `about_ns`."""
-    return ObjectKey(tenant, "patterns", _day_of(about_ns), ulid, writer).text
+    return ObjectKey(tenant, "patterns", day_of(about_ns), ulid, writer).text
 
 
 def pattern_day_prefix(tenant: str, *, about_ns: int) -> str:
     """Return what all keys of the patterns of one day, and no others, start with."""
-    return f"{prefix_of(tenant, 'patterns')}{_day_of(about_ns)}/"
+    return f"{prefix_of(tenant, 'patterns')}{day_of(about_ns)}/"
 
 
-def index_day_prefix(tenant: str, *, written_ns: int) -> str:
-    """Return what all keys of index files written on that day start with.
+def day_prefix(tenant: str, kind: ObjectKind, timestamp_ns: int) -> str:
+    """Return what all keys of a kind and day start with; later days sort after it."""
+    return f"{prefix_of(tenant, kind)}{day_of(timestamp_ns)}/"
 
-    No others do; keys of later days are greater.
-    """
-    return f"{prefix_of(tenant, 'index')}{_day_of(written_ns)}/"
+
+def tenant_of(folder: str) -> str | None:
+    """Return the tenant whose keys start with this folder; None if there is none."""
+    tenant = unquote(folder)
+    return tenant if tenant and _part_of(tenant) == folder else None
 
 
 def prefix_of(tenant: str, kind: ObjectKind) -> str:
@@ -112,8 +115,10 @@ def made_ns_of(ulid: str) -> int:
     return number * 1_000_000
 
 
-def _day_of(now_ns: int) -> str:
-    return datetime.fromtimestamp(now_ns // 1_000_000_000, UTC).date().isoformat()
+def day_of(timestamp_ns: int) -> str:
+    """Return the folder of a time, yyyy-mm-dd; the first is that of 1970-01-01."""
+    seconds = max(timestamp_ns, 0) // 1_000_000_000
+    return datetime.fromtimestamp(seconds, UTC).date().isoformat()
 
 
 def _part_of(name: str) -> str:

@@ -5,7 +5,7 @@ Reading order: `shared_ranges`, `requests`; `limits`, `texts`;
 `detected_fields` (what Grafana asks beside queries), `tail_entries`
 (tails); `result_cache`; then what does I/O: `leaf_run`, `memory`,
 `executor`, `summed_units`, `filter_search`, `store_index`,
-`store_reader`, `index_repair`,
+`store_reader`,
 `replicated_feed`, `served_leaves`, `sources`, `query_shards`, `federation`, `service`,
 `index_service`, `tail`.
 """

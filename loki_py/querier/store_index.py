@@ -1,24 +1,28 @@
-"""The index of flushed data: a chunk table in memory for each tenant."""
+"""The index of flushed data: a chunk table in memory for each tenant.
+
+Index files are listed again after `refresh_ns`; those that this process flushes are
+added at once. A file lies under the day of its newest entry, so a read fetches only the
+files from the day of its start on. A file counts unless a listed file replaces it.
+"""
 
 import asyncio
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TypeVar
 
 import pyarrow as pa
 
-from loki_py.errors import CorruptData, ObjectNotFound
+from loki_py.errors import CorruptData, LokiError, ObjectNotFound, UnknownVersion
 from loki_py.index.chunk_table import ChunkTable
-from loki_py.index.files import IndexFile, decode_index_file
-from loki_py.model.object_keys import index_day_prefix, prefix_of
-from loki_py.querier.index_repair import rebuild_index
+from loki_py.index.files import IndexFile, decode_index_file, encode_index_file
+from loki_py.model.object_keys import day_prefix
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 
 T = TypeVar("T")
 
@@ -28,11 +32,11 @@ longer than this, so that no entry is in neither place."""
 
 DAY_NS = 86_400_000_000_000
 AHEAD_NS = DAY_NS
-"""How long before its entries a file may have been written, besides the time that
-entries may be in the future: clocks differ, and limits may have changed."""
+"""How much earlier a read begins to fetch files, besides the time that entries may be
+in the future. Earlier releases stored files under the day of writing."""
 
-DAYS_LISTED_MAX = 8
-"""Up to this many days are listed one by one; for more, the whole index is listed."""
+LISTINGS_MAX = 3
+"""Listings of one refresh, if a compactor changes the index at the same time."""
 
 FILE_BYTES = 2_048
 """Memory of an index file's keys and pack, however few chunks it names."""
@@ -50,11 +54,21 @@ INDEX_BYTES_MAX = 512 * 1024 * 1024
 TENANTS_MAX = 10_000
 """Tenants whose chunk tables are kept, however small they are."""
 
-CHUNKS_AT_ONCE_MAX = 10_000
+LARGE_FILE_CHUNKS = 10_000
+"""After decoding a file with more chunks, its memory is returned to the system."""
 
-_FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
+_FIRST_NS = -(1 << 63)
 
 log = logger_of("querier")
+
+
+@dataclass(frozen=True, slots=True)
+class _Links:
+    """The keys that an index file refers to."""
+
+    replaces: tuple[str, ...]
+    siblings: tuple[str, ...]
+    packs: tuple[str, ...]
 
 
 @dataclass(slots=True, eq=False)
@@ -62,16 +76,19 @@ class TenantIndex:
     """The chunk table of one tenant and how fresh it is.
 
     Attributes:
+        table: the chunks of the live files.
+        files: all files that were read, replaced ones too.
         listed_ns: when files were listed, monotonic, by the first day listed.
+        changes: how often a compactor has reported a change.
         size_bytes: memory of the table, about.
-        repaired: damaged index files whose packs were read instead.
         missing: descriptions of data that cannot be read.
     """
 
     table: ChunkTable = field(default_factory=ChunkTable)
+    files: dict[str, _Links] = field(default_factory=dict)
     listed_ns: dict[int, int] = field(default_factory=dict)
+    changes: int = 0
     size_bytes: int = 0
-    repaired: set[str] = field(default_factory=set)
     missing: tuple[str, ...] = ()
     refreshing: asyncio.Lock = field(default_factory=asyncio.Lock)
     writing: threading.Lock = field(default_factory=threading.Lock)
@@ -81,18 +98,29 @@ class TenantIndex:
         with self.writing:
             decoded = file if isinstance(file, IndexFile) else decode_index_file(file)
             self.table.add(key, decoded)
+            siblings = decoded.merge.siblings if decoded.merge else ()
+            packs = tuple(pack.key for pack in decoded.packs)
+            self.files[key] = _Links(decoded.replaces, siblings, packs)
             self._count()
-            if len(decoded.chunks) > CHUNKS_AT_ONCE_MAX:
+            if len(decoded.chunks) > LARGE_FILE_CHUNKS:
                 del decoded  # else each fetching thread keeps what decoding took
                 pa.default_memory_pool().release_unused()
 
-    def remove(self, key: str) -> None:
+    def replaced_by(self, keys: Iterable[str]) -> set[str]:
+        """Return the files that these replace, as far as they were read."""
+        known = filter(None, map(self.files.get, keys))
+        return {old for links in known for old in links.replaces}
+
+    def drop(self, *, gone: Collection[str], replaced: Collection[str]) -> None:
+        """Stop using files that were deleted or replaced."""
         with self.writing:
-            self.table.remove(key)
+            self.table.remove([*gone, *replaced])
+            for key in gone:
+                self.files.pop(key, None)
             self._count()
 
     def _count(self) -> None:
-        self.size_bytes = self.table.nbytes + FILE_BYTES * len(self.table.keys)
+        self.size_bytes = self.table.nbytes + FILE_BYTES * len(self.files)
 
     def is_listed(self, first_day: int, *, since_ns: int) -> bool:
         """Return whether all files from that day on were listed since then."""
@@ -148,10 +176,12 @@ class StoreIndex:
         if index is not None:
             index.add(key, data)
 
-    def look_again(self) -> None:
-        """Make the next read of each tenant list its index files again."""
-        for index in self._tenants.values():
-            index.listed_ns.clear()
+    def look_again(self, tenant: str | None = None) -> None:
+        """Make the next read of a tenant, or of each, list its index files again."""
+        chosen = [self._tenants.get(tenant)] if tenant else self._tenants.values()
+        for index in filter(None, chosen):
+            index.changes += 1
+            index.listed_ns = {}
 
     async def get(self, tenant: str, start_ns: int = _FIRST_NS) -> TenantIndex:
         """Return the tenant's index, refreshed if a read from `start_ns` needs it.
@@ -166,10 +196,11 @@ class StoreIndex:
         if not self._is_fresh(index, first_day):
             async with index.refreshing:
                 if not self._is_fresh(index, first_day):
-                    now_ns = self._clock.monotonic_ns()
+                    now_ns, changes = self._clock.monotonic_ns(), index.changes
                     await self._refresh(tenant, index, first_day)
-                    index.note_listed(first_day, now_ns)
-                    self._forget_spare(tenant, index)
+                    if changes == index.changes:
+                        index.note_listed(first_day, now_ns)
+                        self._forget_spare(tenant, index)
             self._forget_oldest()
         return index
 
@@ -185,90 +216,80 @@ class StoreIndex:
         return index.is_listed(first_day, since_ns=since_ns)
 
     async def _refresh(self, tenant: str, index: TenantIndex, first_day: int) -> None:
-        first_key = index_day_prefix(tenant, written_ns=first_day * DAY_NS)
-        known = [key for key in index.table.keys if key >= first_key]
-        listed = await self._listed(tenant, first_day)
-        wanted = sorted(listed - index.table.keys - index.repaired)
-        loaded = await asyncio.gather(*(self._load(index, key) for key in wanted))
-        damaged = {
-            key: problem
-            for key, problem in zip(wanted, loaded, strict=True)
-            if problem is not None
+        """Bring the table up to date from that day on.
+
+        Chunks are dropped only at the end, so reads meanwhile miss nothing.
+        """
+        first_key = _first_key(tenant, first_day)
+        known = {key for key in index.files.copy() if key >= first_key}
+        for _ in range(LISTINGS_MAX):
+            every = await self._call(lambda: set(keys_of(self._store, tenant, "index")))
+            listed = {key for key in every if key >= first_key}
+            known |= listed
+            wanted = sorted(listed - index.table.keys - index.replaced_by(listed))
+            loaded = await asyncio.gather(*(self._load(index, key) for key in wanted))
+            errors = {k: e for k, e in zip(wanted, loaded, strict=True) if e}
+            # A listing is no snapshot. It may show the last file of a merge without the
+            # earlier ones, or a file that has been deleted since.
+            new = filter(None, map(index.files.get, wanted))
+            is_whole = every.issuperset(key for links in new for key in links.siblings)
+            if is_whole and ObjectNotFound not in map(type, errors.values()):
+                break
+        replaced = index.replaced_by(listed)
+        index.drop(gone=known - listed, replaced=replaced)
+        unreadable = {
+            key: error
+            for key, error in errors.items()
+            if isinstance(error, CorruptData) and key not in replaced
         }
-        if damaged and first_day:
+        if unreadable and first_day:
             # What their packs are is known once all other files are.
             await self._refresh(tenant, index, 0)
-            return
-        for key in known:
-            if key not in listed:
-                index.remove(key)
-        index.missing = await self._repair(tenant, index, damaged) if damaged else ()
-
-    async def _listed(self, tenant: str, first_day: int) -> frozenset[str]:
-        """Return the keys of the index files written from that day on."""
-        # Another writer's clock may be ahead.
-        days = range(first_day, self._clock.now_ns() // DAY_NS + 2)
-        if len(days) <= DAYS_LISTED_MAX:
-            prefixes = [index_day_prefix(tenant, written_ns=d * DAY_NS) for d in days]
         else:
-            prefixes = [prefix_of(tenant, "index")]
-        first_key = index_day_prefix(tenant, written_ns=first_day * DAY_NS)
+            index.missing = await self._repair(tenant, index, unreadable)
 
-        def keys_of(prefix: str) -> list[str]:
-            return [key for key in self._store.list(prefix) if key >= first_key]
-
-        found = await asyncio.gather(
-            *(self._call(partial(keys_of, prefix)) for prefix in prefixes)
-        )
-        return frozenset(key for keys in found for key in keys)
-
-    async def _load(self, index: TenantIndex, key: str) -> str | None:
+    async def _load(self, index: TenantIndex, key: str) -> LokiError | None:
         """Add an index file; return what is wrong with it."""
         try:
             await self._call(lambda: index.add(key, self._store.get(key)))
-        except CorruptData as error:
-            return f"index file {key} is damaged: {error}"
-        except ObjectNotFound:
-            # Deleted since the listing: another file, listed too, replaces it.
-            return None
+        except (CorruptData, ObjectNotFound) as error:
+            return error
         return None
 
     async def _repair(
-        self, tenant: str, index: TenantIndex, damaged: Mapping[str, str]
+        self, tenant: str, index: TenantIndex, unreadable: Mapping[str, CorruptData]
     ) -> tuple[str, ...]:
-        """Rebuild the content of damaged index files from the packs.
+        """Rebuild the content of damaged index files from the packs, in memory.
 
         Returns descriptions of what is still missing.
         """
-        everything = await self._call(
-            lambda: index.table.select((), start_ns=_FIRST_NS, end_ns=_LAST_NS)
-        )
-        known = {ref.key for ref in everything.packs}
-        rebuilt = await self._call(
-            lambda: rebuild_index(self._store, tenant, known=known)
+        problems = tuple(problem_of(*each) for each in unreadable.items())
+        if not unreadable or UnknownVersion in map(type, unreadable.values()):
+            return problems
+        named = {pack for links in index.files.copy().values() for pack in links.packs}
+        entries, damaged = await self._call(
+            lambda: unindexed_entries(self._store, tenant, named)
         )
         log.warning(
             "index files are damaged, packs were read instead",
             tenant=tenant,
-            damaged=list(damaged.values()),
-            packs_count=rebuilt.packs_count,
-            problems=list(rebuilt.problems),
+            damaged=list(problems),
+            packs_count=len(entries),
+            problems=list(damaged.values()),
         )
-        if rebuilt.file is not None:
-            # In the place of a file that is listed, so that it stays.
-            index.add(min(damaged), rebuilt.file)
-        if rebuilt.problems:
-            return (*damaged.values(), *rebuilt.problems)
-        index.repaired.update(damaged)
-        return ()
+        # The content takes the place of the listed files, so that it stays until they
+        # go. If it is incomplete, its key is one that the next refresh drops.
+        data = encode_index_file(entries, tenant=tenant, writer="querier")
+        for key in [f"{min(unreadable)}.partial"] if damaged else unreadable:
+            index.add(key, data)
+        return (*problems, *damaged.values()) if damaged else ()
 
     def _forget_spare(self, tenant: str, index: TenantIndex) -> None:
         """Drop a tenant's table if most of it is older than recent queries need.
 
         The next read begins another one with what it needs.
         """
-        first_day = min(index.listed_ns)
-        first_key = index_day_prefix(tenant, written_ns=first_day * DAY_NS)
+        first_key = _first_key(tenant, min(index.listed_ns))
         spare = sum(key < first_key for key in index.table.keys)
         if spare > INDEX_FILES_SPARE_MAX and self._tenants.get(tenant) is index:
             del self._tenants[tenant]
@@ -283,3 +304,8 @@ class StoreIndex:
 
     async def _call(self, function: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, function)
+
+
+def _first_key(tenant: str, first_day: int) -> str:
+    """Return a bound below the keys of the index files from that day on."""
+    return day_prefix(tenant, "index", first_day * DAY_NS)

@@ -1,7 +1,6 @@
 """Object stores: where flushed data lives, and caches before them.
 
 Reading order: `abc`, `filesystem`; `ranges`, `s3`; `cache`, `cache_memcached`,
-`caching`, `deferred`; `fetch`,
-`packs`, `removal`. Modules that import boto3 or pymemcache say so and are imported only
-where they are used.
+`caching`, `deferred`; `fetch`, `packs`, `inventory`, `removal`. Modules that import
+boto3 or pymemcache say so and are imported only where they are used.
 """

@@ -1,11 +1,10 @@
-"""The ring of compactors: each day has one owner."""
+"""The ring of compactors: each tenant has one owner."""
 
 import asyncio
 
 from fakes.memory_kv import MemoryKv
 
 from loki_py.app.membership import CompactorRing
-from loki_py.compaction.day import TenantDay
 from loki_py.config.schema import Config
 from loki_py.runtime.clock import SystemClock
 
@@ -18,19 +17,21 @@ async def until(condition):
     raise TimeoutError
 
 
-async def test_every_day_belongs_to_one_compactor():
+async def test_every_tenant_belongs_to_one_compactor():
     """Who is left takes over."""
     clock = SystemClock()
     kv = MemoryKv(clock)
     rings = [
         CompactorRing.of(Config(), "compactor", f"c-{n}", kv, clock) for n in range(2)
     ]
-    places = [TenantDay("t", f"2026-01-{day:02}") for day in range(1, 29)]
+    tenants = [f"team-{number}" for number in range(28)]
     for ring in rings:
         await ring.start()
 
     def owners():
-        return [[ring.own_id for ring in rings if ring.owns(place)] for place in places]
+        return [
+            [ring.own_id for ring in rings if ring.owns(tenant)] for tenant in tenants
+        ]
 
     await until(lambda: len(rings[0].watcher.writable()) == 2)
     await until(lambda: len(rings[1].watcher.writable()) == 2)
@@ -39,5 +40,5 @@ async def test_every_day_belongs_to_one_compactor():
 
     await rings.pop().stop()
     await until(lambda: len(rings[0].watcher.writable()) == 1)
-    assert owners() == [["c-0"]] * len(places)
+    assert owners() == [["c-0"]] * len(tenants)
     await rings[0].stop()

@@ -6,9 +6,9 @@ import time
 import httpx
 import polars as pl
 import pytest
+from fakes.compactors import InProcess
 
-from loki_py.app import components as compaction
-from loki_py.app.merge_process import merger_of
+from loki_py.app.merge_process import workspace_of
 from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
 from loki_py.runtime.logs import LogLevel
@@ -18,22 +18,14 @@ HOUR = 3_600 * S
 API = "/loki/api/v1"
 
 
-class MergingHere:
-    """Merges in the test's process: starting another one takes most of a small run."""
-
-    def __init__(self, settings):
-        self.merger = merger_of(*settings)
-
-    def ask(self, question):
-        return question(self.merger)
-
-    def end(self):
-        pass
-
-
 @pytest.fixture(autouse=True)
 def merging_here(monkeypatch):
-    monkeypatch.setattr(compaction, "MergeProcess", MergingHere)
+    """Starting another process would take most of a small run."""
+    monkeypatch.setattr(
+        "loki_py.app.compactor.MergeProcess",
+        lambda settings: InProcess(workspace_of(*settings)),
+    )
+    monkeypatch.setattr("loki_py.runtime.logs.configure_logs", lambda *_, **__: None)
 
 
 class Store:
@@ -132,3 +124,45 @@ async def test_expired_lines_leave_the_disk(tmp_path):
         await store.call("POST", "/flush", 204)
         await store.run()
         assert store.on_disk() == ["new"]
+
+
+async def test_forced_cancel_lifts_a_processed_request_for_later_pushes(tmp_path):
+    """Its lines, which were only in memory at the time, do not come back."""
+    settings = ["compactor.delete_request_cancel_period=0s"]
+    async with Store(
+        tmp_path, *settings, "compactor.retention_delete_delay=2h"
+    ) as store:
+        await store.push("a", secret=1)
+        made = await store.delete('{app="a"}')
+        await store.run()
+        assert await store.states() == ["processed"]
+        params = {"request_id": made.headers["X-Delete-Request-ID"]}
+        assert (await store.http.delete(f"{API}/delete", params=params)).is_error
+
+        await store.call(
+            "DELETE", f"{API}/delete", 204, params=params | {"force": "true"}
+        )
+        await store.push("a", backfill=1)
+        await store.run()
+
+        assert await store.lines() == ["backfill"]
+
+
+async def test_plan_and_confirmation_over_http(tmp_path, monkeypatch):
+    async with Store(tmp_path, "limits_config.retention_period=744h") as store:
+        await store.push("a", line=1)
+        await store.call("POST", "/flush", 204)
+        await store.run()
+        now_ns = time.time_ns()
+        monkeypatch.setattr(time, "time_ns", lambda: now_ns + 365 * 24 * HOUR)
+
+        held = await store.call("POST", "/compactor/plan")
+        await store.run()
+        await store.call("POST", "/compactor/confirm", 204)
+        planned = await store.call("POST", "/compactor/plan")
+
+        assert (len(held["held"]), held["objects"], planned["held"]) == (1, [], [])
+        assert [each["reason"] for each in planned["objects"]] == ["expired"] * 2
+        assert store.on_disk() == ["line"]
+        await store.run()
+        assert store.on_disk() == []

@@ -13,6 +13,8 @@ from loki_py.runtime.logs import LogLevel
 METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE")
 CHANGED_BY_GET = {
     "/compactor/run",
+    "/compactor/plan",
+    "/compactor/confirm",
     "/flush",
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",

@@ -1,62 +1,57 @@
-"""A compactor that is killed at any step leaves a store that answers as before."""
+"""A compactor that stops at any step leaves a store that answers as it should."""
 
-import asyncio
-import multiprocessing
-import os
-import signal
+import contextlib
+from itertools import count
 
 import pytest
-from fakes.flushes import flush, rows_stored
-from test_day import DAY, HOUR, NOON, rows
-from test_service import GRACE, World
-
-from loki_py.storage.filesystem import FilesystemStore
-
-pytestmark = pytest.mark.slow
-
-STEPS = (
-    "planned", "pack written", "packs written", "index written", "pack deleted",
-    "index file deleted",
-)  # fmt: skip
+from fakes.compactors import DELAY, World
 
 
-def compact(folder, start_ns, last_step):
-    """Do all that is due, now and after the grace period, but for a kill."""
+def crashing(store, monkeypatch, after):
+    """Let all changes to the store fail from the given one on, as after a kill."""
+    changes = count()
+    for name in ("put", "delete"):
 
-    def at_step(step):
-        if step == last_step:
-            os.kill(os.getpid(), signal.SIGKILL)
+        def change(*args, real=getattr(store, name)):  # noqa: B008
+            if next(changes) >= after:
+                raise OSError("crashed")
+            real(*args)
 
-    async def run():
-        world = World(
-            folder / "compactor", FilesystemStore(folder / "chunks"), at_step=at_step
-        )
-        world.clock.advance(start_ns)
-        await world.compactor.run(closed=True)
-        world.clock.advance(GRACE)
-        await world.compactor.run(closed=True)
-
-    asyncio.run(run())
+        monkeypatch.setattr(store, name, change)
+    return changes
 
 
-async def test_killed_compactor_leaves_the_old_packs_or_the_new(tmp_path):
-    """The next one goes on, to be killed a step later; the last one tidies up."""
-    store = FilesystemStore(tmp_path / "chunks")
-    store.start()
-    for hour in range(-18, 12, 6):
-        flush(store, rows(hour), now_ns=NOON)
-        flush(store, rows(hour), now_ns=NOON, writer="i-1")
-    before = await rows_stored(store, now_ns=NOON)
-    context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(["loki_py.compaction.jobs"])
-    for number, step in enumerate((*STEPS, None)):
-        args = (tmp_path, number * DAY, step)
-        process = context.Process(target=compact, args=args)
-        process.start()
-        await asyncio.to_thread(process.join)
+@pytest.mark.parametrize("is_lifted", [False, True])
+async def test_crash_after_each_change_loses_nothing(tmp_path, monkeypatch, is_lifted):
+    """Copies across midnight, a delete request, and a retention that may be lifted."""
+    for after in count():
+        world = World(tmp_path)
+        for writer in ("i-0", "i-1"):
+            world.flush(-72, 11, 13, writer=writer)
+        wanted = [row for row in await world.rows() if row[2] != "1 3"]
+        recent = [
+            row for row in wanted if row[1] > min(each[1] for each in wanted) + DELAY
+        ]
+        world.delete('{app="app1"} |= "3"')
+        world.set_limits(retention_period="48h")
 
-        assert process.exitcode == (0 if step is None else -signal.SIGKILL), step
-        now_ns = NOON + number * DAY + HOUR
-        assert await rows_stored(store, now_ns=now_ns) == before, step
-    names = [key.split("/")[1] for key in store.list("t/")]
-    assert names == ["index", "packs", "packs"]
+        with monkeypatch.context() as patch:
+            changes = crashing(world.store, patch, after)
+            for _ in range(2):
+                with contextlib.suppress(OSError):
+                    await world.run()
+                world.clock.advance(DELAY)
+                if is_lifted:
+                    world.set_limits()
+        found = await world.rows()
+        assert all(row in found for row in recent), after
+
+        world.restart()
+        for _ in range(4):
+            await world.run(after=DELAY)
+        assert await world.rows() == (wanted if is_lifted else recent), after
+        assert len(world.lines_on_disk()) == len(await world.rows()), after
+        assert world.states() == ["processed"]
+        if next(changes) <= after:
+            break
+    assert after > 10

@@ -1,21 +1,16 @@
 """Queries while packs are merged and deleted: all rows, each once."""
 
 import pytest
+from fakes.compactors import DELAY
 from fakes.flushes import ALL
-from test_service import GRACE, PLACE, World
 
-from loki_py.compaction.day import DayMerger
-from loki_py.compaction.jobs import Removing, merge_day
 from loki_py.errors import PackGone
-from loki_py.model.object_keys import ulid_of
 from loki_py.model.scan import Columns, ReadStats
-from loki_py.querier.index_repair import replace_index
 from loki_py.querier.sources import Sources
 from loki_py.querier.store_reader import StoreReader
 
 
-async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(tmp_path):
-    world = World(tmp_path)
+async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(world):
     world.flush(0)
     world.flush(1)
     reader = StoreReader(world.store, world.clock)
@@ -25,10 +20,8 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(tmp_
     async def count_rows():
         selected = await sources.select("t", ALL, stops_early=False)
         if not failures:
-            await world.compactor.run()
-            world.clock.time_ns += GRACE
-            await world.compactor.run()
-            world.clock.time_ns -= GRACE  # the reader's listing is still new
+            await world.settle()
+            world.clock.time_ns -= DELAY  # the reader's listing is still new
         try:
             return sum(
                 len(unit.read(Columns(), ReadStats())) for unit in selected.units
@@ -50,44 +43,37 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(tmp_
     new_reader.close()
 
 
-async def test_two_compactors_that_merge_the_same_day_repeat_no_row(
-    tmp_path, monkeypatch
-):
-    """Each lists the index files before the other writes its own."""
-    world = World(tmp_path)
+async def count_of(reader):
+    reader.look_again()
+    return (await reader.select("t", ALL)).chunks_matched
+
+
+async def test_running_reader_follows_a_merge_that_is_undone(world):
+    world.flush(-72)
     world.flush(0)
-    world.flush(1)
+    reader = StoreReader(world.store, world.clock)
+    assert await count_of(reader) == 6
+
+    world.set_limits(retention_period="48h")
+    await world.run()
+    assert await count_of(reader) == 3
+    world.set_limits()
+    await world.run()
+    assert await count_of(reader) == 6
+    reader.close()
+
+
+async def test_listing_that_misses_a_part_of_a_merge_is_repeated(world, monkeypatch):
+    """It passed the folder of the older day before the merge wrote there."""
+    world.flush(-24, 0)
     before = await world.rows()
-    monkeypatch.setattr(DayMerger, "_check_not_superseded", lambda *_: None)
-    keys = list(world.store.list("t/index/"))
-    for _ in range(2):
-        assert merge_day(world.merger, PLACE, keys, Removing())
+    await world.run()
+    listing, missed = world.store.list, [world.live()[0].key]
+
+    def list_once_without(prefix):
+        without = missed.pop() if missed else None
+        return (key for key in listing(prefix) if key != without)
+
+    monkeypatch.setattr(world.store, "list", list_once_without)
+
     assert await world.rows() == before
-
-    done = await world.compactor.run()
-
-    assert [merged.duplicates for merged in done[PLACE].merged] == [30]
-    assert await world.rows() == before
-
-
-async def test_index_made_anew_from_the_packs_finds_every_row(tmp_path):
-    """Also where replaced packs are still there; a damaged pack changes nothing."""
-    world = World(tmp_path)
-    for hour in range(3):
-        world.flush(hour)
-    await world.compactor.run()
-    before = await world.rows()
-    for key in list(world.store.list("t/index/")):
-        world.store.delete(key)
-
-    ulid = ulid_of(world.clock.now_ns(), bytes(10))
-    assert replace_index(world.store, "t", PLACE.day, ulid=ulid) == (4, ())
-    assert await world.rows() == before
-    await world.compactor.run()
-    assert await world.rows() == before
-
-    key = next(world.store.list("t/packs/"))
-    world.store.put(key, world.store.get(key)[:-1])
-    count, [problem] = replace_index(world.store, "t", PLACE.day, ulid=ulid)
-    assert key in problem
-    assert count == len(list(world.store.list("t/packs/"))) - 1

@@ -1,260 +1,198 @@
-"""The compactor finds out by itself what is due, and answers stay as they were."""
-
-import errno
+"""Rounds over many tenants: failures stay with theirs, idle ones cost little."""
 
 import pytest
-from fakes.flushes import flush, rows_stored
-from fakes.memory_store import MemoryStore
-from prometheus_client import CollectorRegistry
-from test_day import DAY, HOUR, NOON, S, rows
+from fakes.compactors import DAY, DELAY, HOUR, NOON
 
-from loki_py.compaction.cleaning import Cleaner
-from loki_py.compaction.day import DayMerger, TenantDay
-from loki_py.compaction.days import Days
-from loki_py.compaction.jobs import Removing
-from loki_py.compaction.service import CompactionSettings, Compactor, CompactorMetrics
-from loki_py.deletion.requests import DeleteRequest
+from loki_py.compaction.service import IDLE_ROUNDS
+from loki_py.compaction.verify import findings_of, rebuild_index
+from loki_py.errors import UnknownVersion
+from loki_py.index import files
 from loki_py.model.object_keys import pattern_key, ulid_of
-from loki_py.model.removals import Retention
-from loki_py.runtime.clock import ManualClock
-
-PLACE = TenantDay("t", "2023-11-14")
-TODAY = TenantDay("t", "2023-11-15")
-GRACE = 2 * HOUR
 
 
-class Here:
-    """Merges in this process."""
-
-    def __init__(self, merger):
-        self.merger = merger
-
-    def ask(self, question):
-        return question(self.merger)
-
-    def end(self):
-        pass
+def findings(world):
+    return findings_of(world.store, "t", lambda *_: None)
 
 
-class World:
-    """A store, and a compactor whose clock says noon of the day after."""
-
-    def __init__(self, folder, store=None, at_step=lambda _: None):
-        self.store = store or MemoryStore()
-        self.at_step = at_step
-        self.clock = ManualClock(NOON + DAY)
-        self.removing = Removing()
-        self.told = []
-        self.merger = DayMerger(self.store, "c-0", folder, self.clock, at_step)
-        self.compactor = self.new_compactor()
-
-    def new_compactor(self, owns=lambda _: True):
-        merging = Here(self.merger)
-        cleaner = Cleaner(self.store, self.clock, GRACE, self.at_step)
-        return Compactor(
-            self.store,
-            merging,
-            Days(self.store, merging, cleaner),
-            CompactionSettings(0, HOUR),
-            self.clock,
-            CompactorMetrics(CollectorRegistry()),
-            owns=owns,
-            removing_of=lambda _, __: self.removing,
-            on_removed=lambda *told: self.told.append(told),
-        )
-
-    def flush(self, hour, **how):
-        return flush(self.store, rows(hour), now_ns=NOON + hour * HOUR, **how)
-
-    async def rows(self, tenant="t"):
-        now_ns = self.clock.now_ns()
-        return await rows_stored(self.store, now_ns=now_ns, tenant=tenant)
-
-    def count(self):
-        return len(list(self.store.list("")))
+def flush_newer(world, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(files, "FORMAT_VERSION", 99)
+        return world.flush(5)
 
 
-@pytest.fixture
-def world(tmp_path):
-    return World(tmp_path / "compactor")
+@pytest.mark.parametrize("fault", ["bug", "request", "newer index"])
+async def test_failure_of_one_tenant_is_counted_and_stops_no_other(
+    world, monkeypatch, fault
+):
+    for tenant in "tu":
+        world.flush(0, tenant=tenant)
+        world.flush(1, tenant=tenant)
+        world.delete('{app="app1"}', tenant)
+    name = {
+        "bug": lambda: world.objects("packs")[0],
+        "request": lambda: world.objects("deletes")[0],
+        "newer index": lambda: flush_newer(world, monkeypatch),
+    }[fault]()
+    if fault == "request":
+        world.store.put(name, b"{")
+    size = world.store.open_input
 
+    def open_input(key):
+        assert not (fault == "bug" and key == name), name
+        return size(key)
 
-async def test_closed_day_is_merged_and_its_old_objects_go_later(world):
-    for hour in (0, 1, 2, 24, 25):
-        world.flush(hour)
-    before = await world.rows()
+    monkeypatch.setattr(world.store, "open_input", open_input)
+    before = world.objects()
 
-    assert set(await world.compactor.run()) == {PLACE}
-    assert world.count() == 10 + 2
-    assert await world.compactor.run() == {}
-    assert set(await world.compactor.run(closed=True)) == {TODAY}
-    assert await world.rows() == before
+    done = await world.settle()
 
-    world.clock.advance(GRACE)
-    done = await world.new_compactor().run(closed=True)
-    assert {place: work.deleted for place, work in done.items()} == {PLACE: 6, TODAY: 4}
-    assert world.count() == 4
-    assert await world.rows() == before
-
-
-async def test_packs_of_interrupted_merges_are_deleted(world):
-    """Once they have been looked at for the grace period without an index file."""
-    world.flush(0)
-    world.flush(1)
-    no_day = next(world.store.list("t/index/")).replace("2023-11-14", "2023-02-30")
-    world.store.put(no_day, b"not ours")
-    leftover = world.merger.new_key(PLACE, "packs")
-    world.store.put(leftover, b"half")
-
-    await world.compactor.run()
-    world.clock.advance(GRACE - 1)
-    await world.compactor.run()
-    assert leftover in world.store.list("")
-    world.clock.advance(1)
-    await world.compactor.run()
-    assert world.count() == 2 + 1
+    assert [name in work.problem for work in done if work.tenant == "t"] == [True] * 2
+    assert world.metric("loki_compactor_failures_total") == 2
+    assert world.objects() == before
+    assert world.states("u") == ["processed"]
+    assert len(world.lines_on_disk("u")) == 20
 
 
 @pytest.mark.parametrize("kind", ["packs", "index"])
-@pytest.mark.parametrize("is_gone", [False, True])
-async def test_damage_is_set_aside_and_named_and_the_rest_is_merged(
-    world, kind, is_gone
-):
-    """Another tenant does not notice."""
+async def test_damage_is_set_aside_and_named_and_the_rest_is_merged(world, kind):
     for hour in range(3):
         world.flush(hour)
-        world.flush(hour, tenant="u")
-    others = await world.rows("u")
-    key = next(world.store.list(f"t/{kind}/"))
+    key = world.objects(kind)[0]
+    data = world.store.get(key)
+    world.store.put(key, data[:-30] + bytes(30))
+
+    assert (await world.settle())[0].entries == 30
+    [(_, _, problem)] = world.compactor.set_aside()
+    assert key in problem
+    assert world.metric("loki_compactor_set_aside_objects") == 1
+
+    world.store.put(key, data)
+    await world.settle()
+    assert world.compactor.set_aside() == []
+    assert len(world.lines_on_disk()) == len(await world.rows()) == 45
+
+
+async def test_compactor_leaves_the_tenants_of_others_alone(world):
+    for tenant in "tu":
+        world.flush(0, tenant=tenant)
+        world.flush(1, tenant=tenant)
+    world.restart(owns=lambda tenant: tenant == "u")
+
+    assert [work.tenant for work in await world.run()] == ["u"]
+
+
+async def test_idle_tenant_is_listed_at_most_four_times_an_hour(world, monkeypatch):
+    world.flush(0)
+    world.set_limits(retention_period="8760h")
+    await world.settle()
+    prefixes, listing = [], world.store.list
+    monkeypatch.setattr(world.store, "list", lambda p: prefixes.append(p) or listing(p))
+
+    for _ in range(5 * IDLE_ROUNDS):
+        world.clock.advance(HOUR // IDLE_ROUNDS)
+        await world.compactor.run_scheduled()
+
+    assert 5 <= sum(prefix.startswith("t/") for prefix in prefixes) <= 4 * 5
+
+
+async def test_patterns_go_once_their_retention_has_held_for_the_delay(world):
+    """Also those of a tenant of whom nothing else is left."""
+    for age in (3, 4):
+        at_ns = NOON - age * DAY
+        ulid = ulid_of(at_ns, bytes(10))
+        world.store.put(pattern_key("t", about_ns=at_ns, ulid=ulid, writer="i"), b"")
+    world.set_limits(retention_period="24h")
+
+    await world.run()
+    assert len(world.objects("patterns")) == 2
+    await world.run(after=DELAY)
+    assert world.objects("patterns") == []
+
+
+async def test_preview_changes_nothing_and_names_what_then_goes(world):
+    for hour in (-96, -48, 0, 1):
+        world.flush(hour)
+    world.set_limits(retention_period="96h")
+    request = world.requests.create(
+        "t", '{app="app1"}', start_ns=0, end_ns=NOON - DAY, now_ns=NOON
+    )
+    before = {key: world.store.get(key) for key in world.store.list("")}
+
+    async def preview():
+        planned, failed = await world.compactor.preview(closed=True)
+        assert failed == []
+        assert all(each.bytes == len(before[each.key]) for each in planned)
+        return planned
+
+    planned = await preview()
+    assert list(world.store.list("")) == list(before)
+    assert {(each.key.split("/")[2], each.reason, each.detail) for each in planned} == {
+        ("2023-11-10", "delete_request", request.id),
+        ("2023-11-12", "delete_request", request.id),
+        ("2023-11-14", "replaced", ""),
+    }
+    assert {each.action for each in planned} == {"hide"}
+    await world.run()
+    assert {each.action for each in await preview()} == {"wait"}
+    world.clock.advance(DELAY)
+    assert {each.action for each in await preview()} == {"delete"}
+    await world.run()
+    gone = {key for key in before if key[0] == "t"} - set(world.objects())
+    assert gone == {each.key for each in planned}
+
+
+async def test_preview_shows_days_over_a_size_limit_and_their_return(world):
+    old = world.flush(-24)
+    world.flush(0)
+    world.set_limits(retention_bytes=1)
+
+    async def row():
+        planned, _ = await world.compactor.preview()
+        [found] = (each for each in planned if each.key == old)
+        return found.action, found.reason
+
+    assert await row() == ("hide", "size_limit")
+    await world.run()
+    world.set_limits()
+    assert await row() == ("restore", "size_limit")
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+@pytest.mark.parametrize("kind", ["index", "packs"])
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_each_finding_names_a_repair_that_works(world, is_merged, kind, is_lost):
+    world.flush(0)
+    world.flush(-24, 1)
+    if is_merged:
+        await world.run()
+    assert findings(world) == []
+    file = world.live()[0]
+    key = file.key if kind == "index" else file.packs[0].key
     data = world.store.get(key)
     world.store.delete(key)
-    if not is_gone:
-        world.store.put(key, data[:-30] + bytes(30))
+    if not is_lost:
+        world.store.put(key, data[:9] + bytes(9) + data[18:])
+    before = world.backup()
 
-    done = await world.compactor.run()
+    found = findings(world)
 
-    assert {work.merged[0].rows for work in done.values()} == {30, 45}
-    assert await world.rows("u") == others
-    if kind == "index" and is_gone:
-        return  # nobody can know that it was there
-    [[reason]] = world.compactor.aside().values()
-    assert key in reason
-    world.clock.advance(GRACE)
-    await world.compactor.run()
-    assert is_gone or key in world.store.list("")
-
-    if not is_gone:
-        world.store.put(key, data)
-        await world.compactor.run()
-        assert world.compactor.aside() == {}
-        assert len(await world.rows()) == 45
+    assert world.backup() == before
+    assert (file.packs[0].key if is_lost else key) in found[0].problem
+    assert ("loki-py compact" in found[0].repair) == (is_merged and kind == "packs")
+    if kind == "packs":
+        world.store.delete(key)
+    assert all(not problems for _, _, problems in rebuild_index(world.space, "t"))
+    assert findings(world) == []
+    is_lossless = is_merged or kind == "index"
+    assert len(await world.rows()) == (45 if is_lossless else 30)
 
 
-async def test_full_disk_changes_nothing(world, monkeypatch):
-    """The packs that were written are deleted, and a later try succeeds."""
-    for hour in range(3):
-        world.flush(hour)
-    before = set(world.store.list(""))
+async def test_index_of_a_newer_release_is_named_and_left_alone(world, monkeypatch):
+    key = flush_newer(world, monkeypatch)
 
-    def full(_):
-        raise OSError(errno.ENOSPC, "No space left on device")
-
-    monkeypatch.setattr(world.store, "size", full)  # asked once packs are written
-    done = await world.compactor.run()
-    assert "No space left" in done[PLACE].problem
-    assert set(world.store.list("")) == before
-
-    monkeypatch.undo()
-    done = await world.compactor.run()
-    assert (done[PLACE].problem, done[PLACE].merged[0].rows) == ("", 45)
-
-
-async def test_deleted_and_expired_entries_leave_merged_packs(world):
-    """Each request costs one merge, and a day without entries leaves nothing."""
-    world.flush(0)
-    world.flush(1)
-    await world.compactor.run()
-    request = DeleteRequest(
-        id="00000001",
-        query='{app="app1"} |= "3"',
-        start_ns=NOON,
-        end_ns=NOON + 10 * S,
-        created_ns=NOON + HOUR,
-    )
-    world.removing = Removing((request,), through_ns=NOON)  # it is that young
-
-    done = await world.compactor.run()
-    assert [merged.removed for merged in done[PLACE].merged] == [1]
-    assert await world.compactor.run() == {}
-    assert len(await world.rows()) == 29
-    assert world.told.pop() == ("t", world.removing, world.clock.now_ns())
-    world.removing = Removing((request,), through_ns=NOON + 2 * HOUR)
-    await world.new_compactor().run()
-    assert await world.new_compactor().run() == {}
-
-    world.removing = Removing(retention=Retention(HOUR), now_ns=world.clock.now_ns())
-    done = await world.compactor.run()
-    assert (done[PLACE].merged[0].removed, done[PLACE].merged[0].packs_written) == (
-        29,
-        0,
-    )
-    for _ in range(2):
-        world.clock.advance(GRACE)
-        await world.compactor.run()
-    assert world.count() == 0
-
-
-async def test_request_is_done_once_every_compactor_has_done_its_days(world):
-    """One of them finds out, also of days that have nothing of what is deleted."""
-    for hour in (0, 24):
-        world.flush(hour)
-        world.flush(hour + 1)
-    other = [({"app": "other"}, NOON + 2 * DAY, "x")]
-    flush(world.store, other, now_ns=NOON + 2 * DAY)
-    world.clock.advance(3 * DAY)
-    first, second = (
-        world.new_compactor(owns)
-        for owns in (lambda p: p.day in {"", PLACE.day}, lambda p: p.day > PLACE.day)
-    )
-    request = DeleteRequest(
-        id="00000001",
-        query='{app="app1"} |= "3"',
-        start_ns=0,
-        end_ns=NOON + 9 * DAY,
-        created_ns=NOON + 2 * DAY,
-    )
-    world.removing = Removing((request,), through_ns=NOON + 3 * DAY)
-
-    await first.run()
-    assert world.told == []
-    await second.run()
-    assert world.told == []
-    for _ in range(2):
-        await first.run()
-        assert [told[1].requests for told in world.told] == [(request,)]
-
-
-async def test_patterns_go_with_the_last_line_of_their_day(world):
-    """Also those of a tenant of whom nothing else is left."""
-
-    def days():
-        return [key.split("/")[2] for key in world.store.list("t/patterns/")]
-
-    for age in range(4):
-        at_ns = NOON + DAY - age * DAY
-        ulid = ulid_of(at_ns, bytes(10))
-        key = pattern_key("t", about_ns=at_ns, ulid=ulid, writer="i")
-        world.store.put(key, b"")
-    await world.compactor.run()
-    assert len(days()) == 4
-
-    world.removing = Removing(retention=Retention(DAY), now_ns=NOON + DAY)
-    await world.compactor.run()
-    assert days() == ["2023-11-14", "2023-11-15"]
-
-    until_midnight = DeleteRequest(
-        id="1", query="{}", start_ns=0, end_ns=NOON + DAY // 2, created_ns=NOON
-    )
-    world.removing = Removing((until_midnight,))
-    await world.compactor.run()
-    assert days() == ["2023-11-15"]
+    assert f"{key} was written by a newer release" in findings(world)[0].problem
+    with pytest.raises(UnknownVersion, match=key):
+        list(rebuild_index(world.space, "t"))
+    with pytest.raises(AssertionError, match="newer release"):
+        await world.rows()
+    assert len(world.objects()) == 2

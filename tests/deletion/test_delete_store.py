@@ -104,3 +104,20 @@ def test_a_file_is_read_back_or_refused(requests):
     ):
         with pytest.raises(CorruptData):
             decode_request(broken)
+
+
+def test_request_made_with_a_clock_ahead_does_not_date_later_ones(requests):
+    create(requests, at=365 * 86_400)
+
+    later = create(requests, at=5)
+
+    assert later.created_ns == NOW + 5 * S
+    assert requests.find("t", later.id) == (RequestState.RECEIVED, NOW + 5 * S)
+
+
+def test_request_of_an_earlier_releases_size_limit_hides_nothing(objects, requests):
+    create(requests)
+    [key] = objects.list("t/deletes/")
+    objects.put(key, objects.get(key).replace(b'"by":""', b'"by":"retention_bytes"'))
+
+    assert listed(DeleteStore(objects)) == []

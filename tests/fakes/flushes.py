@@ -54,7 +54,7 @@ async def rows_stored(store, *, now_ns, tenant="t"):
     reader = StoreReader(store, ManualClock(now_ns))
     try:
         found = await reader.select(tenant, ALL)
-        assert found.missing == ()
+        assert found.missing == (), found.missing
         rows = []
         for unit in merged(found.units, ALL):
             rows += rows_of(unit.read(Columns(), ReadStats()))

@@ -17,3 +17,11 @@ def hex_example(page, name):
     assert block, f"{page} has no example {name}"
     lines = block[1].splitlines()
     return bytes.fromhex("".join(line.partition("|")[0] for line in lines))
+
+
+def json_example(page, name):
+    """Return the bytes of the fenced block ```json <name> of a page."""
+    text = (FORMATS / page).read_text()
+    block = re.search(rf"(?ms)^```json {re.escape(name)}\n(.*?)\n```$", text)
+    assert block, f"{page} has no example {name}"
+    return block[1].encode()

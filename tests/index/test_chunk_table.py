@@ -53,8 +53,8 @@ def pack_of(key, rows):
     return PackEntry(key, 1000, 100, "ab" * 32, chunks)
 
 
-def file_of(packs, replaces=()):
-    data = encode_index_file(packs, tenant="t", writer="w", replaces=replaces)
+def file_of(packs):
+    data = encode_index_file(packs, tenant="t", writer="w")
     return decode_index_file(data)
 
 
@@ -141,34 +141,25 @@ def test_refs_are_sorted_by_pack_and_row():
     assert [each[:2] for each in found(chunks)] == [("p1", 0), ("p1", 10), ("p2", 0)]
 
 
-def test_replaced_file_is_ignored_whichever_came_first():
-    old = file_of([pack_of("old", [(A, 0, 1)])])
-    new = file_of([pack_of("new", [(A, 0, 1)])], replaces=["index/old"])
-    for order in (("old", "new"), ("new", "old")):
-        table = ChunkTable()
-        for name in order:
-            table.add(f"index/{name}", {"old": old, "new": new}[name])
+def test_pack_that_two_files_name_counts_once_until_both_are_gone():
+    shared, own = pack_of("p", [(A, 0, 1)]), pack_of("q", [(B, 0, 1)])
+    table = table_of(file_of([shared]), file_of([shared, own]))
 
-        assert [ref[0] for ref in found(table.select([], **ALL_TIME))] == ["new"]
-        assert table.keys == {"index/old", "index/new"}
+    def packs():
+        return [chunk[0] for chunk in found(table.select([], **ALL_TIME))]
 
-
-def test_what_a_removed_file_replaced_stays_replaced():
-    """Files go in any order after a merge of merges; chunks never come twice."""
-    table = ChunkTable()
-    table.add("a", file_of([pack_of("p", [(A, 0, 1)])]))
-    table.add("b", file_of([pack_of("p", [(A, 0, 1)])], replaces=["a"]))
-    table.add("c", file_of([pack_of("p", [(A, 0, 1)])], replaces=["b"]))
-    table.remove("b")
-
-    assert len(table.select([], **ALL_TIME)) == 1
+    assert packs() == ["p", "q"]
+    table.remove(["index/0"])
+    assert packs() == ["p", "q"]
+    table.remove(["index/1"])
+    assert packs() == []
 
 
 def test_removed_file_is_forgotten_and_may_come_back():
     file = file_of([pack_of("p", [(A, 0, 1)])])
     table = table_of(file)
-    table.remove("index/0")
-    table.remove("never there")
+    table.remove(["index/0"])
+    table.remove(["never there"])
 
     assert len(table.select([], **ALL_TIME)) == 0
 
@@ -191,7 +182,7 @@ def test_pieces_are_joined_before_they_are_many(monkeypatch):
 
     assert len(table._state.pieces) <= 4
     assert len(table.select([APP_A], **ALL_TIME)) == 20
-    table.remove("index/7")
+    table.remove(["index/7"])
     assert len(table.select([APP_A], **ALL_TIME)) == 19
 
 
@@ -213,7 +204,7 @@ def test_streams_and_packs_that_are_gone_leave_nothing_behind(monkeypatch):
         table.add(
             f"f{number}", file_of([pack_of(f"p{number}", [(A, 0, 1), (own, 0, 1)])])
         )
-        table.remove(f"f{number - 3}")
+        table.remove([f"f{number - 3}"])
 
     last = table.select([APP_A], **ALL_TIME)
     held = table._state

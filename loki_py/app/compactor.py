@@ -1,0 +1,77 @@
+"""Construct the compactor of a process."""
+
+from pathlib import Path
+
+from loki_py.app.parts import Brought, Parts
+from loki_py.compaction.holds import Holds
+from loki_py.compaction.policy import DiskShare, Policy
+from loki_py.compaction.process import MergeProcess
+from loki_py.compaction.reports import CompactorMetrics
+from loki_py.compaction.service import Compactor, HotTier
+from loki_py.compaction.tenant import Tools
+from loki_py.deletion.store import DeleteStore
+from loki_py.errors import ConfigInvalid
+from loki_py.runtime.lifecycle import Service
+
+_RETENTION_LIMITS = {"retention_period", "retention_stream", "retention_bytes"}
+
+
+def compactor_brings(parts: Parts) -> Brought:
+    """Raise ConfigInvalid if `disk_share_max` is set but the disk is not ours alone."""
+    ring = parts.cluster.compactors if parts.cluster else None
+    own = parts.config.compactor
+    tools = Tools(
+        parts.store.store,
+        MergeProcess((parts.config, parts.instance_id)),
+        _policy_of(parts),
+        parts.local_copies,
+        parts.pattern_scrubber,
+        parts.clock,
+        closed_ns=own.closed_ns,
+        delay_ns=own.grace_ns,
+        on_changed=(
+            parts.reader.index.look_again
+            if "querier" in parts.roles
+            else lambda _: None
+        ),
+    )
+    compactor = Compactor(
+        tools,
+        CompactorMetrics(parts.registry),
+        own.interval_ns,
+        owns=(lambda _: True) if ring is None else ring.owns,
+        disk=_disk_of(parts),
+    )
+    members: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
+    return Brought({**members, "compactor": compactor}, asked={"compactor": compactor})
+
+
+def _policy_of(parts: Parts) -> Policy:
+    store, overrides, own = parts.store.store, parts.overrides, parts.config.compactor
+
+    def has_overrides() -> bool:
+        return any(
+            each.given & _RETENTION_LIMITS for each in overrides.tenants.values()
+        )
+
+    return Policy(
+        DeleteStore(store),
+        overrides,
+        Holds(store, parts.clock, has_overrides),
+        parts.clock,
+        own.cancel_ns,
+        is_enabled=own.retention_enabled,
+    )
+
+
+def _disk_of(parts: Parts) -> tuple[DiskShare, HotTier] | None:
+    config = parts.config
+    share_max = config.storage.disk_share_max
+    if not share_max or not config.compactor.retention_enabled:
+        return None
+    if parts.cluster is not None or config.common.storage.s3.bucket:
+        raise ConfigInvalid(
+            "storage.disk_share_max is for one process that stores on its own disk"
+        )
+    folder, objects = Path(config.common.path_prefix), Path(config.chunks_directory)
+    return DiskShare(share_max, folder, objects), parts.own_ingester

@@ -1,0 +1,106 @@
+"""Verify a whole store, or rebuild its index, from the command line."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.app.machine import DataLock
+from loki_py.app.member_settings import is_clustered
+from loki_py.app.stores import store_of
+from loki_py.compaction.verify import Finding, findings_of, rebuild_index
+from loki_py.compaction.workspace import Workspace
+from loki_py.config.schema import Config
+from loki_py.errors import ConfigInvalid, NotReady
+from loki_py.kv.etcd import EtcdKv
+from loki_py.ring.settings import RingSettings
+from loki_py.ring.watcher import RingWatcher
+from loki_py.runtime.clock import Clock, SystemClock
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import tenants_in
+
+
+def verify_all(
+    config: Config, tenants: Collection[str], on_pack: Callable[[str, int, int], None]
+) -> Iterator[tuple[str, Sequence[Finding]]]:
+    """Yield each of these tenants, or each of the store, with its findings.
+
+    Args:
+        on_pack: called with the tenant, and the arguments of `verify.OnPack`.
+
+    Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
+    """
+    is_local = not config.common.storage.s3.bucket
+    if is_local and not Path(config.chunks_directory).is_dir():
+        raise ConfigInvalid(
+            f"there is no store in {config.chunks_directory}; name the server's "
+            "directory with --data-dir, or its configuration with --config"
+        )
+    # Opening a directory would tidy it, and it may be a read-only backup.
+    with _store_of(config, opened=not is_local) as store:
+        for tenant in _chosen(store, tenants):
+            yield tenant, findings_of(store, tenant, partial(on_pack, tenant))
+
+
+def rebuild_all(
+    config: Config, tenants: Collection[str]
+) -> Iterator[tuple[str, str, int, Sequence[str]]]:
+    """Repair the index of these tenants, or of all if none is named.
+
+    Yields tenant, day, the number of packs, and the problems of unreadable packs.
+
+    Raises: NotReady if a server uses the data directory or the store; Unavailable.
+    """
+    clock, folder = SystemClock(), Path(config.common.path_prefix)
+    if is_clustered(config):
+        asyncio.run(_check_unused(config, clock))
+    lock = DataLock(folder)
+    asyncio.run(lock.start())
+    try:
+        with _store_of(config, opened=True) as store:
+            space = Workspace(store, "rebuild", folder, clock)
+            for tenant in _chosen(store, tenants):
+                for found in rebuild_index(space, tenant):
+                    yield tenant, *found
+    finally:
+        asyncio.run(lock.stop())
+
+
+@contextlib.contextmanager
+def _store_of(config: Config, *, opened: bool) -> Iterator[ObjectStore]:
+    wired = store_of(config, SystemClock(), CollectorRegistry())
+    if opened:
+        wired.open()
+    try:
+        yield wired.store
+    finally:
+        for close in wired.closing:
+            close()
+
+
+def _chosen(store: ObjectStore, tenants: Collection[str]) -> list[str]:
+    """Return the named tenants, or all; a misspelt one must not pass as sound."""
+    found = tenants_in(store)
+    if unknown := sorted(set(tenants) - set(found)):
+        raise ConfigInvalid(f"the store has no tenant {unknown[0]!r}")
+    return [each for each in found if each in tenants or not tenants]
+
+
+async def _check_unused(config: Config, clock: Clock) -> None:
+    """Raise NotReady if members of the cluster write to the store."""
+    kv = EtcdKv(config.common.ring.kvstore.etcd)
+    try:
+        for name in ("ingester", "compactor"):
+            settings = RingSettings.of(
+                config.common.ring, name=name, replication_factor=1
+            )
+            watcher = RingWatcher(kv, settings, clock=clock)
+            await watcher.load()
+            members = ", ".join(each.instance_id for each in watcher.writable())
+            if members:
+                raise NotReady(f"stop what writes to the store first: {name} {members}")
+    finally:
+        await kv.close()

@@ -1,0 +1,140 @@
+"""What the compactor knows about the index of one tenant. Pure."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from loki_py.deletion.due import Due
+from loki_py.index.files import IndexFile, MergeRecord, PackRef
+from loki_py.model.object_keys import day_of, made_ns_of
+
+_OVERLAPPING_WRITER = "repair"
+"""`index rebuild` of earlier releases put packs with equal entries into one file."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileSummary:
+    """An index file without its chunks.
+
+    Attributes:
+        oldest_ns, newest_ns: bounds of its entries, both included; 0 if it has none.
+        has_duplicates: whether two of its packs may hold the same entry.
+    """
+
+    key: str
+    packs: tuple[PackRef, ...]
+    oldest_ns: int
+    newest_ns: int
+    replaces: frozenset[str] = frozenset()
+    merge: MergeRecord | None = None
+    deletes_applied: frozenset[str] = frozenset()
+    has_duplicates: bool = False
+
+    @classmethod
+    def of(cls, key: str, file: IndexFile) -> "FileSummary":
+        oldest, newest = file.chunks["from"].min(), file.chunks["through"].max()
+        return cls(
+            key,
+            file.packs,
+            int(oldest or 0),  # type: ignore[arg-type]
+            int(newest or 0),  # type: ignore[arg-type]
+            frozenset(file.replaces),
+            file.merge,
+            file.deletes_applied,
+            file.writer == _OVERLAPPING_WRITER and len(file.packs) > 1,
+        )
+
+    @property
+    def day(self) -> str:
+        return folder_of(self.key)
+
+    @property
+    def written_ns(self) -> int:
+        """When it was written, by the clock of its writer."""
+        return made_ns_of(self.key.rpartition("/")[2])
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(pack.object_bytes for pack in self.packs)
+
+    @property
+    def size_limit(self) -> str:
+        """The setting for which this file hides those that it replaces, or ""."""
+        return self.merge.size_limit if self.merge else ""
+
+    @property
+    def is_in_place(self) -> bool:
+        """Whether its entries are distinct, and all of the day of its folder."""
+        is_of_day = day_of(self.oldest_ns) == self.day == day_of(self.newest_ns)
+        return is_of_day and not self.has_duplicates
+
+    def due_of(self, due: Due) -> Due | None:
+        """Return what may remove entries of this file; None if nothing can."""
+        return due.within(
+            oldest_ns=self.oldest_ns,
+            newest_ns=self.newest_ns,
+            applied=self.deletes_applied,
+        )
+
+
+@dataclass(slots=True)
+class Catalog:
+    """The objects of a tenant as last listed, with our own changes since.
+
+    Attributes:
+        files: the readable index files by key.
+        damaged: why the other index files cannot be read, by key.
+        packs: the keys of all packs.
+    """
+
+    files: dict[str, FileSummary] = field(default_factory=dict)
+    damaged: dict[str, str] = field(default_factory=dict)
+    packs: set[str] = field(default_factory=set)
+
+    def add(self, files: Iterable[FileSummary]) -> None:
+        """Add index files that we have written."""
+        for file in files:
+            self.files[file.key] = file
+            self.packs.update(pack.key for pack in file.packs)
+
+    def remove(self, key: str) -> None:
+        """Forget an object that we have deleted."""
+        self.files.pop(key, None)
+        self.damaged.pop(key, None)
+        self.packs.discard(key)
+
+    def keys(self) -> set[str]:
+        """Return the keys of all index files."""
+        return self.files.keys() | self.damaged.keys()
+
+    def replaced(self) -> set[str]:
+        """Return the keys of the index files that others replace."""
+        return {key for file in self.files.values() for key in file.replaces}
+
+    def live(self) -> list[FileSummary]:
+        """Return the files whose packs queries read, in the order of their keys."""
+        keys = sorted(self.files.keys() - self.replaced())
+        return [self.files[key] for key in keys if self.files[key].packs]
+
+    def open_merges(self) -> list[FileSummary]:
+        """Return the last file of each merge that can still be undone, oldest first."""
+        found = [file for file in self.files.values() if file.replaces or file.merge]
+        return sorted(found, key=lambda file: file.written_ns)
+
+    def sources_of(self, merge: FileSummary) -> list[str]:
+        """Return the index files that a merge replaced and that still exist."""
+        return sorted(merge.replaces & self.keys())
+
+    def unindexed(self) -> list[str]:
+        """Return the packs that no index file names, as its own or as replaced."""
+        files = self.files.values()
+        replaced = {key for file in files if file.merge for key in file.merge.packs}
+        return sorted(self.packs - pack_keys_of(files) - replaced)
+
+
+def pack_keys_of(files: Iterable[FileSummary]) -> set[str]:
+    return {pack.key for file in files for pack in file.packs}
+
+
+def folder_of(key: str) -> str:
+    """Return the day in the key of an index file or pack."""
+    return key.split("/")[2]

@@ -1,0 +1,203 @@
+"""Suspend deletion while the clock or the overrides look wrong.
+
+Compactors record the time, and whether overrides set retention, in the object store
+(docs/formats/compactor.md):
+
+    @compactor/<ulid>.json
+
+A process compares its clock with that record plus the time that has passed on its
+monotonic clock since it read it.
+
+Blocking; used by one thread at a time.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import msgspec
+
+from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS, print_time
+from loki_py.errors import ObjectNotFound
+from loki_py.model.json_types import decoder_of
+from loki_py.model.object_keys import made_ns_of
+from loki_py.runtime.clock import Clock, new_ulid
+from loki_py.runtime.logs import logger_of
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import keys_of, tenants_in
+from loki_py.storage.removal import Reason, remove_object
+
+PREFIX = "@compactor/"
+VERSION = 1
+
+RECORD_NS = HOUR_NS
+"""How often the time is recorded."""
+
+NEAR_NS = 2 * HOUR_NS
+"""A clock this near to the recorded time, or to the newest entry, is trusted."""
+
+FAR_NS = 100 * DAY_NS
+"""No holiday explains a larger difference: only an operator can accept it."""
+
+PROBATION_NS = DAY_NS
+"""A smaller difference is accepted once the process has run with it for this long."""
+
+_KEY = re.compile(rf"{PREFIX}[0-7][0-9A-HJKMNP-TV-Z]{{25}}\.json")
+_CONFIRM = "if that is right, run `loki-py compact --confirm`"
+
+log = logger_of("compactor")
+
+
+class StoreRecord(msgspec.Struct, frozen=True):
+    """What a compactor last found to be normal.
+
+    Attributes:
+        has_overrides: whether the overrides set how long any tenant's entries stay.
+    """
+
+    now_ns: int
+    has_overrides: bool
+    version: int = VERSION
+
+
+@dataclass(slots=True)
+class Holds:
+    """Finds out whether it is safe to destroy anything.
+
+    Attributes:
+        has_overrides: returns the current value of `StoreRecord.has_overrides`.
+    """
+
+    store: ObjectStore
+    clock: Clock
+    has_overrides: Callable[[], bool]
+    _record: StoreRecord | None = None
+    _trusted: tuple[int, int] = (0, 0)  # a wall time, and the monotonic time then
+    _doubted_ns: int | None = None  # monotonic; since when the clock has differed
+    _started_ns: int = 0
+
+    def __post_init__(self) -> None:
+        self._started_ns = self.clock.now_ns()
+
+    def update(self, *, write: bool = True) -> None:
+        """Read the record if that is needed, and renew it if all is well.
+
+        Raises: Unavailable.
+        """
+        if self._record is None or self.reason() or not self._is_near():
+            self._read(write=write)  # another compactor may know better by now
+        assert self._record is not None
+        if self.reason():
+            return
+        monotonic_ns = self.clock.monotonic_ns()
+        if self._doubted_ns is None:
+            self._doubted_ns = monotonic_ns
+        if self._is_near() or monotonic_ns - self._doubted_ns >= PROBATION_NS:
+            self._trust(self.clock.now_ns())
+        record = StoreRecord(self._expected_ns(), self.has_overrides())
+        is_old = abs(record.now_ns - self._record.now_ns) >= RECORD_NS
+        if write and (is_old or record.has_overrides != self._record.has_overrides):
+            self._write(record)
+
+    def saw_entry(self, timestamp_ns: int) -> None:
+        """Trust the clock after a pause if clients have sent entries of its time."""
+        is_fresh = abs(self.clock.now_ns() - timestamp_ns) <= NEAR_NS
+        if is_fresh and NEAR_NS < self._gap_ns() <= FAR_NS:
+            self._trust(self.clock.now_ns())
+
+    def confirm(self) -> None:
+        """Accept the clock and the overrides as they are.
+
+        Raises: Unavailable.
+        """
+        log.warning("an operator confirmed clock and overrides", held=self.reason())
+        self._write(StoreRecord(self.clock.now_ns(), self.has_overrides()))
+        self._trust(self.clock.now_ns())
+
+    def reason(self) -> str:
+        """Return why nothing may be removed now, or ""."""
+        if self._record is None:
+            return ""
+        if abs(self._gap_ns()) > FAR_NS:
+            return f"{self._times()}; {_CONFIRM}"
+        if self._record.has_overrides and not self.has_overrides():
+            return f"the overrides no longer set retention for any tenant; {_CONFIRM}"
+        return ""
+
+    def notice(self) -> str:
+        """Return `reason`, or why retention lags behind the clock, or ""."""
+        if self._record is None or self.reason() or self._gap_ns() <= NEAR_NS:
+            return self.reason()
+        return (
+            f"{self._times()}; retention follows the latter until new entries are "
+            f"flushed or a day has passed; {_CONFIRM}"
+        )
+
+    def retention_now_ns(self) -> int:
+        """Return the time by which entries may be removed as expired."""
+        is_ahead = self._gap_ns() > NEAR_NS
+        return self._expected_ns() if is_ahead else self.clock.now_ns()
+
+    def _times(self) -> str:
+        now, expected = map(print_time, (self.clock.now_ns(), self._expected_ns()))
+        return f"the clock says {now}, but the store was last used around {expected}"
+
+    def _expected_ns(self) -> int:
+        wall_ns, monotonic_ns = self._trusted
+        return wall_ns + self.clock.monotonic_ns() - monotonic_ns
+
+    def _gap_ns(self) -> int:
+        return self.clock.now_ns() - self._expected_ns()
+
+    def _is_near(self) -> bool:
+        return abs(self._gap_ns()) <= NEAR_NS
+
+    def _trust(self, wall_ns: int) -> None:
+        self._trusted = wall_ns, self.clock.monotonic_ns()
+        self._doubted_ns = None
+
+    def _read(self, *, write: bool) -> None:
+        found = list(filter(None, map(self._record_at, self._keys())))
+        record = max(found, key=lambda each: each.now_ns, default=self._record)
+        if record is None:
+            record = StoreRecord(self._last_write_ns(), self.has_overrides())
+            if write:
+                self._write(record)
+        elif record == self._record:
+            return
+        self._record = record
+        self._trust(record.now_ns)
+
+    def _record_at(self, key: str) -> StoreRecord | None:
+        try:
+            return decoder_of(StoreRecord).decode(self.store.get(key))
+        except ObjectNotFound:
+            return None  # another compactor has just renewed it
+        except msgspec.MsgspecError as error:
+            log.warning("the compactor's record is damaged", key=key, error=str(error))
+            return None
+
+    def _last_write_ns(self) -> int:
+        """Return when the newest index file was written, in a store without record.
+
+        Files of this process do not count, because they have its clock.
+        """
+        own = range(self._started_ns - MINUTE_NS, self.clock.now_ns() + MINUTE_NS)
+        times = (
+            made_ns_of(key.rpartition("/")[2])
+            for tenant in tenants_in(self.store)
+            for key in keys_of(self.store, tenant, "index")
+        )
+        others = [each for each in times if each not in own]
+        return max(others, default=self.clock.now_ns())
+
+    def _write(self, record: StoreRecord) -> None:
+        older = self._keys()
+        key = f"{PREFIX}{new_ulid(record.now_ns)}.json"
+        self.store.put(key, msgspec.json.encode(record))
+        self._record = record
+        for old in older:
+            remove_object(self.store, old, Reason.REPLACED, quiet=True)
+
+    def _keys(self) -> list[str]:
+        return list(filter(_KEY.fullmatch, self.store.list(PREFIX)))

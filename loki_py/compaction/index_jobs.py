@@ -1,0 +1,96 @@
+"""Jobs that read and write index files, but change no pack.
+
+Blocking; they run in the merge process, since large index files take much memory.
+"""
+
+from collections.abc import Collection, Iterable
+
+import numpy as np
+
+from loki_py.compaction.catalog import FileSummary, folder_of
+from loki_py.compaction.plan import stored_of
+from loki_py.compaction.workspace import Workspace
+from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
+from loki_py.index.files import decode_index_file, encode_index_file
+from loki_py.model.object_keys import ObjectKey
+from loki_py.model.removals import FIRST_NS, Removals
+from loki_py.runtime.clock import new_ulid
+from loki_py.storage.inventory import problem_of, read_entry
+
+
+def summarize(
+    space: Workspace, keys: Iterable[str]
+) -> tuple[list[FileSummary], dict[str, str]]:
+    """Return the readable index files, and the problem of each damaged one.
+
+    Files that are gone by now are left out.
+
+    Raises:
+        UnknownVersion: a newer release wrote one, so it is unknown which files count.
+        Unavailable.
+    """
+    files, damaged = [], {}
+    for key in sorted(keys):
+        try:
+            files.append(FileSummary.of(key, decode_index_file(space.store.get(key))))
+        except UnknownVersion as error:
+            raise UnknownVersion(problem_of(key, error)) from error
+        except CorruptData as error:
+            damaged[key] = problem_of(key, error)
+        except ObjectNotFound:
+            continue
+    return files, damaged
+
+
+def index_pack(space: Workspace, tenant: str, key: str) -> FileSummary:
+    """Write an index file for a pack that has none, beside it.
+
+    Raises: CorruptData, ObjectNotFound, Unavailable.
+    """
+    return space.publish(tenant, folder_of(key), [read_entry(space.store, tenant, key)])
+
+
+def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSummary:
+    """Write an index file that names the same packs as another, and replaces nothing.
+
+    Args:
+        without: packs to leave out.
+
+    Raises: Superseded, Unavailable.
+    """
+    file = space.read_index(key)
+    stored = stored_of([file])
+    data = encode_index_file(
+        [stored.entry_of(pack) for pack in stored.packs if pack.ref.key not in without],
+        tenant=file.tenant,
+        writer=file.writer,
+        deletes_applied=file.deletes_applied,
+    )
+    # The copy keeps the time of the original, because it brings the day nothing new.
+    ulid = new_ulid(0, after=key)
+    copy = ObjectKey(file.tenant, "index", folder_of(key), ulid, space.writer)
+    return space.put_index(copy.text, data)
+
+
+def is_still_expired(
+    space: Workspace, keys: Iterable[str], then: Removals, now: Removals
+) -> bool:
+    """Return whether all entries of these files that were expired then are so now.
+
+    Raises: Superseded, Unavailable.
+    """
+    stored = stored_of([space.read_index(key) for key in keys])
+
+    def bounds_of(removals: Removals) -> np.typing.NDArray[np.int64]:
+        periods = map(removals.retention.period_ns_of, stored.streams)
+        bounds = [removals.now_ns - each if each else FIRST_NS for each in periods]
+        return np.array(bounds, np.int64)
+
+    then_ns, now_ns = bounds_of(then), bounds_of(now)
+    for pack in stored.packs:
+        runs = pack.runs
+        # The part of each chunk between the two bounds was dropped, and is wanted now.
+        start_ns = np.maximum(runs.min_ns, now_ns[runs.stream])
+        if ((start_ns <= runs.max_ns) & (start_ns < then_ns[runs.stream])).any():
+            return False
+    return True

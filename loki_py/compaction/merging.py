@@ -1,0 +1,271 @@
+"""Merge the packs of some index files into new packs, one set for each day.
+
+The new packs are written first, then an index file for each of their days. The last of
+these replaces all sources and records why, so it commits the merge: until then, the
+others only add duplicates, which queries drop. Nothing that existed before is deleted
+here; see `cleaning`.
+
+Blocking; runs in the merge process.
+"""
+
+import contextlib
+import shutil
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import msgspec
+
+from loki_py.compaction.catalog import FileSummary, pack_keys_of
+from loki_py.compaction.index_jobs import summarize
+from loki_py.compaction.plan import Plan, Stored, passes_of, plan_of, stored_of
+from loki_py.compaction.rewrite import Rewriter
+from loki_py.compaction.workspace import Superseded, Workspace
+from loki_py.deletion.due import Due
+from loki_py.errors import CorruptData, LokiError, ObjectNotFound
+from loki_py.index.files import MergeRecord, PackEntry
+from loki_py.model.object_keys import day_of
+from loki_py.model.removals import NO_REMOVALS, Removals, StreamRemovals
+from loki_py.runtime.logs import logger_of
+from loki_py.storage.inventory import keys_of
+from loki_py.storage.removal import Reason, remove_object
+
+log = logger_of("compactor")
+
+
+@dataclass(frozen=True, slots=True)
+class MergeJob:
+    """Live index files of a tenant that become new ones.
+
+    Attributes:
+        known: all index files of the tenant when the job was planned.
+    """
+
+    tenant: str
+    files: tuple[FileSummary, ...]
+    due: Due
+    known: Collection[str] = ()
+
+    @property
+    def keys(self) -> set[str]:
+        return {file.key for file in self.files}
+
+    @property
+    def day(self) -> str:
+        """The folder of the last index file: whoever needs a source reads it too."""
+        return day_of(max(file.newest_ns for file in self.files))
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """A merge that was published.
+
+    Attributes:
+        files: the new index files.
+        rows, duplicates, removed: rows written, and rows dropped for either reason.
+        line_bytes: bytes of the lines written.
+    """
+
+    files: tuple[FileSummary, ...]
+    record: MergeRecord
+    packs_written: int
+    rows: int
+    duplicates: int
+    removed: int
+    line_bytes: int
+
+
+def merge_files(space: Workspace, job: MergeJob) -> Outcome | None:
+    """Do the merge; return None if there is nothing to change.
+
+    Raises:
+        PackDamaged: the other files can be merged without those that name the pack.
+        Superseded, Unavailable, OSError: a later try may work.
+    """
+    stored, removals, plan = _planned(space, job)
+    if not plan.rewritten and not plan.rows_gone:
+        return None
+    space.at_step("planned")
+    uploads = _Uploads(space, job)
+    rewriter = Rewriter(
+        space.store,
+        job.tenant,
+        space.writer,
+        _emptied(space.folder),
+        uploads.add,
+        stored.streams,
+        removals,
+        space.pack_bytes,
+    )
+    try:
+        passes = passes_of(plan.rewritten, rewriter.days_of)
+        written = [entry for each in passes for entry in rewriter.rewrite(each)]
+        _check_rows(stored, plan, written, rewriter.duplicates + rewriter.removed)
+        space.at_step("packs written")
+        entries = [*map(stored.entry_of, plan.unchanged), *written]
+        _check_current(space, job, entries)
+    except Exception:
+        uploads.remove()
+        raise
+    removed = rewriter.removed + plan.rows_gone
+    record = _record_of(
+        job, stored, plan, removals.removals if removed else NO_REMOVALS
+    )
+    return Outcome(
+        _publish(space, job, entries, record),
+        record,
+        len(written),
+        rewriter.rows,
+        rewriter.duplicates,
+        removed,
+        sum(int(entry.chunks["bytes"].sum()) for entry in written),
+    )
+
+
+def preview_merge(space: Workspace, job: MergeJob) -> MergeRecord:
+    """Return what the merge would replace, and for which reasons at most."""
+    stored, removals, plan = _planned(space, job)
+    return _record_of(job, stored, plan, removals.removals)
+
+
+def drop_files(space: Workspace, job: MergeJob, limit: str) -> FileSummary:
+    """Hide the files because of a size limit, by a merge that keeps nothing.
+
+    Raises: Superseded, Unavailable.
+    """
+    _check_current(space, job, ())
+    record = MergeRecord(packs=tuple(sorted(pack_keys_of(job.files))), size_limit=limit)
+    return _publish(space, job, (), record)[0]
+
+
+def _planned(space: Workspace, job: MergeJob) -> tuple[Stored, StreamRemovals, Plan]:
+    first, *others = files = job.files
+    stored = stored_of([space.read_index(file.key) for file in files])
+    due = job.due.within(
+        oldest_ns=min(file.oldest_ns for file in files),
+        newest_ns=max(file.newest_ns for file in files),
+        applied=frozenset.intersection(*(file.deletes_applied for file in files)),
+    )
+    removals = (due.removals() if due else NO_REMOVALS).over(stored.streams)
+    rewrite_all = bool(others) or not first.is_in_place
+    return stored, removals, plan_of(stored, removals, rewrite_all=rewrite_all)
+
+
+def _record_of(
+    job: MergeJob, stored: Stored, plan: Plan, removals: Removals
+) -> MergeRecord:
+    """Return the replaced packs, and those of the removals that concern them."""
+    unchanged = {pack.ref.key for pack in plan.unchanged}
+    replaced = [pack for pack in stored.packs if pack.ref.key not in unchanged]
+
+    def concerns(some: Removals) -> bool:
+        over = some.over(stored.streams)
+        return any(over.touched(pack.runs).any() for pack in replaced)
+
+    ids = [each.id for each in removals.requests if concerns(Removals((each,)))]
+    expires = concerns(replace(removals, requests=()))
+    return MergeRecord(
+        packs=tuple(pack.ref.key for pack in replaced),
+        requests=tuple(each for each in ids if each not in job.due.processed),
+        late_requests=tuple(each for each in ids if each in job.due.processed),
+        retention=removals.retention if expires else None,
+        now_ns=removals.now_ns if expires else 0,
+    )
+
+
+def _check_rows(
+    stored: Stored, plan: Plan, written: Sequence[PackEntry], dropped: int
+) -> None:
+    """Raise CorruptData unless each row of the old packs is accounted for."""
+    before = sum(pack.rows for pack in stored.packs)
+    unread = sum(pack.rows for pack in plan.unchanged) + plan.rows_gone
+    new = sum(int(entry.chunks["rows"].sum()) for entry in written)
+    if before != unread + new + dropped:
+        raise CorruptData(
+            f"the index has {before} rows, but {unread} were not read, {new} written "
+            f"and {dropped} dropped as duplicates or removed"
+        )
+
+
+def _check_current(
+    space: Workspace, job: MergeJob, entries: Sequence[PackEntry]
+) -> None:
+    """Raise Superseded if another compactor has changed what the merge relies on."""
+    listed = set(keys_of(space.store, job.tenant, "index"))
+    new, _ = summarize(space, listed.difference(job.known))
+    replaced = {key for file in new for key in file.replaces}
+    for file in job.files:
+        if file.key in replaced or file.key not in listed:
+            raise Superseded(f"another compactor has replaced {file.key}")
+    for entry in entries:
+        try:
+            space.store.size(entry.key)
+        except ObjectNotFound as error:
+            raise Superseded(f"another compactor has deleted {entry.key}") from error
+
+
+def _publish(
+    space: Workspace, job: MergeJob, entries: Sequence[PackEntry], record: MergeRecord
+) -> tuple[FileSummary, ...]:
+    days: dict[str, list[PackEntry]] = {}
+    for entry in entries:
+        days.setdefault(day_of(entry.chunks["through"][0]), []).append(entry)
+    last = days.pop(job.day, [])
+    oldest_ns = min(file.oldest_ns for file in job.files)
+    newest_ns = max(file.newest_ns for file in job.files)
+    due = job.due.within(oldest_ns=oldest_ns, newest_ns=newest_ns, applied=())
+    applied = [each.id for each in due.requests] if due else []
+    siblings = [
+        space.publish(job.tenant, day, packs, deletes_applied=applied)
+        for day, packs in sorted(days.items())
+    ]
+    commit = space.publish(
+        job.tenant,
+        job.day,
+        last,
+        replaces=[file.key for file in job.files],
+        deletes_applied=applied,
+        merge=msgspec.structs.replace(
+            record, siblings=tuple(file.key for file in siblings)
+        ),
+    )
+    return (*siblings, commit)
+
+
+def _emptied(folder: Path) -> Path:
+    """Remove what an interrupted merge left in our own folder."""
+    with contextlib.suppress(FileNotFoundError):
+        shutil.rmtree(folder)
+    folder.mkdir(parents=True)
+    return folder
+
+
+@dataclass(slots=True)
+class _Uploads:
+    """The packs that a merge has uploaded and not yet published."""
+
+    space: Workspace
+    job: MergeJob
+    keys: list[str] = field(default_factory=list)
+
+    def add(self, path: Path, timestamp_ns: int) -> str:
+        key = self.space.new_key(self.job.tenant, "packs", day_of(timestamp_ns))
+        self.keys.append(key)
+        self.space.store.put(key, path)
+        self.space.at_step("pack written")
+        return key
+
+    def remove(self) -> None:
+        """Delete them after a failure, since a full disk needs the room.
+
+        Packs that stay are indexed and merged away later, like those of a crash.
+        """
+        store, job = self.space.store, self.job
+        try:
+            listed = set(keys_of(store, job.tenant, "index"))
+            # Another compactor may have found and indexed them during a long merge.
+            new, _ = summarize(self.space, listed.difference(job.known))
+            for key in sorted(set(self.keys) - pack_keys_of(new)):
+                remove_object(store, key, Reason.FAILED_WRITE)
+        except (LokiError, OSError) as error:
+            log.warning("packs of a failed merge stay", reason=str(error))

@@ -1,0 +1,147 @@
+"""Work out from settings and delete requests what is due to be removed.
+
+Blocking; used by one thread at a time.
+"""
+
+import os
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from shutil import disk_usage
+from typing import Generic, TypeVar
+
+from loki_py.compaction.catalog import Catalog
+from loki_py.compaction.holds import Holds
+from loki_py.compaction.size_limits import Cutoff, cutoff_of, usage_of
+from loki_py.config.limits import Overrides
+from loki_py.deletion.due import REMOVES, Due
+from loki_py.deletion.requests import RequestState
+from loki_py.deletion.retention import retention_of
+from loki_py.deletion.store import DeleteStore
+from loki_py.runtime.clock import Clock
+
+K = TypeVar("K", bound=Hashable)
+
+
+@dataclass(slots=True)
+class Ages(Generic[K]):
+    """Measures how old things are, also if a clock that was ahead has dated them."""
+
+    clock: Clock
+    _first_seen: dict[K, tuple[int, int]] = field(default_factory=dict)
+
+    def of(self, made_ns: Mapping[K, int | None]) -> dict[K, int]:
+        """Return the age of each thing, and forget all others.
+
+        A thing is at least as old as the first call that named it.
+
+        Args:
+            made_ns: when each was made; None if that is unknown.
+        """
+        now = wall_ns, monotonic_ns = self.clock.now_ns(), self.clock.monotonic_ns()
+        self._first_seen = {key: self._first_seen.get(key, now) for key in made_ns}
+        return {
+            key: max(wall_ns - (made_ns[key] or seen_ns), monotonic_ns - since_ns)
+            for key, (seen_ns, since_ns) in self._first_seen.items()
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class DiskShare:
+    """The share of its disk that a single process may use.
+
+    Attributes:
+        share_max: above 0 and up to 1.
+        folder: where everything is.
+        objects: the folder of the object store.
+    """
+
+    share_max: float
+    folder: Path
+    objects: Path
+
+    def bytes_max(self) -> int:
+        return int(disk_usage(self.folder).total * self.share_max)
+
+    def object_bytes(self) -> int:
+        return _bytes_below(self.objects)
+
+    def local_bytes(self) -> int:
+        """Return the size of everything in the folder but the object store."""
+        return _bytes_below(self.folder, skip=self.objects)
+
+
+@dataclass(slots=True)
+class Policy:
+    """Says for all tenants what is due.
+
+    Attributes:
+        is_enabled: `compactor.retention_enabled`; nothing is due without it.
+        cancel_ns: a request is due when it is this old.
+    """
+
+    requests: DeleteStore
+    overrides: Overrides
+    holds: Holds
+    clock: Clock
+    cancel_ns: int
+    is_enabled: bool = True
+    _ages: dict[str, Ages[str]] = field(default_factory=dict)
+
+    def due_of(self, tenant: str) -> Due:
+        """Return what may be removed of a tenant; nothing while deletion is held.
+
+        Raises: DataUnreadable, Unavailable.
+        """
+        listed, lifted = self.requests.list_with_lifted(tenant)
+        done = RequestState.PROCESSED
+        processed = frozenset(each.request.id for each in listed if each.state is done)
+        if not self.is_enabled or self.holds.reason():
+            return Due((), processed, lifted)
+        limits = self.overrides.limits_of(tenant)
+        requests = [each.request for each in listed if limits.deletion_mode == REMOVES]
+        ages = self._ages.pop(tenant, None) or Ages[str](self.clock)
+        age_ns = ages.of({each.id: each.created_ns for each in requests})
+        if requests:
+            self._ages[tenant] = ages
+        due = tuple(
+            each
+            for each in requests
+            if each.id in processed or age_ns[each.id] >= self.cancel_ns
+        )
+        return self.at_present(Due(due, processed, lifted, retention_of(limits)))
+
+    def at_present(self, due: Due) -> Due:
+        """Return the same rules at the latest time that can be trusted."""
+        return replace(due, now_ns=self.holds.retention_now_ns())
+
+    def cutoff_of(self, tenant: str, catalog: Catalog, disk: Cutoff) -> Cutoff:
+        """Return which days of a tenant the stricter size limit drops."""
+        bytes_max = self.overrides.limits_of(tenant).retention_bytes
+        if not self.is_enabled or self.holds.reason():
+            return Cutoff()
+        if not bytes_max:
+            return disk
+        return max(disk, cutoff_of(usage_of(catalog), bytes_max, "retention_bytes"))
+
+    def mark_processed(self, tenant: str, request_id: str) -> None:
+        """Record that a request is done, unless it was cancelled meanwhile."""
+        self.requests.mark(tenant, request_id, RequestState.PROCESSED)
+
+
+def disk_cutoff_of(catalogs: Iterable[Catalog], bytes_max: int) -> Cutoff:
+    """Return which days of all tenants must go for their packs to fit the disk."""
+    usage = sum(map(usage_of, catalogs), Counter[str]())
+    return cutoff_of(usage, bytes_max, "disk_share_max")
+
+
+def _bytes_below(folder: Path, *, skip: Path | None = None) -> int:
+    total = 0
+    for parent, folders, names in os.walk(folder):
+        folders[:] = [name for name in folders if Path(parent, name) != skip]
+        for name in names:
+            with suppress(FileNotFoundError):  # deleted since it was listed
+                total += Path(parent, name).stat().st_size
+    return total

@@ -1,0 +1,100 @@
+"""List what a round would remove for a tenant, and why.
+
+Blocking; nothing is changed.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from loki_py.compaction.catalog import pack_keys_of
+from loki_py.compaction.cleaning import reason_of
+from loki_py.compaction.merging import preview_merge
+from loki_py.compaction.reports import Report
+from loki_py.compaction.size_limits import Cutoff, days_over
+from loki_py.compaction.tenant import Round, TenantCompactor, Tools
+from loki_py.config.units import print_time
+from loki_py.errors import ObjectNotFound
+from loki_py.storage.removal import Reason
+
+
+@dataclass(frozen=True, slots=True)
+class Planned:
+    """An object and what would happen to it; the fields are those of the API.
+
+    Attributes:
+        action: `hide` (by a merge; it is deleted after the delay), `wait` (it is hidden
+            already), `delete` or `restore`.
+        reason: a value of `storage.removal.Reason`.
+        detail: the requests or the limit; when waiting ends; why it is restored.
+    """
+
+    tenant: str
+    key: str
+    bytes: int
+    action: str
+    reason: str
+    detail: str = ""
+
+
+def preview_of(
+    own: TenantCompactor, tools: Tools, kind: Round, disk: Cutoff, report: Report
+) -> list[Planned]:
+    """Return the plan for a tenant whose requests and objects were just listed.
+
+    For a filter it names the packs that may match, since no line is read.
+
+    Raises: LokiError, OSError.
+    """
+    is_held = bool(tools.policy.holds.reason())
+    cutoff = tools.policy.cutoff_of(own.tenant, own.catalog, disk)
+    rows = [*_hidden_next(own, tools, kind, cutoff)]
+    if not is_held:
+        rows += _hidden_before(own, tools, cutoff, report)
+        patterns = tools.patterns.plan(own.tenant, own.pattern_removals(kind))
+        rows += [Planned(own.tenant, k, 0, "delete", why.value) for k, why in patterns]
+    sizes = {p.key: p.object_bytes for f in own.catalog.files.values() for p in f.packs}
+    return [
+        replace(row, bytes=sizes.get(key) or _size_of(tools, key))
+        for key, row in sorted({row.key: row for row in rows}.items())
+    ]
+
+
+def _hidden_next(
+    own: TenantCompactor, tools: Tools, kind: Round, cutoff: Cutoff
+) -> Iterator[Planned]:
+    for job in own.due_merges(kind):
+        record = tools.jobs.run(preview_merge, job)
+        reason, ids = (
+            reason_of(record),
+            " ".join(record.requests + record.late_requests),
+        )
+        for key in (*job.keys, *record.packs) if record.packs else ():
+            yield Planned(own.tenant, key, 0, "hide", reason.value, ids)
+    for files in days_over(own.catalog.live(), cutoff).values():
+        reason = Reason.SIZE_LIMIT
+        for key in pack_keys_of(files).union(file.key for file in files):
+            yield Planned(own.tenant, key, 0, "hide", reason.value, cutoff.limit)
+
+
+def _hidden_before(
+    own: TenantCompactor, tools: Tools, cutoff: Cutoff, report: Report
+) -> Iterator[Planned]:
+    cleaner, delays_ns = own.cleaner(cutoff, report), own.delays_left_ns()
+    for merge in own.catalog.open_merges():
+        keys = cleaner.remains_of(merge)
+        reason = reason_of(merge.merge) if merge.merge else Reason.REPLACED
+        action, detail = "delete", ""
+        if keys and (objection := cleaner.objection_to(merge)):
+            action, detail = "restore", objection
+        elif left_ns := delays_ns[merge.key]:
+            until = print_time(tools.clock.now_ns() + left_ns)
+            action, detail = "wait", f"until {until}"
+        for key in keys:
+            yield Planned(own.tenant, key, 0, action, reason.value, detail)
+
+
+def _size_of(tools: Tools, key: str) -> int:
+    try:
+        return tools.store.size(key)
+    except ObjectNotFound:
+        return 0

@@ -1,0 +1,87 @@
+"""Decide which index files are merged together.
+
+Recent files are merged in size tiers, so that an entry is rewritten a logarithmic
+number of times. Copies of replicas are merged at once. When a day is closed, all of its
+files become one.
+
+Pure.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, combinations
+
+from loki_py.compaction.catalog import FileSummary
+from loki_py.config.units import DAY_NS
+
+FILES_AT_ONCE_MAX = 100
+"""More index files are merged in several steps."""
+
+TIER_FILES = 8
+"""Files of one tier are merged if there are this many, or if some are copies."""
+
+TIER_RATIO = 1.5
+"""A file belongs to a tier if it is at most this many times all smaller ones."""
+
+Group = tuple[FileSummary, ...]
+
+
+def groups_of(
+    files: Sequence[FileSummary], *, now_ns: int, closed_ns: int | None
+) -> list[Group]:
+    """Return the merges that are due among live files; no file is in two.
+
+    Files with entries of other days are divided first, on their own: a few late lines
+    must not have the whole of those days rewritten.
+
+    Args:
+        closed_ns: a day is closed once it has been over, and has got no new file, for
+            this long. None closes all days.
+    """
+    groups = list(_batches([file for file in files if not file.is_in_place]))
+    # The days that they add to wait for them, or they would be merged twice.
+    spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
+    days: dict[str, list[FileSummary]] = {}
+    for file in files:
+        day = file.newest_ns // DAY_NS
+        waits = any(low // DAY_NS <= day <= high // DAY_NS for low, high in spans)
+        if file.is_in_place and not waits:
+            days.setdefault(file.day, []).append(file)
+    for found in days.values():
+        found.sort(key=lambda file: file.size_bytes)
+        is_closed = closed_ns is None or _is_closed(found, now_ns, closed_ns)
+        batches = _batches(found if is_closed else _due_tier(found))
+        groups += [batch for batch in batches if len(batch) > 1]
+    return groups
+
+
+def _batches(files: Sequence[FileSummary]) -> Iterator[Group]:
+    for at in range(0, len(files), FILES_AT_ONCE_MAX):
+        yield tuple(files[at : at + FILES_AT_ONCE_MAX])
+
+
+def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> bool:
+    end_ns = (files[0].newest_ns // DAY_NS + 1) * DAY_NS
+    # A file from the future was written with a wrong clock; do not wait for that.
+    is_quiet = all(abs(now_ns - file.written_ns) >= closed_ns for file in files)
+    return is_quiet and end_ns + closed_ns <= now_ns
+
+
+def _due_tier(files: Sequence[FileSummary]) -> Sequence[FileSummary]:
+    """Return the smallest files of a day if they are worth merging; sorted by size."""
+    sizes = [file.size_bytes for file in files]
+    smaller = list(accumulate(sizes, initial=0))
+    fitting = [at for at, size in enumerate(sizes) if size <= TIER_RATIO * smaller[at]]
+    tier = files[: max(fitting, default=0) + 1]
+    if len(tier) >= TIER_FILES or any(_overlap(*two) for two in combinations(tier, 2)):
+        return tier
+    return ()
+
+
+def _overlap(one: FileSummary, other: FileSummary) -> bool:
+    """Return whether half of the shorter file's time lies within the other's."""
+    shared_ns = min(one.newest_ns, other.newest_ns) - max(
+        one.oldest_ns, other.oldest_ns
+    )
+    return 2 * shared_ns >= min(
+        each.newest_ns - each.oldest_ns for each in (one, other)
+    )

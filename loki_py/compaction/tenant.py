@@ -1,0 +1,373 @@
+"""Bring the objects of one tenant up to date: index, merge, limit, clean.
+
+A round has two parts, because the disk's limit concerns all tenants together: `merge`
+is called for each tenant first, then `finish`. Blocking steps run on threads, one at a
+time.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from datetime import date
+from typing import Protocol
+
+from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
+from loki_py.compaction.cleaning import Cleaner
+from loki_py.compaction.index_jobs import index_pack, summarize
+from loki_py.compaction.merging import MergeJob, drop_files, merge_files
+from loki_py.compaction.policy import Ages, Policy
+from loki_py.compaction.process import JobRunner
+from loki_py.compaction.reports import Report
+from loki_py.compaction.rewrite import PackDamaged
+from loki_py.compaction.schedule import groups_of
+from loki_py.compaction.size_limits import Cutoff, days_over
+from loki_py.compaction.workspace import AtStep
+from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
+from loki_py.deletion.due import Due
+from loki_py.deletion.requests import DeleteRequest
+from loki_py.errors import CorruptData, NotReady, ObjectNotFound
+from loki_py.model.components import LocalCopies
+from loki_py.model.removals import FOR_EVER, Removals, Retention
+from loki_py.runtime.clock import Clock
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import keys_of, problem_of
+from loki_py.storage.removal import Reason
+
+PASSES_MAX = 8
+"""A merge can make another one due; a round follows this many such steps."""
+
+FAILURES_MAX = 3
+"""After this many failed merges, the tenant's others wait for the next round."""
+
+UNINDEXED_NS_MAX = 10 * MINUTE_NS
+"""How long the writer of a pack gets to index it; the delay, if that is shorter."""
+
+BUSY_NS = HOUR_NS
+"""A tenant is idle if nothing is left to do and its index has not grown for so long."""
+
+
+class PatternFiles(Protocol):
+    """Stored patterns, which hold text of lines. Blocking."""
+
+    def scrub(self, tenant: str, removals: Removals, *, before_ns: int = 0) -> None:
+        """Destroy the patterns of removed lines, and of the days before a time."""
+        ...
+
+    def plan(
+        self, tenant: str, removals: Removals, *, before_ns: int = 0
+    ) -> Sequence[tuple[str, Reason]]:
+        """Return the objects that `scrub` would remove."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Tools:
+    """What the work on all tenants shares.
+
+    Attributes:
+        closed_ns: see `schedule.groups_of`.
+        delay_ns: how long a merge can be undone.
+        on_changed: called with a tenant whose live packs have changed; any thread.
+    """
+
+    store: ObjectStore
+    jobs: JobRunner
+    policy: Policy
+    copies: LocalCopies
+    patterns: PatternFiles
+    clock: Clock
+    closed_ns: int
+    delay_ns: int
+    on_changed: Callable[[str], None] = lambda _: None
+    at_step: AtStep = lambda _: None
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """How thorough a round is.
+
+    Attributes:
+        is_manual: an operator started it: what was set aside is tried again, and
+            entries that have expired since midnight go too. Otherwise each round would
+            rewrite packs for the few entries that expired since the last.
+        closed: treat all days as closed, including today.
+    """
+
+    is_manual: bool = False
+    closed: bool = False
+
+    def scheduled(self, due: Due) -> Due:
+        """Return the part of what is due that this round removes."""
+        midnight_ns = due.now_ns // DAY_NS * DAY_NS
+        return due if self.is_manual else replace(due, now_ns=midnight_ns)
+
+
+class TenantCompactor:
+    """Remembers the index of a tenant between rounds, so each file is read once.
+
+    Attributes:
+        bad_packs: why some packs cannot be read, by key; they are not merged.
+    """
+
+    def __init__(self, tenant: str, tools: Tools) -> None:
+        self.tenant = tenant
+        self.catalog = Catalog()
+        self.bad_packs: dict[str, str] = {}
+        self._tools = tools
+        self._due = Due()
+        self._evicted: list[DeleteRequest] = []
+        self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
+        self._scrubbed: tuple[Removals, int] | None = None
+        self._merge_ages = Ages[str](tools.clock)
+        self._pack_ages = Ages[str](tools.clock)
+        self._rule_ages = Ages[Retention](tools.clock)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the next round is likely to find work."""
+        catalog, now_ns = self.catalog, self._tools.clock.now_ns()
+        return bool(
+            self._due.unprocessed
+            or catalog.open_merges()
+            or set(catalog.unindexed()) - self.bad_packs.keys()
+            or any(abs(now_ns - f.written_ns) < BUSY_NS for f in catalog.files.values())
+        )
+
+    def set_aside(self) -> dict[str, str]:
+        """Return why some objects cannot be read, by key."""
+        return self.catalog.damaged | self.bad_packs
+
+    async def merge(self, kind: Round, report: Report) -> None:
+        """Index stray packs, and do the merges that are due.
+
+        Raises: LokiError, OSError.
+        """
+        if kind.is_manual:
+            for memory in (self.bad_packs, self._tried, self.catalog.damaged):
+                memory.clear()
+        await asyncio.to_thread(self.update_due)
+        # Entries that ingesters still hold must be in packs before these are listed.
+        self._evicted = [r for r in self._due.unprocessed if await self._evict(r)]
+        await asyncio.to_thread(self.refresh)
+        await asyncio.to_thread(self._index_strays, report)
+        await self._merge_all(kind, report)
+
+    async def finish(self, kind: Round, disk: Cutoff, report: Report) -> None:
+        """Apply size limits, end merges, and mark delete requests as processed.
+
+        Raises: LokiError, OSError.
+        """
+        tools, catalog = self._tools, self.catalog
+        cutoff = tools.policy.cutoff_of(self.tenant, catalog, disk)
+        await asyncio.to_thread(self._drop_days, cutoff, report)
+        if hidden := [file.day for file in catalog.open_merges() if file.size_limit]:
+            await tools.copies.drop_copies(self.tenant, end_ns=_end_ns_of(max(hidden)))
+        if catalog.open_merges():
+            await asyncio.to_thread(self._clean, cutoff, report)
+        if any(work.merges_undone for work in report.days.values()):
+            await self._merge_all(kind, report)
+        await asyncio.to_thread(self._mark_processed, kind)
+
+    def update_due(self) -> Due:
+        """List the delete requests. Blocking."""
+        self._due = self._tools.policy.due_of(self.tenant)
+        return self._due
+
+    def refresh(self) -> None:
+        """List the tenant's objects, and read the new index files. Blocking."""
+        tools, catalog = self._tools, self.catalog
+        listed = set(keys_of(tools.store, self.tenant, "index"))
+        new = listed - catalog.keys()
+        files, damaged = tools.jobs.run(summarize, new) if new else ([], {})
+        # After the index, so that no pack of a listed file seems to be missing.
+        packs = set(keys_of(tools.store, self.tenant, "packs"))
+        for key in catalog.keys() - listed:
+            catalog.remove(key)
+        catalog.add(files)
+        catalog.damaged |= damaged
+        catalog.packs = packs
+        wanted = pack_keys_of(catalog.live()).union(catalog.unindexed())
+        self.bad_packs = {k: v for k, v in self.bad_packs.items() if k in wanted}
+        self._tried = {k: v for k, v in self._tried.items() if k in catalog.files}
+        for file in files:
+            tools.policy.holds.saw_entry(file.newest_ns)
+        self._due = tools.policy.at_present(self._due)
+
+    def due_merges(self, kind: Round) -> list[MergeJob]:
+        """Return the merges to do next; no file is in two."""
+        tools, due = self._tools, kind.scheduled(self._due)
+        live = self.catalog.live()
+        sound = [f for f in live if pack_keys_of([f]).isdisjoint(self.bad_packs)]
+        closed_ns = None if kind.closed else tools.closed_ns
+        groups = groups_of(sound, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
+        grouped = {file.key for group in groups for file in group}
+        groups += [(f,) for f in live if f.key not in grouped and self._is_new(f, due)]
+        return [MergeJob(self.tenant, group, due) for group in groups]
+
+    def cleaner(self, cutoff: Cutoff, report: Report) -> Cleaner:
+        tools = self._tools
+        return Cleaner(
+            tools.store,
+            tools.jobs,
+            self.catalog,
+            self._due,
+            cutoff,
+            report,
+            self.bad_packs,
+            tools.at_step,
+        )
+
+    def delays_left_ns(self) -> dict[str, int]:
+        """Return how long each open merge still waits, by its last index file."""
+        merges = {file.key: file.written_ns for file in self.catalog.open_merges()}
+        ages = self._merge_ages.of(merges)
+        return {key: max(self._tools.delay_ns - ages[key], 0) for key in merges}
+
+    def pattern_removals(self, kind: Round) -> Removals:
+        """Return what may be removed from patterns, which cannot be undone."""
+        due = kind.scheduled(self._due)
+        age_ns = self._rule_ages.of({due.retention: None})[due.retention]
+        if due.retention == FOR_EVER or age_ns < self._tools.delay_ns:
+            due = replace(due, retention=FOR_EVER, now_ns=0)
+        return due.removals()
+
+    def _is_new(self, file: FileSummary, due: Due) -> bool:
+        """Return whether something may be due for a file that was not tried on it."""
+        own = file.due_of(due)
+        return own is not None and self._tried.get(file.key, (None,))[0] != own
+
+    async def _evict(self, request: DeleteRequest) -> bool:
+        return await self._tools.copies.evict(
+            self.tenant,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+            token=request.id,
+        )
+
+    def _index_strays(self, report: Report) -> None:
+        """Index the packs that have been without an index file for a while.
+
+        If their writer is only slow, two files name them, which is harmless.
+        """
+        tools = self._tools
+        strays = [key for key in self.catalog.unindexed() if key not in self.bad_packs]
+        for key, age_ns in self._pack_ages.of(dict.fromkeys(strays)).items():
+            if not age_ns or age_ns < min(tools.delay_ns, UNINDEXED_NS_MAX):
+                continue
+            try:
+                self.catalog.add([tools.jobs.run(index_pack, self.tenant, key)])
+            except CorruptData as error:
+                self.bad_packs[key] = problem_of(key, error)
+                report.set_aside(self.bad_packs[key])
+            except ObjectNotFound:
+                self.catalog.remove(key)
+            else:
+                tools.on_changed(self.tenant)
+                report.reindexed(key)
+
+    async def _merge_all(self, kind: Round, report: Report) -> None:
+        failed: list[set[str]] = []
+        for _ in range(PASSES_MAX):
+            jobs = [job for job in self.due_merges(kind) if job.keys not in failed]
+            if not jobs:
+                return
+            for job in jobs:
+                try:
+                    replaced = await asyncio.to_thread(self._merge, job, report)
+                except NotReady:
+                    raise
+                except Exception as error:  # noqa: BLE001  # other days go on
+                    report.failed(job.day, error)
+                    failed.append(job.keys)
+                    if len(failed) >= FAILURES_MAX:
+                        return
+                    continue
+                if replaced:
+                    await self._tools.copies.drop_replaced(self.tenant, replaced)
+
+    def _merge(self, job: MergeJob, report: Report) -> Sequence[str]:
+        """Do one merge; return the packs that it replaced."""
+        tools, is_clean = self._tools, True
+        started_ns = tools.clock.monotonic_ns()
+        try:
+            outcome = tools.jobs.run(
+                merge_files, replace(job, known=self.catalog.keys())
+            )
+        except PackDamaged as error:
+            self.bad_packs[error.key] = str(error)
+            report.set_aside(str(error))
+            outcome, is_clean = None, False
+        if outcome is None:
+            [file, *others] = job.files
+            if not others and (own := file.due_of(job.due)):
+                self._tried[file.key] = own, is_clean
+            return ()
+        self.catalog.add(outcome.files)
+        for file in outcome.files:
+            if own := file.due_of(job.due):
+                self._tried[file.key] = own, True
+        tools.on_changed(self.tenant)
+        report.merged(job.day, outcome, (tools.clock.monotonic_ns() - started_ns) / 1e9)
+        return outcome.record.packs
+
+    def _drop_days(self, cutoff: Cutoff, report: Report) -> None:
+        tools = self._tools
+        for day, files in days_over(self.catalog.live(), cutoff).items():
+            job = MergeJob(self.tenant, tuple(files), Due(), self.catalog.keys())
+            self.catalog.add([tools.jobs.run(drop_files, job, cutoff.limit)])
+            tools.on_changed(self.tenant)
+            packs, size = len(pack_keys_of(files)), sum(f.size_bytes for f in files)
+            report.dropped(day, cutoff.limit, packs=packs, size_bytes=size)
+
+    def _clean(self, cutoff: Cutoff, report: Report) -> None:
+        # Merging may have taken hours, so requests and limits are read again.
+        self.update_due()
+        if self._tools.policy.holds.reason():
+            return
+        ripe = {key for key, left_ns in self.delays_left_ns().items() if not left_ns}
+        cleaner = self.cleaner(cutoff, report)
+        dropped = [
+            merge.day
+            for merge in self.catalog.open_merges()
+            if merge.key in ripe and merge.size_limit
+            if not cleaner.objection_to(merge)
+        ]
+        try:
+            if dropped:
+                end_ns = _end_ns_of(max(dropped))
+                self._tools.patterns.scrub(self.tenant, Removals(), before_ns=end_ns)
+            cleaner.clean(ripe)
+        finally:
+            self._tools.on_changed(self.tenant)
+
+    def _mark_processed(self, kind: Round) -> None:
+        """Clean the patterns; then mark the requests whose text is in no live file."""
+        tools, due = self._tools, self._due
+        if tools.policy.holds.reason():
+            return
+        done = [
+            request
+            for request in self._evicted
+            if request in due.unprocessed and self._is_in_no_pack(request)
+        ]
+        removals = self.pattern_removals(kind)
+        state = removals, tools.clock.now_ns() // DAY_NS
+        if done or kind.is_manual or state != self._scrubbed:
+            tools.patterns.scrub(self.tenant, removals)
+            self._scrubbed = state
+        for request in done:
+            tools.policy.mark_processed(self.tenant, request.id)
+        self._due = replace(due, processed=due.processed | {r.id for r in done})
+
+    def _is_in_no_pack(self, request: DeleteRequest) -> bool:
+        def is_clean(file: FileSummary) -> bool:
+            due, had_no_match = self._tried.get(file.key, (Due(), False))
+            is_checked = had_no_match and request in due.requests
+            return is_checked or file.due_of(Due((request,))) is None
+
+        catalog = self.catalog
+        return not catalog.unindexed() and all(map(is_clean, catalog.live()))
+
+
+def _end_ns_of(day: str) -> int:
+    return ((date.fromisoformat(day) - date(1970, 1, 1)).days + 1) * DAY_NS

@@ -1,0 +1,199 @@
+"""Check a tenant's objects against its index, and repair the index from the packs.
+
+`findings_of` only reads. Blocking; for the command line.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+from loki_py.compaction.catalog import Catalog, FileSummary, folder_of, pack_keys_of
+from loki_py.compaction.index_jobs import copy_index, index_pack
+from loki_py.compaction.workspace import Workspace
+from loki_py.deletion.store import DeleteStore
+from loki_py.errors import (
+    CorruptData,
+    DataUnreadable,
+    LokiError,
+    ObjectNotFound,
+    UnknownVersion,
+)
+from loki_py.index.files import decode_index_file
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import check_pack, keys_of, problem_of, read_entry
+from loki_py.storage.removal import Reason, remove_object
+
+_REBUILD = "stop the store and run `loki-py index rebuild`"
+_UPGRADE = "run the release that wrote it, or a later one"
+_RESTORE = (
+    "copy it back from a backup; to go on without its entries, move it away if it "
+    f"exists, {_REBUILD}"
+)
+_BY_UNDOING = "run `loki-py compact`: the packs that it was merged from still exist"
+_BY_INDEXING = f"wait for the compactor to index it, or {_REBUILD}"
+
+OnPack = Callable[[int, int], None]
+"""Called with the bytes of a tenant's packs that are checked, and of all."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What is wrong with an object, and how to repair it."""
+
+    problem: str
+    repair: str
+
+
+@dataclass(slots=True)
+class Listing:
+    """A tenant's catalog, and the errors of index files that cannot be read."""
+
+    catalog: Catalog = field(default_factory=Catalog)
+    errors: dict[str, CorruptData] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, store: ObjectStore, tenant: str) -> "Listing":
+        found = cls()
+        for key in keys_of(store, tenant, "index"):
+            try:
+                file = decode_index_file(store.get(key))
+            except CorruptData as error:
+                found.errors[key] = error
+                found.catalog.damaged[key] = problem_of(key, error)
+            except ObjectNotFound:
+                continue
+            else:
+                found.catalog.files[key] = FileSummary.of(key, file)
+        found.catalog.packs = set(keys_of(store, tenant, "packs"))
+        return found
+
+
+def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Finding]:
+    """Read the delete requests, index files and live packs; return what is wrong.
+
+    The store may be in use: the index is read again before a pack is reported.
+
+    Raises: Unavailable.
+    """
+    catalog = Listing.of(store, tenant).catalog
+    refs = {pack.key: pack for file in catalog.live() for pack in file.packs}
+    errors: dict[str, LokiError] = {}
+    done_bytes, total_bytes = 0, sum(ref.object_bytes for ref in refs.values())
+    on_pack(done_bytes, total_bytes)
+    strays = catalog.unindexed()
+    for key in [*sorted(refs), *strays]:
+        try:
+            if key in refs:
+                done_bytes += refs[key].object_bytes
+                check_pack(store, refs[key])
+            else:
+                read_entry(store, tenant, key)
+        except (CorruptData, ObjectNotFound) as error:
+            errors[key] = error
+        on_pack(done_bytes, total_bytes)
+    listing = Listing.of(store, tenant)
+    return [
+        *_of_requests(store, tenant),
+        *_of_index(listing),
+        *_of_live_packs(listing.catalog, errors),
+        *_of_strays(sorted({*strays} & {*listing.catalog.unindexed()}), errors),
+    ]
+
+
+def rebuild_index(
+    space: Workspace, tenant: str
+) -> Iterator[tuple[str, int, list[str]]]:
+    """Index all packs that lack an index file, and stop naming those that are gone.
+
+    Nothing else may write to the store. Yields each day with the number of its live
+    packs and its problems. A damaged index file stays while any pack is unreadable,
+    since it may be the only record of what is missing.
+
+    Raises: UnknownVersion, Unavailable.
+    """
+    store, listing = space.store, Listing.of(space.store, tenant)
+    catalog, problems = listing.catalog, {}
+    for key, error in listing.errors.items():
+        if isinstance(error, UnknownVersion):
+            raise UnknownVersion(problem_of(key, error))
+    for key in catalog.unindexed():
+        try:
+            catalog.add([index_pack(space, tenant, key)])
+        except CorruptData as error:
+            problems[key] = problem_of(key, error)
+    for key in () if problems else listing.errors:
+        remove_object(store, key, Reason.REPLACED)
+    while file := next(_incomplete(catalog), None):
+        _drop_lost_packs(space, catalog, file)
+    days = [folder_of(key) for key in pack_keys_of(catalog.live())]
+    for day in sorted({*days, *map(folder_of, problems)}):
+        own = [problem for key, problem in problems.items() if folder_of(key) == day]
+        yield day, days.count(day), own
+
+
+def _incomplete(catalog: Catalog) -> Iterator[FileSummary]:
+    return (f for f in catalog.live() if not pack_keys_of([f]) <= catalog.packs)
+
+
+def _drop_lost_packs(space: Workspace, catalog: Catalog, file: FileSummary) -> None:
+    """Exchange a file for one without its missing packs, and undo the merge it is of.
+
+    A copy replaces nothing, so the sources that are left of that merge count again.
+    """
+    merges = [
+        m for m in catalog.open_merges() if m.merge and file.key in m.merge.siblings
+    ]
+    for old in (*merges, file):
+        lost = pack_keys_of([old]) - catalog.packs
+        if len(lost) < len(old.packs) and old.key not in catalog.replaced():
+            catalog.add([copy_index(space, old.key, lost)])
+        remove_object(space.store, old.key, Reason.REPLACED)
+        catalog.remove(old.key)
+
+
+def _of_requests(store: ObjectStore, tenant: str) -> Iterator[Finding]:
+    try:
+        DeleteStore(store).list(tenant)
+    except DataUnreadable as error:
+        repair = "copy it back from a backup, or run `loki-py delete cancel --force ID`"
+        yield Finding(str(error), repair)
+
+
+def _of_index(listing: Listing) -> Iterator[Finding]:
+    replaced = listing.catalog.replaced()
+    for key, error in listing.errors.items():
+        if isinstance(error, UnknownVersion):
+            yield Finding(problem_of(key, error), _UPGRADE)
+        elif key not in replaced:
+            yield Finding(problem_of(key, error), _REBUILD)
+
+
+def _of_live_packs(catalog: Catalog, errors: dict[str, LokiError]) -> Iterator[Finding]:
+    with_sources = {
+        key
+        for merge in catalog.open_merges()
+        if merge.merge
+        and merge.merge.packs
+        and catalog.packs.issuperset(merge.merge.packs)
+        for key in (merge.key, *merge.merge.siblings)
+    }
+    repairs = {
+        key: _BY_UNDOING if file.key in with_sources else _RESTORE
+        for file in catalog.live()
+        for key in pack_keys_of([file]) & errors.keys()
+    }
+    for key, repair in sorted(repairs.items()):
+        yield Finding(problem_of(key, errors[key]), repair)
+
+
+def _of_strays(keys: list[str], errors: dict[str, LokiError]) -> Iterator[Finding]:
+    for key in keys:
+        error = errors.get(key)
+        if error is None:
+            yield Finding(f"pack {key} has no index file", _BY_INDEXING)
+        elif isinstance(error, UnknownVersion):
+            yield Finding(problem_of(key, error), _UPGRADE)
+        else:
+            repair = (
+                "no index file names it: copy it back from a backup, or move it away"
+            )
+            yield Finding(problem_of(key, error), repair)

@@ -1,0 +1,93 @@
+"""What the jobs of the merge process work with, and how they publish index files.
+
+Blocking.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from loki_py.compaction.catalog import FileSummary
+from loki_py.compaction.output import PACK_BYTES
+from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
+from loki_py.index.files import (
+    IndexFile,
+    MergeRecord,
+    PackEntry,
+    decode_index_file,
+    encode_index_file,
+)
+from loki_py.model.object_keys import ObjectKey, ObjectKind
+from loki_py.runtime.clock import Clock, new_ulid
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import problem_of
+
+AtStep = Callable[[str], None]
+"""Called at each step with its name, so that tests can end the process there."""
+
+
+class Superseded(Unavailable):
+    """The index has changed since it was listed; the next round starts over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Workspace:
+    """The object store, and a local folder for one job at a time.
+
+    Attributes:
+        writer: the instance; part of every key.
+        folder: where packs are written before their upload.
+        pack_bytes: compressed size of a new pack.
+    """
+
+    store: ObjectStore
+    writer: str
+    folder: Path
+    clock: Clock
+    at_step: AtStep = lambda _: None
+    pack_bytes: int = PACK_BYTES
+
+    def new_key(self, tenant: str, kind: ObjectKind, day: str) -> str:
+        ulid = new_ulid(self.clock.now_ns())
+        return ObjectKey(tenant, kind, day, ulid, self.writer).text
+
+    def read_index(self, key: str) -> IndexFile:
+        """Return an index file that was readable when it was listed.
+
+        Raises: Superseded, Unavailable.
+        """
+        try:
+            return decode_index_file(self.store.get(key))
+        except (CorruptData, ObjectNotFound) as error:
+            raise Superseded(problem_of(key, error)) from error
+
+    def publish(
+        self,
+        tenant: str,
+        day: str,
+        packs: Sequence[PackEntry],
+        *,
+        replaces: Sequence[str] = (),
+        deletes_applied: Collection[str] = (),
+        merge: MergeRecord | None = None,
+    ) -> FileSummary:
+        """Write a new index file into the folder of a day.
+
+        Raises: Unavailable; the file may exist all the same.
+        """
+        data = encode_index_file(
+            packs,
+            tenant=tenant,
+            writer=self.writer,
+            replaces=replaces,
+            deletes_applied=deletes_applied,
+            merge=merge,
+        )
+        return self.put_index(self.new_key(tenant, "index", day), data)
+
+    def put_index(self, key: str, data: bytes) -> FileSummary:
+        """Store an index file, once it is known to be readable."""
+        summary = FileSummary.of(key, decode_index_file(data))
+        self.store.put(key, data)
+        self.at_step("index written")
+        return summary

@@ -1,0 +1,9 @@
+"""What the tests of the compactor share."""
+
+import pytest
+from fakes.compactors import World
+
+
+@pytest.fixture
+def world(tmp_path):
+    return World(tmp_path / "compactor")

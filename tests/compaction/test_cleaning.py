@@ -1,0 +1,343 @@
+"""An object is destroyed only for a reason that still holds when the delay is over."""
+
+import pytest
+from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
+from fakes.flushes import flush
+from structlog.testing import capture_logs
+
+from loki_py.compaction.plan import stored_of
+from loki_py.compaction.size_limits import Cutoff, cutoff_of
+from loki_py.index.files import decode_index_file, encode_index_file
+
+
+def damage(store, key):
+    data = store.get(key)
+    store.put(key, data[:20] + bytes([data[20] ^ 1]) + data[21:])
+
+
+async def test_sources_stay_for_the_delay_and_go_with_reason_and_size(world):
+    world.flush(0)
+    world.flush(1)
+    sources = {key: len(data) for key, data in world.backup().items()}
+    await world.run()
+    await world.run(after=DELAY - 1)
+    assert sources.keys() < set(world.objects())
+
+    world.restart()
+    with capture_logs() as logs:
+        await world.run(after=1)
+
+    removed = {e["key"]: (e["reason"], e["bytes"]) for e in logs if "key" in e}
+    assert removed.items() >= {k: ("replaced", n) for k, n in sources.items()}.items()
+    assert len(world.objects()) == 2
+
+
+@pytest.mark.parametrize("hours", [(0, 1), (-24, 0)])
+@pytest.mark.parametrize("which", [0, -1])
+@pytest.mark.parametrize("harm", ["lose pack", "damage pack", "lose index"])
+async def test_sources_return_if_the_merged_objects_are_harmed(
+    world, hours, which, harm
+):
+    world.flush(*hours)
+    world.flush(*hours, writer="i-1")
+    before, old = await world.rows(), set(world.objects())
+    await world.run()
+    new = [key for key in world.objects(harm.split()[1]) if key not in old]
+    (damage if "damage" in harm else type(world.store).delete)(world.store, new[which])
+
+    for _ in range(3):
+        await world.run(after=DELAY)
+        assert await world.rows() == before
+
+
+async def test_merges_of_merges_end_in_order(world):
+    """The first is verified by packs that the second has replaced."""
+    for hour in range(4):
+        world.flush(hour, hour - 24)
+        await world.run(after=DELAY // 3)
+
+    for _ in range(3):
+        await world.run(after=DELAY // 3)
+        assert len(await world.rows()) == 120
+    assert len(world.objects()) == 4
+
+
+async def test_pack_without_index_file_is_indexed_again(world):
+    keys = [world.flush(hour) for hour in range(3)]
+    before = await world.rows()
+    for key in keys[:2]:
+        world.store.delete(key)
+
+    assert await world.run() == []
+    [work] = await world.run(after=DELAY)
+
+    assert work.packs_reindexed == 2
+    assert await world.rows() == before
+
+
+async def test_flush_that_is_slow_to_write_its_index_loses_nothing(world):
+    world.flush(0)
+    slow = world.flush(1)
+    before, data = await world.rows(), world.store.get(slow)
+    world.store.delete(slow)
+    await world.settle()
+
+    world.store.put(slow, data)
+
+    for _ in range(3):
+        await world.run(after=DELAY)
+        assert await world.rows() == before
+    assert len(world.objects()) == 2
+
+
+async def test_files_that_are_not_ours_or_not_readable_are_never_touched(world):
+    world.flush(0)
+    world.flush(1)
+    foreign = {
+        "t/packs/2023-11-14/notes.txt": b"x",
+        "t/packs/2023-11-14/copy.parquet": world.store.get(world.objects("packs")[0]),
+        "t/index/2023-11-14/README": b"x",
+        "t/patterns/2023-11-14/README": b"x",
+        "some folder/index/x": b"x",
+        "@compactor/notes.txt": b"x",
+    }
+    half = world.space.new_key("t", "packs", "2023-11-14")
+    world.restore({**foreign, half: b"half"})
+    world.set_limits(retention_period="1h")
+
+    for _ in range(3):
+        await world.run(after=DELAY)
+
+    assert await world.rows() == []
+    assert {*foreign, half} <= set(world.store.list(""))
+    [(_, _, problem)] = world.compactor.set_aside()
+    assert half in problem
+
+
+@pytest.mark.parametrize(
+    "limits",
+    [
+        {},
+        {"retention_period": "240h"},
+        {
+            "retention_period": "48h",
+            "retention_stream": [{"selector": '{app="app1"}', "period": "240h"}],
+        },
+    ],
+)
+async def test_expired_lines_return_if_retention_is_longer_before_the_delay_ends(
+    world, limits
+):
+    world.flush(-72, 0)
+    world.set_limits(retention_period="48h")
+    await world.run()
+    assert len(await world.rows()) == 15
+
+    world.set_limits(**limits)
+    await world.run(after=DELAY - 1)
+    await world.settle()
+
+    assert len(await world.rows()) == (20 if "retention_stream" in limits else 30)
+
+
+async def test_retention_that_changes_but_still_holds_undoes_nothing(world):
+    world.flush(-72)
+    world.flush(0)
+    world.set_limits(retention_period="48h")
+    await world.run()
+
+    world.set_limits(retention_period="72h")
+    done = await world.run(after=DELAY)
+
+    assert not any(work.merges_undone for work in done)
+    assert len(world.lines_on_disk()) == 15
+    assert world.metric("loki_compactor_deleted_bytes_total", reason="expired")
+
+
+async def test_scheduled_round_does_not_undo_what_a_manual_one_expired(world):
+    world.flush(0, 3)
+    world.set_limits(retention_period="23h")
+    await world.run()
+
+    await world.compactor.run_scheduled()
+
+    assert len(await world.rows()) == 15
+
+
+@pytest.mark.parametrize("cause", ["retention", "size", "request"])
+async def test_objects_that_are_restored_from_a_backup_count_again(world, cause):
+    world.flush(-72, 0)
+    world.flush(1)
+    before, backup = await world.rows(), world.backup()
+    limits = {"retention": {"retention_period": "48h"}, "size": {"retention_bytes": 1}}
+    world.set_limits(**limits.get(cause, {}))
+    request = world.delete('{app="app1"}') if cause == "request" else ""
+    await world.settle()
+    assert len(world.lines_on_disk()) == 30
+
+    world.set_limits()
+    world.cancel(request)
+    world.restore(backup)
+
+    assert await world.rows() == before
+    await world.settle()
+    assert await world.rows() == before
+    assert len(world.lines_on_disk()) == 45
+
+
+async def test_merge_of_an_earlier_release_is_done_again(world):
+    """It recorded no reason, and may have dropped lines that are wanted."""
+    sources = [world.flush(0), world.flush(1)]
+    merged = flush(world.store, rows(1), now_ns=NOON + DAY - 3 * DELAY)
+    stored = stored_of([decode_index_file(world.store.get(merged))])
+    packs = [stored.entry_of(pack) for pack in stored.packs]
+    data = encode_index_file(packs, tenant="t", writer="c-0", replaces=sources)
+    world.store.put(merged, data)
+    assert len(await world.rows()) == 15
+
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == len(await world.rows()) == 30
+
+
+async def test_deleted_text_is_in_no_live_pack_when_processed_and_in_none_later(world):
+    world.flush(0)
+    world.flush(-24, 1)
+    world.delete('{app="app1"} |= "3"')
+
+    await world.run(closed=False)
+    assert world.states() == ["processed"]
+    assert len(await world.rows()) == 42
+
+    await world.run(after=DELAY)
+    assert "1 3" not in world.lines_on_disk()
+    world.restart()
+    assert await world.run() == []
+
+
+@pytest.mark.parametrize("obstacle", ["ingester", "damaged pack", "unindexed pack"])
+async def test_request_is_not_processed_while_its_text_may_be_somewhere(
+    world, obstacle
+):
+    world.flush(0)
+    index = world.flush(1)
+    backup = world.backup()
+    world.ingesters.are_up = obstacle != "ingester"
+    if obstacle == "damaged pack":
+        world.store.put(world.objects("packs")[1], b"damaged")
+    if obstacle == "unindexed pack":
+        world.store.delete(index)
+    world.delete('{app="app1"} |= "3"')
+
+    await world.run()
+    assert world.states() == ["received"]
+
+    world.ingesters.are_up = True
+    world.restore(backup)
+    await world.run()
+    assert world.states() == ["processed"]
+
+
+async def test_cancel_brings_lines_back_until_the_request_is_processed(world):
+    world.flush(0)
+    world.ingesters.are_up = False
+    request = world.delete('{app="app1"}')
+    await world.run()
+    assert len(await world.rows()) == 10
+
+    world.cancel(request)
+    await world.run(after=DELAY)
+
+    assert len(await world.rows()) == 15
+
+
+async def test_lifted_request_keeps_its_lines_deleted_but_not_later_pushes(world):
+    world.flush(0)
+    request = world.delete('{app="app1"}')
+    await world.run()
+    world.flush(-24)
+    await world.run()
+    assert len(await world.rows()) == 20
+
+    world.cancel(request)
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == len(await world.rows()) == 10 + 15
+
+
+@pytest.mark.parametrize(
+    ("bytes_max", "first"), [(60, ""), (59, "2"), (50, "2"), (49, "5"), (1, "5")]
+)
+def test_the_fewest_oldest_days_go_and_the_newest_stays(bytes_max, first):
+    found = cutoff_of({"5": 30, "1": 10, "2": 20}, bytes_max, "limit")
+
+    assert found == Cutoff(first, "limit" if first else "")
+
+
+async def test_size_limit_takes_single_days_of_a_pack_that_spans_many(world):
+    world.flush(*range(-9 * 24, 1, 24))
+    await world.settle()
+    size_bytes = sum(file.size_bytes for file in world.live())
+    other = type(world)(world.space.folder)
+    other.flush(*range(-9 * 24, 1, 24))
+    other.set_limits(retention_bytes=size_bytes * 85 // 100)
+
+    await other.settle()
+
+    assert len(other.lines_on_disk()) == 8 * 15
+    assert other.ingesters.dropped_before_ns == NOON - 7 * DAY - 12 * HOUR
+    assert (
+        other.metric("loki_py_oldest_days_removed_total", limit="retention_bytes") == 2
+    )
+
+
+async def test_days_return_if_the_size_limit_is_lifted_and_backfills_stay(world):
+    for hour in (-48, -24, 0):
+        world.flush(hour)
+    world.set_limits(retention_bytes=1)
+    await world.run()
+    assert len(await world.rows()) == 15
+
+    world.set_limits()
+    world.flush(-47)
+    await world.run(after=DELAY)
+
+    assert len(await world.rows()) == 60
+    assert world.states() == []
+
+
+class Disk:
+    """A `DiskShare` and a hot tier, whose sizes are as a test wants."""
+
+    def __init__(self, world, *, room_bytes, hot_bytes):
+        self.world, self.room_bytes, self.hot_bytes = world, room_bytes, hot_bytes
+
+    def bytes_max(self):
+        return self.room_bytes
+
+    def object_bytes(self):
+        return sum(map(self.world.store.size, self.world.store.list("")))
+
+    def local_bytes(self):
+        return self.hot_bytes
+
+    hot_tier_bytes = local_bytes
+
+    async def shrink_hot_tier(self, bytes_max):
+        self.hot_bytes = min(self.hot_bytes, bytes_max)
+
+
+async def test_full_disk_costs_copies_first_then_the_oldest_day_of_all_tenants(world):
+    for tenant in "tu":
+        for hour in (-48, -24, 0):
+            world.flush(hour, tenant=tenant)
+    packs_bytes = sum(file.size_bytes for name in "tu" for file in world.live(name))
+    disk = Disk(world, room_bytes=packs_bytes, hot_bytes=10 * packs_bytes)
+    world.restart(disk=(disk, disk))
+
+    assert await world.settle() == []
+    assert disk.hot_bytes == 0
+
+    disk.room_bytes -= 1
+    await world.settle()
+    assert [len(world.lines_on_disk(tenant)) for tenant in "tu"] == [30, 30]

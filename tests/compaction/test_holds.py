@@ -1,0 +1,141 @@
+"""A wrong clock or vanished overrides destroy nothing; a holiday needs no operator."""
+
+import pytest
+from fakes.compactors import DAY, DELAY, HOUR, NOON, World, rows
+from fakes.flushes import flush
+from fakes.format_pages import json_example
+
+from loki_py.compaction import holds
+
+
+@pytest.fixture
+async def world(world):
+    """Lines of yesterday, a week of retention, and a compactor that has run."""
+    world.flush(0)
+    world.set_limits(retention_period="168h")
+    await world.run()
+    return world
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("days", [10, 365])
+async def test_clock_that_is_ahead_expires_nothing(world, days, restarts):
+    world.clock.error_ns = days * DAY
+    if restarts:
+        world.restart()
+
+    for _ in range(3):
+        await world.run(after=DELAY)
+    assert "the clock says" in world.compactor.held()
+
+    world.clock.error_ns = 0
+    await world.settle()
+    assert len(await world.rows()) == 15
+    assert world.compactor.held() == ""
+
+
+@pytest.mark.parametrize("days", [365, -365])
+async def test_clock_that_is_far_off_holds_all_deletion_until_confirmed(world, days):
+    world.flush(1)
+    before = world.objects()
+    world.clock.error_ns = days * DAY
+    flush(world.store, rows(24 + 24 * days), now_ns=world.clock.now_ns())
+
+    for _ in range(3):
+        await world.run(after=DAY)
+    assert set(before) < set(world.objects())
+    assert world.metric("loki_compactor_deletion_held") == 1
+
+    await world.compactor.confirm()
+    world.restart()
+    await world.settle()
+    assert set(before).isdisjoint(world.objects())
+    assert world.metric("loki_compactor_deletion_held") == 0
+
+
+async def test_store_without_a_record_goes_by_its_newest_index_file(world):
+    """Not by one that this process has just flushed, nor at the next start."""
+    [record] = world.store.list(holds.PREFIX)
+    world.store.delete(record)
+    world.clock.error_ns = 365 * DAY
+
+    for hour in (1, 2):
+        world.restart()
+        flush(world.store, rows(hour), now_ns=world.clock.now_ns())
+        await world.settle()
+
+    assert len(await world.rows()) == 45
+
+
+@pytest.mark.parametrize("sign", ["new entries", "a day of running"])
+async def test_store_resumes_by_itself_after_a_holiday(world, sign):
+    world.clock.advance(21 * DAY)
+    world.restart()
+    await world.run()
+    assert len(await world.rows()) == 15
+
+    if sign == "new entries":
+        world.flush(22 * 24)
+    else:
+        world.clock.advance(holds.PROBATION_NS)
+    await world.settle()
+
+    assert [row for row in await world.rows() if row[1] < NOON + DAY] == []
+    assert world.compactor.held() == ""
+
+
+async def test_idle_store_that_runs_is_no_surprise(world):
+    for _ in range(5):
+        await world.run(after=30 * DAY)
+        world.restart()
+
+    assert world.objects() == []
+    assert len(list(world.store.list(holds.PREFIX))) == 1
+
+
+@pytest.mark.parametrize("end", ["file is back", "confirmed"])
+async def test_overrides_that_are_suddenly_empty_hold_deletion(world, end):
+    world.has_overrides = True
+    await world.run()
+    world.has_overrides = False
+    world.set_limits(retention_period="1h", retention_bytes=1)
+    world.flush(-24)
+    world.restart()
+
+    await world.settle()
+    assert len(await world.rows()) == 30
+    assert "overrides" in world.compactor.held()
+
+    if end == "confirmed":
+        other = World(world.space.folder, world.store)
+        other.clock.time_ns = world.clock.time_ns
+        await other.compactor.confirm()
+    else:
+        world.has_overrides = True
+        world.set_limits()
+    await world.settle()
+    assert len(world.lines_on_disk()) == (0 if end == "confirmed" else 30)
+    assert world.compactor.held() == ""
+
+
+async def test_work_of_a_clock_that_was_ahead_delays_nothing_for_long(world):
+    world.flush(1)
+    world.clock.error_ns = 365 * DAY
+    await world.run()
+    world.delete('{app="app0"}')
+    world.clock.error_ns = 0
+    world.delete('{app="app1"}')
+
+    await world.run()
+    assert sorted(world.states()) == ["processed", "received"]
+
+    await world.run(after=HOUR)
+    await world.run(after=DELAY)
+    assert world.states() == ["processed"] * 2
+    assert len(world.lines_on_disk()) == 10
+
+
+async def test_record_is_what_its_page_shows(world):
+    [key] = world.store.list(holds.PREFIX)
+
+    assert world.store.get(key) == json_example("compactor.md", "record")

@@ -1,0 +1,177 @@
+"""A compactor over a store in memory, with a clock and limits that a test changes."""
+
+import io
+from dataclasses import dataclass
+
+import polars as pl
+from fakes.flushes import flush, rows_stored
+from fakes.memory_store import MemoryStore
+from prometheus_client import CollectorRegistry
+
+from loki_py.compaction.holds import Holds
+from loki_py.compaction.policy import Policy
+from loki_py.compaction.reports import CompactorMetrics
+from loki_py.compaction.service import Compactor
+from loki_py.compaction.tenant import Tools
+from loki_py.compaction.verify import Listing
+from loki_py.compaction.workspace import Workspace
+from loki_py.config.limits import Limits
+from loki_py.deletion.requests import RequestState
+from loki_py.deletion.store import DeleteStore
+from loki_py.patterns.scrub import PatternScrubber
+
+S = 1_000_000_000
+HOUR = 3_600 * S
+DAY = 24 * HOUR
+NOON = 1_699_963_200 * S  # 2023-11-14
+DELAY = 2 * HOUR
+CANCEL = HOUR
+
+
+def rows(hour, *, apps=3, count=5, extra=""):
+    """One line a second of each app, from so many hours after NOON on."""
+    return [
+        ({"app": f"app{app}"}, NOON + hour * HOUR + n * S, f"{app} {n}{extra}")
+        for app in range(apps)
+        for n in range(count)
+    ]
+
+
+@dataclass
+class SettableClock:
+    """Time passes by `advance`; `error_ns` makes the wall clock alone wrong."""
+
+    time_ns: int
+    error_ns: int = 0
+
+    def now_ns(self):
+        return self.time_ns + self.error_ns
+
+    def monotonic_ns(self):
+        return self.time_ns
+
+    def advance(self, duration_ns):
+        self.time_ns += duration_ns
+
+
+@dataclass
+class InProcess:
+    """A `JobRunner` without a child process."""
+
+    space: Workspace
+
+    def run(self, job, /, *args, **options):
+        return job(self.space, *args, **options)
+
+    def release(self, *, for_good=False):
+        pass
+
+
+class Ingesters:
+    """`LocalCopies` that hold nothing."""
+
+    def __init__(self):
+        self.are_up = True
+        self.dropped_before_ns = None
+
+    async def evict(self, tenant, *, start_ns, end_ns, token):
+        return self.are_up
+
+    async def drop_copies(self, tenant, *, end_ns):
+        self.dropped_before_ns = end_ns
+        return True
+
+    async def drop_replaced(self, tenant, packs):
+        pass
+
+
+class World:
+    """A store, and a compactor whose clock says noon of the day after NOON."""
+
+    def __init__(self, folder, store=None, at_step=lambda _: None):
+        self.store = store or MemoryStore()
+        self.clock = SettableClock(NOON + DAY)
+        self.space = Workspace(self.store, "c-0", folder, self.clock, at_step)
+        self.requests = DeleteStore(self.store)
+        self.ingesters = Ingesters()
+        self.has_overrides = False
+        self.set_limits()
+        Holds(self.store, self.clock, lambda: False).update()  # it has been running
+        self.restart()
+
+    def restart(self, **options):
+        holds = Holds(self.store, self.clock, lambda: self.has_overrides)
+        tools = Tools(
+            self.store,
+            InProcess(self.space),
+            Policy(DeleteStore(self.store), self, holds, self.clock, CANCEL),
+            self.ingesters,
+            PatternScrubber(self.store),
+            self.clock,
+            closed_ns=HOUR,
+            delay_ns=DELAY,
+            at_step=self.space.at_step,
+        )
+        self.registry = CollectorRegistry()
+        self.compactor = Compactor(tools, CompactorMetrics(self.registry), 0, **options)
+
+    def set_limits(self, **limits):
+        self._limits = Limits.from_mapping(limits)
+
+    def limits_of(self, tenant):
+        return self._limits
+
+    def flush(self, *hours, **how):
+        """Flush the rows of these hours as one pack; return its index file's key."""
+        found = [row for hour in hours for row in rows(hour)]
+        return flush(self.store, found, now_ns=NOON + max(hours) * HOUR, **how)
+
+    def delete(self, query, tenant="t"):
+        """Make a delete request, and let its cancel period pass."""
+        now_ns = self.clock.now_ns()
+        made = self.requests.create(
+            tenant, query, start_ns=0, end_ns=now_ns, now_ns=now_ns
+        )
+        self.clock.advance(CANCEL)
+        return made.id
+
+    def cancel(self, request_id):
+        self.requests.mark("t", request_id, RequestState.CANCELLED)
+
+    def states(self, tenant="t"):
+        return [each.state.name.lower() for each in self.requests.list(tenant)]
+
+    async def run(self, *, after=0, closed=True):
+        self.clock.advance(after)
+        return await self.compactor.run(closed=closed)
+
+    async def settle(self):
+        """Run, and run again once the delay is over."""
+        return [*await self.run(), *await self.run(after=DELAY)]
+
+    async def rows(self, tenant="t"):
+        """The rows in live packs, each once; nothing is hidden as queries would."""
+        return await rows_stored(self.store, now_ns=self.clock.now_ns(), tenant=tenant)
+
+    def objects(self, kind="", tenant="t"):
+        return list(self.store.list(f"{tenant}/{kind}"))
+
+    def live(self, tenant="t"):
+        return Listing.of(self.store, tenant).catalog.live()
+
+    def lines_on_disk(self, tenant="t"):
+        """The lines of all packs, hidden ones too."""
+        packs = (
+            io.BytesIO(self.store.get(key)) for key in self.objects("packs", tenant)
+        )
+        return [line for pack in packs for line in pl.read_parquet(pack)["line"]]
+
+    def backup(self):
+        return {key: self.store.get(key) for key in self.objects()}
+
+    def restore(self, backup):
+        for key, data in backup.items():
+            self.store.put(key, data)
+
+    def metric(self, name, **labels):
+        return self.registry.get_sample_value(name, labels)
