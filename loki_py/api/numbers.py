@@ -86,23 +86,21 @@ def seconds_of(timestamp_ns: Indices) -> list[int | float]:
 def points_of(matrix: Matrix) -> Iterator[memoryview]:
     """Yield the points of each series as JSON: `[time,"value"],[time,"value"]`."""
     times = msgspec.json.encode(seconds_of(matrix.timestamp_ns))[1:-1] + b","
-    steps_count = len(matrix.timestamp_ns)
-    count = max(POINTS_AT_ONCE // max(steps_count, 1), 1)
-    for first in range(0, len(matrix.labels), count):
-        offsets = matrix.offsets[first : first + count + 1]
+    commas = np.flatnonzero(np.frombuffer(times, np.uint8) == ord(","))
+    time_start = np.append(0, commas + 1).astype(np.uint32)
+    _, cuts = np.unique(matrix.offsets[:-1] // POINTS_AT_ONCE, return_index=True)
+    for first, last in pairwise([*cuts.tolist(), len(matrix.labels)]):
+        offsets = matrix.offsets[first : last + 1]
         own = slice(offsets[0], offsets[-1])
-        present = np.zeros((len(offsets) - 1, steps_count), np.bool_)
-        present[np.arange(len(present)).repeat(np.diff(offsets)), matrix.step[own]] = (
-            True
-        )
         code, texts = _coded(matrix.value[own])
         longest = int(value_bytes_of(texts).max(initial=0))
         printed, end = run(
             "print_points",
-            *(*present.shape, times, present.ravel()),
-            *(code, bytes_of(texts), offsets_of(texts)),
+            *(last - first, np.diff(offsets), times, time_start),
+            *(matrix.step[own].astype(np.uint32), code),
+            *(bytes_of(texts), offsets_of(texts)),
             Output(np.uint8, len(code) * (_POINT_BYTES_MAX + longest)),
-            Output(np.uint32, len(present)),
+            Output(np.uint32, last - first),
         )
         points = memoryview(printed[: end[-1]].tobytes())
         yield from (points[a + 1 : b] for a, b in pairwise([0, *end.tolist()]))

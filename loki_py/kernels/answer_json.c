@@ -98,10 +98,12 @@ KERNEL(print_entries, struct entries)(struct entries *given) {
 }
 
 struct points {
-    u32 series, times;
-    const u8 *time;    /* the JSON of each time, with a comma within STEP bytes */
-    const u8 *present; /* by series and time */
-    const i64 *value;  /* of each point: itself, or from -1 down the number of its text */
+    u32 series;
+    const i64 *count; /* the points of each series */
+    const u8 *time;   /* the JSON of each step's time, and a comma */
+    const u32 *time_start;
+    const u32 *step;  /* of each point */
+    const i64 *value; /* of each point: itself, or from -1 down the number of its text */
     const u8 *text;
     const i64 *text_start;
     u8 *out;
@@ -112,14 +114,11 @@ KERNEL(print_points, struct points)(struct points *given) {
     struct points points = *given;
     u8 *to = points.out;
     for (u32 series = 0; series < points.series; series++) {
-        const u8 *time = points.time;
-        for (u32 step = 0, size; step < points.times; step++, time += size) {
-            size = __builtin_ctz(wasm_i8x16_bitmask(equal(time, all(',')))) + 1;
-            if (!*points.present++)
-                continue;
+        for (i64 left = points.count[series]; left; left--) {
+            const u32 *time = points.time_start + *points.step++;
             i64 value = *points.value++;
             *to++ = ',', *to++ = '[';
-            to = copy(to, time, size);
+            to = copy(to, points.time + time[0], time[1] - time[0]);
             *to++ = '"';
             if (value >= 0) {
                 to = write_number(to, value);

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from naive.stream_hash import stream_hash, xxh64
 
 from loki_py.logql.exec.label_keys import (
+    Part,
     hashes_of,
     key_of,
     labels_of,
@@ -22,8 +23,8 @@ ROWS = st.lists(st.dictionaries(st.sampled_from(NAMES), VALUES), max_size=6)
 
 
 def columns_of(rows):
-    columns = {n: pl.Series([row.get(n) for row in rows], dtype=str) for n in NAMES}
-    return len(rows), columns
+    joined = pl.Series([row.get(n) for n in NAMES for row in rows], dtype=pl.String)
+    return len(rows), [Part.of_columns(NAMES, joined)]
 
 
 @settings(max_examples=100, deadline=None)

@@ -306,7 +306,7 @@ def test_a_result_of_too_many_series_is_refused_before_all_are_valued():
     assert len(list(tables)) > 990
 
 
-@pytest.mark.parametrize("query", ["{}", "sum by (id) ({})", "avg by (id) ({})"])
+@pytest.mark.parametrize("query", ["{}", "sum by (id) ({})", "max by (id) ({})"])
 def test_too_many_series_end_the_query_before_all_lines_are_read(query):
     expr = parse(query.format(f"sum_over_time({SAMPLES} [1m])"))
     (leaf,) = plan_of(expr, start_ns=0, end_ns=LINES * SECOND_NS).leaves
@@ -314,6 +314,15 @@ def test_too_many_series_end_the_query_before_all_lines_are_read(query):
 
     with pytest.raises(LimitExceeded, match=r"maximum number of series \(500\)"):
         leaf.evaluator.add(leaf.evaluator.map(ONE_SERIES_EACH.slice(500, 501)))
+
+
+def test_label_sets_that_the_aggregation_merges_count_once_against_the_limit():
+    rows = batch([({"app": "a"}, 1, "v=1 id="), ({"app": "a"}, 2, "v=3")])
+    inner = 'sum_over_time({app="a"} | logfmt --keep-empty | unwrap v [5s])'
+
+    found = ask(f"avg by (id) ({inner})", rows, end=2, instant=True, series_max=1)
+
+    assert (found.labels, found.values.tolist()) == ([()], [2])
 
 
 @pytest.mark.parametrize("value", ["Inf", "-Inf", "NaN"])

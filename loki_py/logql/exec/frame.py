@@ -12,7 +12,13 @@ import pyarrow.compute as pc
 
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.template import bounds
-from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps, has_empty
+from loki_py.model.batch import (
+    EntryBatch,
+    StreamIndex,
+    Timestamps,
+    has_empty,
+    null_mask_of,
+)
 from loki_py.model.label_cells import Cells
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
@@ -117,18 +123,8 @@ class Frame:
 
     def labelled(self, name: str) -> pl.Series | None:
         """Return the same as `value`, but for labels only, not for errors."""
-        found = self.parsed_value(name)
-        below = self.metadata.get(name)
-        if below is not None:
-            found = (
-                below if found is None else found.zip_with(found.is_not_null(), below)
-            )
-        stream = self.stream_value(name)
-        if stream is None:
-            return found
-        if found is None:
-            return stream
-        return found.zip_with(found.is_not_null(), stream)
+        found = _coalesced(self.parsed_value(name), self.metadata.get(name))
+        return _coalesced(found, self.stream_value(name))
 
     def stream_value(self, name: str) -> pl.Series | None:
         """Return the stream label per row, null where missing or removed."""
@@ -144,7 +140,7 @@ class Frame:
         values = self.stream_value(name)
         for columns in (self.columns, self.metadata):
             if values is not None and name in columns:
-                values = with_nulls(values, columns[name].is_not_null().to_numpy())
+                values = with_nulls(values, present_in(columns[name]))
         return values
 
     def stream_has(self, name: str) -> Mask | None:
@@ -171,9 +167,7 @@ class Frame:
         below = self.metadata.get(name)
         if below is not None:
             self.metadata[name] = with_nulls(below, present_in(values))
-        if old is not None:
-            values = values.zip_with(values.is_not_null(), old)
-        self.columns[name] = values
+        self.columns[name] = values = values if old is None else _over(values, old)
         self._add_labels_bytes(int(values.estimated_size()))
 
     def add_sparse(self, cells: Cells) -> None:
@@ -243,7 +237,7 @@ class Frame:
     def has_error(self) -> Mask:
         if self.error is None:
             return np.zeros(len(self), dtype=np.bool_)
-        return self.error.is_not_null().to_numpy()
+        return present_in(self.error)
 
     def filter(self, keep: Mask) -> None:
         if keep.all():
@@ -273,7 +267,18 @@ NULL = pl.Series([None], dtype=pl.String)
 def present_in(values: pl.Series) -> Mask:
     if not values.null_count():
         return np.ones(len(values), np.bool_)
-    return values.is_not_null().to_numpy()
+    # Six times as fast as `is_not_null`, which plans a query.
+    return ~null_mask_of(values.to_arrow(compat_level=pl.CompatLevel.newest()))
+
+
+def _over(upper: pl.Series, lower: pl.Series) -> pl.Series:
+    return upper.zip_with(pl.Series(present_in(upper)), lower)
+
+
+def _coalesced(upper: pl.Series | None, lower: pl.Series | None) -> pl.Series | None:
+    if upper is None or lower is None:
+        return lower if upper is None else upper
+    return _over(upper, lower)
 
 
 def with_nulls(values: pl.Series, where: Mask) -> pl.Series:
@@ -335,7 +340,7 @@ def _add_metadata(
         return
     old = frame.metadata.get(name)
     if old is not None:
-        values = old.zip_with(old.is_not_null(), values)
+        values = _over(old, values)
     frame.metadata[name] = values
 
 

@@ -10,9 +10,9 @@ the sum of XXH64(value, seed=XXH64(name)) over its labels; it is the same in eve
 process, and parts of a label set can be hashed separately.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, count, filterfalse
 from typing import Any, NamedTuple, TypeAlias, overload
 
 import numpy as np
@@ -77,8 +77,9 @@ def grouped_keys(
 
 def numbered(keys: Sequence[Key], numbers: dict[Key, int]) -> Indices:
     """Return the number of each key; new keys get the next numbers in `numbers`."""
-    found = [numbers.setdefault(key, len(numbers)) for key in keys]
-    return np.array(found, np.int64)
+    new = filterfalse(numbers.__contains__, dict.fromkeys(keys))
+    numbers.update(zip(new, count(len(numbers))))
+    return np.fromiter(map(numbers.__getitem__, keys), np.int64, len(keys))
 
 
 def ranks_of(keys: Sequence[Any]) -> Indices:
@@ -115,12 +116,46 @@ def keys_of(labels: Sequence[Labels]) -> Sequence[Key]:
     return labels.keys if isinstance(labels, KeyedLabels) else list(map(key_of, labels))
 
 
-def row_hashes(
-    rows_count: int, columns: Mapping[str, pl.Series], sparse: Sequence[Cells] = ()
-) -> Hashes:
-    """Return the hash of each row's labels; a column is null where a row lacks it."""
+class Part(NamedTuple):
+    """Some labels of rows: the row, name and value of each label that a row has."""
+
+    names: Sequence[str]
+    row: Numbers
+    name: Numbers
+    values: pl.Series
+
+    @classmethod
+    def of_cells(cls, cells: Cells) -> "Part":
+        row, name = map(np.ascontiguousarray, (cells.row, cells.name))
+        return cls(cells.names, row, name, cells.values)
+
+    @classmethod
+    def of_columns(
+        cls, names: Sequence[str], joined: pl.Series, rows: Indices | None = None
+    ) -> "Part":
+        """Return the labels of some rows, or of all.
+
+        Args:
+            joined: a column for each name, one after another, because a call of Polars
+                costs as much as a thousand values; null where a row lacks the label.
+        """
+        size = len(joined) // len(names)
+        if rows is not None:
+            at = (np.arange(len(names))[:, None] * size + rows).ravel()
+            joined, size = joined[pl.Series(at.astype(np.uint32))], len(rows)
+        row = np.tile(np.arange(size, dtype=np.uint32), len(names))
+        name = np.arange(len(names), dtype=np.uint32).repeat(size)
+        if not joined.null_count():
+            return cls(names, row, name, joined)
+        present = joined.is_not_null()
+        at = present.to_numpy().nonzero()[0]
+        return cls(names, row.take(at), name.take(at), joined.filter(present))
+
+
+def row_hashes(rows_count: int, parts: Iterable[Part]) -> Hashes:
+    """Return the hash of each row's labels."""
     hashes = np.zeros(rows_count, np.uint64)
-    for names, row, name, values in _parts_of(columns, sparse):
+    for names, row, name, values in parts:
         strings = _contiguous(values)
         seeds = hashes_of([each.encode() for each in names])
         hashes += run(
@@ -131,11 +166,8 @@ def row_hashes(
     return hashes
 
 
-def row_keys(
-    rows_count: int, columns: Mapping[str, pl.Series], sparse: Sequence[Cells] = ()
-) -> list[Key]:
+def row_keys(rows_count: int, parts: Sequence[Part]) -> list[Key]:
     """Return the key of each row's labels."""
-    parts = list(_parts_of(columns, sparse))
     if not parts:
         return [b""] * rows_count
     names: list[bytes] = []
@@ -162,37 +194,14 @@ def row_keys(
     return packed.tobytes().split(b"\xff")[:-1]
 
 
-class _Part(NamedTuple):
-    """Labels as `Cells` has them, whether they were sparse or a column."""
-
-    names: Sequence[str]
-    row: Numbers
-    name: Numbers
-    values: pl.Series
-
-
-def _parts_of(
-    columns: Mapping[str, pl.Series], sparse: Sequence[Cells]
-) -> Iterator[_Part]:
-    for name, values in columns.items():
-        row = np.arange(len(values), dtype=np.uint32)
-        if values.null_count():
-            row = row[values.is_not_null().to_numpy()]
-        if len(row):
-            yield _Part([name], row, np.zeros_like(row), values.drop_nulls())
-    for cells in filter(len, sparse):
-        row, number = map(np.ascontiguousarray, (cells.row, cells.name))
-        yield _Part(cells.names, row, number, cells.values)
-
-
 def _contiguous(values: pl.Series) -> "pa.LargeStringArray":
     return values.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())
 
 
 def hashes_of(strings: Sequence[bytes]) -> Hashes:
     """Return XXH64, with seed 0, of each string."""
-    count = len(strings)
-    (hashes,) = run("hash_strings", count, *_joined(strings), Output(np.uint64, count))
+    output = Output(np.uint64, len(strings))
+    (hashes,) = run("hash_strings", len(strings), *_joined(strings), output)
     return hashes.copy()
 
 

@@ -19,6 +19,7 @@ from loki_py.logql.exec.label_keys import (
     Hashes,
     Key,
     KeyedLabels,
+    Part,
     numbered,
     row_hashes,
     row_keys,
@@ -93,6 +94,9 @@ _ROWS_PER_GROUP = 16
 _DENSE_NAMES_MAX = 4
 """Up to this many sparse labels are grouped as columns, which finds equal rows fast."""
 
+_CELLS_MAX = 500_000
+"""Values of columns that are hashed at a time; the kernel gets a copy of them."""
+
 _KEY_ROWS_MAX = 8192
 """Rows whose keys are built at a time; each key repeats the labels of its stream."""
 
@@ -164,8 +168,17 @@ def distinct_labels(
 def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
     """Return by row the hash of its named labels."""
     stream_names, columns, sparse = _selected(frame, names)
-    hashes = frame.table.label_hashes(stream_names).take(frame.stream)
-    return hashes + row_hashes(len(frame), columns, sparse)
+    hashes = row_hashes(len(frame), map(Part.of_cells, sparse))
+    at_once = max(_CELLS_MAX // max(len(frame), 1), 1)
+    for start in range(0, len(columns), at_once):
+        some = list(columns)[start : start + at_once]
+        joined = pl.concat([columns[name] for name in some])
+        hashes += row_hashes(len(frame), [Part.of_columns(some, joined)])
+    if stream_names:
+        used, stream = np.unique(frame.stream, return_inverse=True)
+        joined = frame.table.joined_columns(stream_names, used)
+        hashes += row_hashes(len(used), [Part.of_columns(stream_names, joined)])[stream]
+    return hashes
 
 
 def all_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
@@ -264,11 +277,14 @@ def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
 
 def _keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
     """Return the keys of some rows, which ascend if there are sparse labels."""
-    at, stream = pl.Series(rows.astype(np.uint32)), pl.Series(frame.stream[rows])
-    columns = {name: values[at] for name, values in labels.columns.items()}
-    for name in labels.stream_names:
-        if (values := frame.table.column(name)) is not None:
-            columns[name] = values[stream]
     keep = np.zeros(len(frame), np.bool_)
     keep[rows] = True
-    return row_keys(len(rows), columns, [cells.filter(keep) for cells in labels.sparse])
+    parts = [Part.of_cells(cells.filter(keep)) for cells in labels.sparse]
+    if labels.columns:
+        joined = pl.concat(labels.columns.values())
+        parts.append(Part.of_columns(list(labels.columns), joined, rows))
+    if labels.stream_names:
+        used, stream = np.unique(frame.stream[rows], return_inverse=True)
+        joined = frame.table.joined_columns(labels.stream_names, used)
+        parts.append(Part.of_columns(labels.stream_names, joined, stream))
+    return row_keys(len(rows), parts)

@@ -9,7 +9,7 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.logql.exec.label_keys import Hashes, hashes_of, row_hashes
+from loki_py.logql.exec.label_keys import Hashes, hashes_of
 from loki_py.model import stream_list
 from loki_py.model.batch import StreamIndex
 from loki_py.model.labels import LabelSet
@@ -38,7 +38,6 @@ class StreamTable:
         self._columns: dict[str, pl.Series | None] = {}
         self._names: list[str] | None = None
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
-        self._label_hashes: dict[tuple[str, ...], Hashes] = {}
         self._has: dict[str, Mask | None] = {}
         self._codes: dict[tuple[str, ...], tuple[Rows, int]] = {}
 
@@ -110,12 +109,11 @@ class StreamTable:
             self._groups[names] = labels, codes.astype(np.uint32)
         return self._groups[names]
 
-    def label_hashes(self, names: tuple[str, ...]) -> Hashes:
-        """Return by stream the hash of its named labels; see `label_keys`."""
-        if names not in self._label_hashes:
-            columns = {n: c for n in names if (c := self.column(n)) is not None}
-            self._label_hashes[names] = row_hashes(self.count, columns)
-        return self._label_hashes[names]
+    def joined_columns(self, names: Sequence[str], streams: StreamIndex) -> pl.Series:
+        """Return the named labels of some streams; see `Part.of_columns`."""
+        labels = [self.streams[i].as_dict for i in streams.tolist()]
+        values = [each.get(name) for name in names for each in labels]
+        return pl.Series(values, dtype=pl.String)
 
     def hashes(self, stream: StreamIndex) -> Hashes:
         """Return by row the hash by which Loki orders streams at equal timestamps.

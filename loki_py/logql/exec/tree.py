@@ -11,6 +11,7 @@ from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction, VectorFunction
 from loki_py.logql.exec.aggregate import ONE_GROUP, SORTS, aggregated
 from loki_py.logql.exec.binary import binary
+from loki_py.logql.exec.empty_labels import ignores_empty
 from loki_py.logql.exec.grid import Grid
 from loki_py.logql.exec.label_keys import Key, key_of, labels_of
 from loki_py.logql.exec.range_leaf import ProjectedRange
@@ -63,12 +64,11 @@ def result_range_of(expr: ast.MetricExpr) -> ast.RangeAggregation | None:
     match expr:
         case ast.RangeAggregation():
             return None if expr.function is RangeFunction.ABSENT_OVER_TIME else expr
-        case ast.VectorAggregation(function, ast.RangeAggregation() as operand):
-            is_by = expr.grouping is not None and not expr.grouping.without
+        case ast.VectorAggregation(
+            function, ast.RangeAggregation() as operand, _, ast.Grouping(without=False)
+        ) if function in AGGREGATIONS and not ignores_empty(expr):
             is_grouped = isinstance(operand, ProjectedRange) or _is_summed_already(expr)
-            return (
-                operand if is_by and is_grouped and function in AGGREGATIONS else None
-            )
+            return operand if is_grouped else None
         case _:
             return None
 

@@ -68,8 +68,9 @@ class Part:
             case (nodes.Action(nodes.Pipe(_, (nodes.Command(_, (only,)),), ())),):
                 if only == nodes.Function(only.at, LINE_FUNCTION):
                     return LINE_FUNCTION
-                (name, *rest) = self.names or [""]
-                return name if not rest and str(only) == f".{name}" else None
+                if self.names and len(self.names) == 1:
+                    (name,) = self.names
+                    return name if str(only) == f".{name}" else None
         return None
 
     @property
