@@ -178,7 +178,7 @@ querier:
   multi_tenant_queries_enabled: false   # X-Scope-OrgID: a|b asks several tenants
 
 compactor:
-  compaction_interval: 10m          # how often to look for days to merge; 0: when asked
+  compaction_interval: 10m          # how often to look for work; 0: when asked
   compaction_delay: 1h              # a day is merged so long after its end
   retention_delete_delay: 2h        # replaced packs stay so long for running queries
   retention_enabled: true           # lines expire as limits_config says, and can be deleted

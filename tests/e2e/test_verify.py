@@ -1,0 +1,67 @@
+"""`verify`, `compact --dry-run` and a restore, as the manual describes them."""
+
+import json
+import shutil
+import subprocess
+import sys
+import time
+
+from harness import Api, Server
+
+DAY_NS = 86_400 * 10**9
+SETTINGS = {
+    "compactor.compaction_interval": "0s",
+    "compactor.retention_delete_delay": "0s",
+    "limits_config.reject_old_samples": "false",
+}
+
+
+def run(*arguments):
+    command = [sys.executable, "-m", "loki_py", *map(str, arguments)]
+    return subprocess.run(command, capture_output=True, text=True)
+
+
+def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
+    now_ns, backup = time.time_ns(), tmp_path / "backup"
+    count = 'sum(count_over_time({app="a"}[20d]))'
+    with Server({**SETTINGS, "limits_config.retention_period": "168h"}) as server:
+        server.start()
+        address = f"--addr=http://127.0.0.1:{server.port}"
+        with Api(server.port) as api:
+            for age in (10, 0):
+                api.push([({"app": "a"}, [(now_ns - age * DAY_NS, "line")])])
+                api.flush()
+        shutil.copytree(server.data / "chunks", backup / "chunks")
+
+        planned = run("compact", "--dry-run", address).stdout.splitlines()
+        assert [json.loads(row)["reason"] for row in planned] == ["expired"] * 2
+        assert run("compact", address).returncode == 0
+        assert not (server.data / "chunks" / json.loads(planned[0])["key"]).exists()
+        server.kill()
+
+        shutil.copytree(backup / "chunks", server.data / "chunks", dirs_exist_ok=True)
+        with Server(SETTINGS, directory=server.data.parent) as again:
+            again.start()
+            with Api(again.port) as api:
+                assert api.total(count) == 2
+            sound = run("verify", "--data-dir", again.data)
+
+    assert (sound.returncode, sound.stdout.split(", ")[-1]) == (0, "problems: 0\n")
+    assert "MB read" in sound.stderr
+    pack = next(backup.glob("chunks/*/packs/*/*"))
+    pack.write_bytes(pack.read_bytes()[:-1])
+    files = sorted(backup.rglob("*"))
+
+    damaged = run("verify", "--data-dir", backup)
+
+    assert damaged.returncode == 1
+    assert f"{pack.name} is damaged" in damaged.stdout
+    assert "repair: copy it back" in damaged.stdout
+    assert sorted(backup.rglob("*")) == files
+
+
+def test_directory_without_a_store_is_not_called_sound(tmp_path):
+    found = run("verify", "--data-dir", tmp_path / "misspelt")
+
+    assert (found.returncode, found.stdout) == (2, "")
+    assert "there is no store in" in found.stderr
