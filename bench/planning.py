@@ -28,8 +28,8 @@ from loki_py.logql.plan import plan_of
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key, ulid_of
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreReader
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import SystemClock
 from loki_py.storage.filesystem import FilesystemStore
 
@@ -73,9 +73,9 @@ async def planning_ms(sources: Sources, params: dict[str, str], hour: int) -> fl
         end_ns=START_NS + DAYS * DAY_NS,
         step_ns=int(params.get("step", 1)) * 10**9,
     )
-    scan, is_log = plan.leaves[0].scan, "step" not in params
-    found = await sources.select(TENANT, scan, stops_early=is_log)
-    assert len(found.units)
+    scan = plan.leaves[0].scan
+    found = await sources.select(TENANT, scan)
+    assert len(found.tenants[0].packs)
     return (time.perf_counter() - began_s) * 1000
 
 

@@ -38,20 +38,19 @@ MAY_DO_IO = {
     "deletion.service", "deletion.store",
     "distributor.groups", "distributor.hidden", "distributor.replicated",
     "distributor.service",
-    "ingester.blockstore", "ingester.block_units", "ingester.cells", "ingester.cutter",
+    "ingester.blockstore", "ingester.block_fragments", "ingester.cells",
+    "ingester.cutter",
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
-    "querier.executor", "querier.federation", "querier.filter_search",
-    "querier.index_repair", "querier.index_service", "querier.memory",
-    "querier.leaf_run", "querier.query_shards", "querier.replicated_feed",
-    "querier.result_cache", "querier.served_leaves", "querier.service",
-    "querier.sources", "querier.store_reader", "querier.summed_units", "querier.tail",
     "compaction.cleaning", "compaction.day", "compaction.days", "compaction.jobs",
     "compaction.output", "compaction.rewrite",
     "compaction.external_sort",
-    "querier.store_index",
     "compaction.process", "compaction.service",
+    "querier.context", "querier.exec", "querier.memory",
+    "querier.metadata.service", "querier.result_cache", "querier.service",
+    "querier.sources", "querier.store_index", "querier.tail.replicated_feed",
+    "querier.tail.service",
     "replicas",
     "patterns.querier", "patterns.scrub", "patterns.service", "patterns.store",
     "ruler.alert_store", "ruler.group_run", "ruler.group_task",
@@ -70,6 +69,7 @@ ALLOWED_IMPORTS = {
     ("kernels.sandbox", "pathlib"),  # reads the compiled kernels, once
     ("kernels.sandbox", "threading"),  # each thread has a memory for them
     ("model.json_types", "threading"),  # only its lock
+    ("model.duplicates", "threading"),  # only its lock
     ("model.stream_numbers", "threading"),  # the same
     ("logql.template.template", "time"),  # a template may ask for the time: `now`
     ("wire.label_cache", "time"),  # what is not used for minutes is forgotten
@@ -104,7 +104,7 @@ def imports_of(tree):
 
 def does_io(name):
     parts = name.split(".")
-    listed = parts[0] in MAY_DO_IO or ".".join(parts[:2]) in MAY_DO_IO
+    listed = any(".".join(parts[:count]) in MAY_DO_IO for count in (1, 2, 3))
     return listed and parts[1:2] != ["abc"]  # the abc modules only describe
 
 

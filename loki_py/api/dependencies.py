@@ -12,7 +12,7 @@ from fastapi import Depends
 
 from loki_py.api.requests import LokiRequest
 from loki_py.config.limits import Overrides
-from loki_py.querier.index_service import IndexQuerier
+from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
 
 

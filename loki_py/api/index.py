@@ -27,8 +27,8 @@ from loki_py.api.stats import stats_of
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.patterns.querier import PatternQuerier
-from loki_py.querier.detected_fields import Field
-from loki_py.querier.index_service import FieldsRequest, VolumeRequest
+from loki_py.querier.metadata.detected_fields import Field
+from loki_py.querier.metadata.service import FieldsRequest, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost, matcher_groups
 
 FIELDS_DEFAULT = 1_000

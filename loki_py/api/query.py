@@ -35,6 +35,10 @@ _FLAGS_HEADER = "x-loki-response-encoding-flags"
 _TAGS_HEADER = "x-query-tags"
 _PARQUET_TYPE = "application/vnd.apache.parquet"
 
+Explain = Annotated[
+    bool, Query(description="Also return the physical plan, as `stats.plan`.")
+]
+
 
 async def range_request(
     request: LokiRequest,
@@ -50,6 +54,8 @@ async def range_request(
             " least this far apart."
         ),
     ] = "",
+    *,
+    explain: Explain = False,
 ) -> RangeRequest:
     """Return what a range query asks for."""
     step_ns = parse_step(step, times.end_ns - times.start_ns)
@@ -67,6 +73,7 @@ async def range_request(
         categorized=wants_categories(request),
         tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
         afresh="no-cache" in request.headers.get("cache-control", ""),
+        explain=explain,
     )
 
 
@@ -110,6 +117,8 @@ async def query_once(
         str, Query(description="The time of evaluation. Default: now.")
     ] = "",
     direction: Direction = "backward",
+    *,
+    explain: Explain = False,
 ) -> Answer:
     """The value of a metric query at one time."""
     check_accepted(request)
@@ -119,6 +128,7 @@ async def query_once(
         time_ns=parse_time(time, default_ns=request.now_ns()),
         newest_first=direction == "backward",
         tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
+        explain=explain,
     )
     return await _answer_of(await queries.query(tenant, asked))
 

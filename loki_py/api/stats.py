@@ -2,7 +2,9 @@
 
 from typing import Any
 
+from loki_py.logql.printer import print_matchers
 from loki_py.model.scan import ReadStats, Skipped
+from loki_py.querier.plan.explain import LeafPlan
 from loki_py.querier.requests import QueryCost
 
 _CACHES = (
@@ -53,9 +55,12 @@ _SKIPPED = {
         "otherReplicas": ("other_replicas", "Another replica has the same entries."),
     },
     "units": {
-        "read": ("units_read", "Units that were read."),
+        "read": ("units_read", "Fragments whose rows were read."),
         "timesOnly": ("units_timed", "Answered from timestamps; no line was read."),
-        "repeated": ("units_repeated", "Not read: other units had all their entries."),
+        "repeated": (
+            "units_repeated",
+            "Not read: other fragments had all their entries.",
+        ),
         "limitReached": ("units_unneeded", "Not read: the limit was reached before."),
     },
     "blocks": {
@@ -63,11 +68,13 @@ _SKIPPED = {
         "withoutText": ("blocks_without", "Searched blocks that lack the text."),
     },
     "rowGroups": {
-        "withoutText": ("groups_without", "Not read: their filters lack the text."),
+        "withoutText": ("groups_without", "Ruled out by their Bloom filters."),
     },
     "lines": {
         "withoutText": ("rows_without", "In these row groups, of matching streams."),
-        "summedUp": ("rows_summed", "Not read: the tallies of packs counted them."),
+        "summedUp": ("rows_summed", "Not read: the rollups of packs counted them."),
+        "promoted": ("rows_promoted", "Promoted fields were read in their place."),
+        "otherMetadata": ("rows_filtered", "Not read: their metadata does not match."),
     },
 }
 """Each key's attribute (of `Skipped` for chunks, else of `ReadStats`) and meaning."""
@@ -122,6 +129,17 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
             "bloomFilterTime": 0,
         },
         "skipped": _skipped_of(cost.skipped, read),
+        **({} if cost.plans is None else {"plan": [*map(_plan_of, cost.plans)]}),
+    }
+
+
+def _plan_of(plan: LeafPlan) -> dict[str, Any]:
+    return {
+        "selector": print_matchers(plan.scan.matchers),
+        "chunks": plan.chunks_count,
+        "steps": [step._asdict() for step in plan.steps],
+        "tasksCount": plan.tasks_count,
+        "tasks": plan.tasks,
     }
 
 
@@ -207,6 +225,11 @@ _SKIPPED_SCHEMA = _object_of(
     },
     description="What was not read, and why; Loki has no such key.",
 )
+_PLAN_SCHEMA = {
+    "type": "array",
+    "items": {"type": "object"},
+    "description": "With `explain=true`: the steps and tasks of each scan.",
+}
 _ANSWER_SCHEMA = _object_of(
     {
         "status": {"type": "string"},
@@ -214,7 +237,7 @@ _ANSWER_SCHEMA = _object_of(
             {
                 "resultType": {"enum": ["streams", "matrix", "vector", "scalar"]},
                 "result": {"type": "array"},
-                "stats": _object_of({"skipped": _SKIPPED_SCHEMA}),
+                "stats": _object_of({"skipped": _SKIPPED_SCHEMA, "plan": _PLAN_SCHEMA}),
             }
         ),
         "warnings": {"type": "array", "items": {"type": "string"}},

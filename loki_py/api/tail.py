@@ -31,7 +31,13 @@ from loki_py.config.units import NS_PER_S, print_time
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Labels
-from loki_py.querier.tail import Tail, TailEnded, TailFrame, TailQuerier, TailRequest
+from loki_py.querier.tail.service import (
+    Tail,
+    TailEnded,
+    TailFrame,
+    TailQuerier,
+    TailRequest,
+)
 from loki_py.runtime.logs import logger_of
 
 LEGACY_PATH = "/api/prom/tail"

@@ -24,12 +24,11 @@ from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.service import Ingester
 from loki_py.kv.etcd import EtcdKv
 from loki_py.model.components import EntrySink
-from loki_py.querier.merge import distinct_units
-from loki_py.querier.query_shards import QueryShards, ShardCalls
-from loki_py.querier.replicated_feed import ReplicatedFeed
-from loki_py.querier.served_leaves import ServedLeaves
+from loki_py.querier.exec.served import ServedLeaves, ShardCalls
+from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.replicas.copies import ReplicatedCopies
-from loki_py.replicas.remote_units import Peer
+from loki_py.replicas.remote_fragments import Peer
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.holders import DataRing
@@ -124,7 +123,6 @@ class Cluster:
             IngesterCalls(
                 self._ingester,
                 clock=self._clock,
-                distinct=distinct_units,
                 leaves=ServedLeaves(),
             )
         )

@@ -28,10 +28,9 @@ from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
 from loki_py.model.components import EntrySink
 from loki_py.patterns.querier import OneInstance, PatternQuerier
-from loki_py.querier.index_service import IndexQuerier
-from loki_py.querier.query_shards import ShardCalls
-from loki_py.querier.served_leaves import ServedLeaves
-from loki_py.querier.tail import TailMetrics, TailQuerier
+from loki_py.querier.exec.served import ServedLeaves, ShardCalls
+from loki_py.querier.metadata.service import IndexQuerier
+from loki_py.querier.tail.service import TailMetrics, TailQuerier
 from loki_py.runtime.lifecycle import ReadinessCheck, Service
 from loki_py.runtime.logs import logger_of
 
@@ -59,7 +58,7 @@ def _querier_brings(parts: Parts) -> Brought:
     feed = parts.cluster.feed if parts.cluster else parts.own_ingester
     asked: dict[str, object] = {
         "queries": querier,
-        "index": IndexQuerier(querier, sources, executor, parts.query_limits, clock),
+        "index": IndexQuerier(querier, executor, parts.query_limits, clock),
         "patterns": None,
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(

@@ -26,13 +26,13 @@ from loki_py.model.components import LocalCopies
 from loki_py.patterns.scrub import PatternScrubber
 from loki_py.patterns.service import PatternService
 from loki_py.patterns.store import PatternStore, UnstoredCounts
-from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.federation import FederatedOverrides, FederatedSources
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.service import Querier
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreReader
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.federation import FederatedOverrides, FederatedSources
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lifecycle import ReadinessCheck, Service
@@ -192,7 +192,7 @@ class Parts:
             ahead_ns=lambda tenant: limits_of(tenant).creation_grace_ns,
         )
         if self.ingester is not None:
-            self.ingester.on_flushed(reader.index_added)
+            self.ingester.on_flushed(reader.index.index_added)
         return reader
 
     @cached_property

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.model.batch import Rows
-from loki_py.model.units import lasting_name_of, named_by
+from loki_py.model.fragments import cache_key_of, key_part_of
 
 Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
 """The columns of `blocks.RUNS_SCHEMA`, and `run`, each run's number in its file."""
@@ -61,7 +61,7 @@ class BlockPart:
     @cached_property
     def name(self) -> str:
         """Names the runs among all of their file; begins with the tenant."""
-        return lasting_name_of(self.tenant, named_by(self.runs["run"]))
+        return cache_key_of(self.tenant, key_part_of(self.runs["run"]))
 
     @cached_property
     def spans(self) -> Spans | None:

@@ -204,10 +204,6 @@ class BlockFile:
             if getattr(self._blocks[block], column):
                 self._sections.section(kind, block, self._sections.medium.state())
 
-    def has_checked(self, part: BlockPart) -> bool:
-        """Return whether the part's lines were read and found intact a moment ago."""
-        return self._sections.are_checked(part)
-
     def select(
         self,
         tenant: str,

@@ -11,11 +11,11 @@ from loki_py.chunks import blocks
 from loki_py.chunks.block_parts import BlockPart
 from loki_py.chunks.block_sections import Lines, Sections
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, joined_arrays
+from loki_py.model.fragments import no_rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits
 from loki_py.model.runs import TimeRuns
 from loki_py.model.scan import Columns, ReadStats
-from loki_py.model.units import no_rows
 from loki_py.model.views import ROOT_BYTES_MAX, viewed, viewed_in
 
 SEARCHED_ALONE_MAX = 48

@@ -15,6 +15,28 @@ T_co = TypeVar("T_co", covariant=True)
 ByteRange: TypeAlias = tuple[int, int]
 """(offset, length) in an object."""
 
+GAP_BYTES_MAX = 256 << 10
+"""Ranges this close are one request: skipping the gap would cost more than it saves."""
+
+REQUEST_BYTES_MAX = 8 << 20
+"""Ranges are not coalesced beyond this size, so that large reads are concurrent too."""
+
+
+def coalesce(
+    ranges: Iterable[ByteRange], *, gap_bytes_max: int = GAP_BYTES_MAX
+) -> list[ByteRange]:
+    """Return few ascending ranges; each given range lies within one of them."""
+    requests: list[ByteRange] = []
+    for offset, length in sorted(ranges):
+        if requests:
+            start, size = requests[-1]
+            gap, joined = offset - start - size, max(size, offset + length - start)
+            if gap < 0 or (gap <= gap_bytes_max and joined <= REQUEST_BYTES_MAX):
+                requests[-1] = start, joined
+                continue
+        requests.append((offset, length))
+    return requests
+
 
 class Fetched(Protocol):
     """Bytes of an object: a `SparseFile`, or a buffer with all of it."""

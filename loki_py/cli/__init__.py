@@ -6,5 +6,5 @@ server stand on `loki_py.client`: `options`, `connection`, `client_commands` and
 for long ranges, `follow` and `live` show a tail, `push` pushes; `printing`, `moments`
 and `inert` make the text. `inspect_commands` and `inspect_wal` show files,
 `index_commands` repairs the index, `delete_commands` delete lines, `rules_commands`
-manage rules, `new_token` makes tokens.
+manage rules, `new_token` makes tokens, `explain` prints the plan of a query.
 """

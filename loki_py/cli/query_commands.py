@@ -8,6 +8,7 @@ import typer
 
 from loki_py.cli.ask import Asker, LogAsk
 from loki_py.cli.connection import Connection
+from loki_py.cli.explain import explain
 from loki_py.cli.options import (
     Coloured,
     From,
@@ -32,6 +33,7 @@ ALL = sys.maxsize
 
 LogQuery = Annotated[str, argument("A log query.", "QUERY")]
 Output = Annotated[str, option("default, raw or jsonl.", "--output", "-o")]
+_EXPLAIN_HELP = "Run the query and print its plan instead of its result."
 _DELAY_HELP = "Seconds that the server delays entries so that it can sort them."
 
 
@@ -111,12 +113,18 @@ def query(
     parts: InParts,
     quiet: Quiet = False,
     stats: Stats = False,
+    explains: Annotated[bool, option(_EXPLAIN_HELP, "--explain")] = False,
     connection: Connection,
 ) -> None:
     """Run a LogQL query over a time range."""
     asked = LogAsk(logql, *span.bounds(), limit, batch, forward, step, interval)
     look = replace(shown.look(span.timezone), has_common_labels=common)
     parts.part_ns()  # refuses an invalid length even if nothing is divided
+    if explains:
+        if follow or connection.stdin:
+            raise typer.BadParameter("--explain cannot be used with --tail or --stdin")
+        explain(Asker(connection.client(), look, quiet), asked)
+        return
     if follow:
         following.follow(connection.client(), asked, look, quiet=quiet)
         return

@@ -20,9 +20,9 @@ from loki_py.logql.ast import LogQuery
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
 from loki_py.model.batch import EntryBatch
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import ReadStats
-from loki_py.model.units import BatchUnit
 from loki_py.querier.requests import QueryCost
 
 STREAM = LabelSet.of({"source": "logcli"})
@@ -67,7 +67,7 @@ class StdinClient:
         return "standard input"
 
 
-def _read_units() -> Iterator[BatchUnit]:
+def _read_units() -> Iterator[BatchFragment]:
     next_ns, has_warned = time.time_ns(), False
     for lines in lines_of_input(None):
         texts, invalid = texts_of([line for line in lines if line])
@@ -78,5 +78,5 @@ def _read_units() -> Iterator[BatchUnit]:
             times = np.arange(next_ns, next_ns + len(texts), dtype=np.int64)
             stream = np.zeros(len(texts), np.uint32)
             column = pa.array(texts, pa.large_string())
-            yield BatchUnit(EntryBatch((STREAM,), stream, times, column))
+            yield BatchFragment(EntryBatch((STREAM,), stream, times, column))
             next_ns += len(texts)

@@ -13,9 +13,9 @@ import numpy.typing as npt
 
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat, joined_arrays
+from loki_py.model.fragments import projected
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
-from loki_py.model.units import projected
 
 FEW_STREAMS_MAX = 16
 """Up to this many streams are looked up one by one; for more, rows are scanned."""

@@ -1,4 +1,4 @@
-"""Scan units over heads: what a query may read of memory."""
+"""Fragments of heads: what a query may read of memory."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -11,18 +11,19 @@ from loki_py.ingester.head import Head
 from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.fragments import BatchFragment, Fragment, ScopedFragment, no_rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
 from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan, Skipped
-from loki_py.model.units import BatchUnit, ScanUnit, no_rows
+from loki_py.model.scopes import Scope
 
 EVERYTHING = Columns()
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max
 
-UNIT_ROWS_MAX = 40_000
-"""Rows of a head that one unit holds, so that worker threads share a head."""
+FRAGMENT_ROWS_MAX = 40_000
+"""Rows of a head that one fragment holds, so that worker threads share a head."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +31,7 @@ class Wanted:
     """The streams of one tenant that a scan selects, numbered for the scan.
 
     Attributes:
-        streams: their label sets, in the order that units index.
+        streams: their label sets, in the order that fragments index.
         refs: uint32, their refs.
         local_of_ref: int32 by ref, position in `streams`, -1 if not wanted.
         start_ns, end_ns: the half-open interval of the scan.
@@ -50,12 +51,12 @@ def wanted_of(table: StreamTable, scan: Scan) -> Wanted:
 
 
 @dataclass(frozen=True, slots=True)
-class HeadUnit(ScanUnit):
+class HeadFragment(Fragment):
     """Some rows of one head, as they were when the query came.
 
     Attributes:
-        knows_times: whether there are no duplicates among them, and those of a stream
-            are in order of time; else the unit holds all of its head.
+        is_in_order: whether there are no duplicates among them, and those of a stream
+            are in order of time; else the fragment holds all of its head.
     """
 
     wanted: Wanted
@@ -63,9 +64,7 @@ class HeadUnit(ScanUnit):
     runs: StreamRuns = field()
     origin: str = field()
     rows_max: int = field()
-    knows_times: bool = field()
-
-    is_local = True
+    is_in_order: bool = field()
 
     @property
     def streams(self) -> Sequence[LabelSet]:
@@ -79,21 +78,21 @@ class HeadUnit(ScanUnit):
     def max_ns(self) -> int:
         return min(int(self.runs.max_ns.max()), self.wanted.end_ns - 1)
 
-    def read_times(
+    def read_timestamps(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
         """Return each wanted row as a run; to sort them would cost more."""
         if self._may_repeat():
             return None
-        found = _pieces_of(self.held, self.wanted, columns)
+        found = _batches_of(self.held, self.wanted, columns)
         if not found:
             return ()
-        if any(piece.metadata or piece.metadata_rest is not None for piece in found):
+        if any(batch.metadata or batch.metadata_rest is not None for batch in found):
             return None
-        refs = np.concatenate([piece.stream for piece in found])
+        refs = np.concatenate([batch.stream for batch in found])
         stats.head_rows += len(refs)
         numbers = self.wanted.local_of_ref.view(np.uint32)
-        times = [np.concatenate([piece.timestamp_ns for piece in found])]
+        times = [np.concatenate([batch.timestamp_ns for batch in found])]
         return [TimeRuns(self.streams, numbers, refs, np.ones(len(refs), int), times)]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
@@ -106,18 +105,25 @@ class HeadUnit(ScanUnit):
         if may_repeat:
             batch, dropped = sort_and_deduplicate(batch)
             stats.duplicates += dropped
-        return BatchUnit(batch).read(columns, stats)
+        return BatchFragment(batch).read(columns, stats)
+
+    def restrict(self, scope: Scope) -> Fragment | None:
+        start_ns = max(self.wanted.start_ns, scope.hull[0])
+        end_ns = min(self.wanted.end_ns, scope.hull[1])
+        wanted = replace(self.wanted, start_ns=start_ns, end_ns=end_ns)
+        runs = self.runs.clipped(start_ns, end_ns - 1)
+        return ScopedFragment.of(replace(self, wanted=wanted, runs=runs), scope)
 
     def _may_repeat(self) -> bool:
         """Return whether two rows may be equal; mostly they just came out of order."""
-        if self.knows_times:
+        if self.is_in_order:
             return False
         times = selected_of(self.held, self.wanted, TIMES_ONLY)
         return times is not None and has_equal_times(times)
 
 
-def units_of_head(head: Head, wanted: Wanted, origin: str) -> list[ScanUnit]:
-    """Return the head's units for a scan; none if it has no wanted stream."""
+def fragments_of_head(head: Head, wanted: Wanted, origin: str) -> list[Fragment]:
+    """Return the head's fragments for a scan; none if it has no wanted stream."""
     oldest_ns, newest_ns = head.bounds(wanted.refs)
     present = (newest_ns >= wanted.start_ns) & (oldest_ns < wanted.end_ns)
     present &= newest_ns != NEVER_NS
@@ -131,20 +137,22 @@ def units_of_head(head: Head, wanted: Wanted, origin: str) -> list[ScanUnit]:
     may_repeat = head.may_repeat(refs)
     held, rows_max = head.held(), head.rows_max(refs)
 
-    def unit(rows: HeadRows, rows_max: int) -> ScanUnit:
-        return HeadUnit(wanted, rows, runs, origin, rows_max, not may_repeat)
+    def fragment(rows: HeadRows, rows_max: int) -> Fragment:
+        return HeadFragment(wanted, rows, runs, origin, rows_max, not may_repeat)
 
-    if may_repeat or rows_max <= UNIT_ROWS_MAX:
-        return [unit(held, rows_max)]
-    return [unit(rows, len(rows)) for rows in held.groups(UNIT_ROWS_MAX)]
+    if may_repeat or rows_max <= FRAGMENT_ROWS_MAX:
+        return [fragment(held, rows_max)]
+    return [fragment(rows, len(rows)) for rows in held.groups(FRAGMENT_ROWS_MAX)]
 
 
-def skipped_of_head(head: Head, wanted: Wanted, units: Sequence[ScanUnit]) -> Skipped:
-    """Return which streams of the head are in none of its units for a scan."""
+def skipped_of_head(
+    head: Head, wanted: Wanted, fragments: Sequence[Fragment]
+) -> Skipped:
+    """Return which streams of the head are in none of its fragments for a scan."""
     inside, outside = head.streams_counts(
         start_ns=wanted.start_ns, end_ns=wanted.end_ns
     )
-    matched = len(units[0].runs.stream) if units else 0
+    matched = len(fragments[0].runs.stream) if fragments else 0
     return Skipped(outside_time=outside, other_streams=inside - matched)
 
 
@@ -159,7 +167,7 @@ def selected_of(
     held: HeadRows, wanted: Wanted, columns: Columns = EVERYTHING
 ) -> EntryBatch | None:
     """Return the wanted rows, those of a stream in order of arrival; None for none."""
-    found = _pieces_of(held, wanted, columns)
+    found = _batches_of(held, wanted, columns)
     if not found:
         return None
     batch = concat(found)
@@ -167,6 +175,6 @@ def selected_of(
     return replace(batch, streams=wanted.streams, stream=local)
 
 
-def _pieces_of(held: HeadRows, wanted: Wanted, columns: Columns) -> list[EntryBatch]:
+def _batches_of(held: HeadRows, wanted: Wanted, columns: Columns) -> list[EntryBatch]:
     times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
     return held.selected(wanted.refs, wanted.local_of_ref, columns, **times)

@@ -22,7 +22,7 @@ from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded
 from loki_py.ingester.admission import AdmissionRules, admit
-from loki_py.ingester.block_units import unit_size_of, units_of_files
+from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
 from loki_py.ingester.cells import CellBook, Held
 from loki_py.ingester.cutter import Cutter, register
@@ -39,7 +39,7 @@ from loki_py.ingester.head import runs_of
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.recovery import Replay
-from loki_py.ingester.selection import skipped_of_head, units_of_head, wanted_of
+from loki_py.ingester.selection import fragments_of_head, skipped_of_head, wanted_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.ingester.tails import Tails
 from loki_py.model.batch import EntryBatch
@@ -499,12 +499,12 @@ def select(
         return Selection([], missing=blocks.missing)
     wanted = wanted_of(table, scan)
     files = list(blocks.parts_of(tenant))
-    size = unit_size_of(scan)
-    units, chunks, others = units_of_files(blocks, files, tenant, wanted, size)
+    size = fragment_size_of(scan)
+    units, chunks, others = fragments_of_files(blocks, files, tenant, wanted, size)
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
-        mine = units_of_head(head, wanted, f"head/{number}")
+        mine = fragments_of_head(head, wanted, f"head/{number}")
         skipped.append(skipped_of_head(head, wanted, mine))
         units += mine
         chunks += len(mine[0].runs.stream) if mine else 0  # they share their runs

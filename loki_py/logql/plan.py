@@ -28,9 +28,9 @@ from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
 from loki_py.logql.stages.pipeline import plain_label_needles
 from loki_py.model.batch import EntryBatch
+from loki_py.model.fragments import Fragment
 from loki_py.model.results import Data, Result
 from loki_py.model.scan import ReadStats, Scan
-from loki_py.model.units import ScanUnit
 
 LIMIT_DEFAULT = 100
 SERIES_MAX_DEFAULT = 500
@@ -248,7 +248,7 @@ def _metric_plan(
     return MetricPlan(tuple(leaves), data)
 
 
-def run(plan: Plan, units_of: Callable[[Scan], Iterable[ScanUnit]]) -> Result:
+def run(plan: Plan, units_of: Callable[[Scan], Iterable[Fragment]]) -> Result:
     """Run a plan unit by unit on the calling thread; the reference for executors."""
     stats = ReadStats()
     for leaf in plan.leaves:
@@ -263,7 +263,7 @@ def run(plan: Plan, units_of: Callable[[Scan], Iterable[ScanUnit]]) -> Result:
     return plan.finish()
 
 
-def _edge_ns(units: list[ScanUnit], *, newest_first: bool) -> int:
+def _edge_ns(units: list[Fragment], *, newest_first: bool) -> int:
     if newest_first:
         return max(unit.max_ns for unit in units)
     return min(unit.min_ns for unit in units)

@@ -1,11 +1,9 @@
 """What everything else talks about.
 
-Reading order: `labels`, `matchers`, `batch`, `views`, `words`,
-`line_facts`, `label_cells`, `needles`,
-`line_search`, `line_fields`, `scan`, `runs`, `shares`, `digests`,
-`cells`, `units`, `stream_numbers`, `stream_list`, `removals`, `rollups`, `components`,
-`results`; `json_types`; `tenants`,
-`checkpoints`, `pack_digests`,
-`tenant_shares`, `pieces`; `object_keys`, `chunk_refs` and `pattern_rows` for what is
-stored.
+Reading order: `labels`, `matchers`, `batch`, `views`, `words`, `line_facts`,
+`label_cells`, `needles`, `line_search`, `line_fields`, `scan`, `runs`, `scopes`,
+`digests`, `cells`, `fragments`, `overlaps`, `duplicates`, `stream_numbers`,
+`stream_list`, `removals`, `rollups`, `components`, `results`; `json_types`; `tenants`,
+`checkpoints`, `pack_digests`, `tenant_shares`, `pieces`; `object_keys`, `chunk_refs`
+and `pattern_rows` for what is stored.
 """

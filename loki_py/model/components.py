@@ -11,11 +11,11 @@ from typing import Protocol
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.cells import Cells
+from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.model.scan import NOTHING_SKIPPED, Scan, Skipped
-from loki_py.model.units import ScanUnit
 
 
 class InstanceLost(Unavailable):
@@ -72,7 +72,7 @@ class Selection:
         skipped: chunks that are held and in no unit.
     """
 
-    units: Sequence[ScanUnit]
+    units: Sequence[Fragment]
     packs_covered: frozenset[str] = frozenset()
     chunks_matched: int = 0
     missing: tuple[str, ...] = ()

@@ -23,7 +23,7 @@ _HALF = np.uint64(32)
 
 @dataclass(frozen=True, slots=True)
 class Digests:
-    """The entries of a unit, by hash.
+    """Entries by their hashes.
 
     Attributes:
         keys: u64[n].
@@ -36,10 +36,8 @@ class Digests:
     def __len__(self) -> int:
         return len(self.keys)
 
-    def by_key(self) -> "Digests":
-        """Return the digests sorted by key."""
-        order = np.argsort(self.keys, kind="stable")
-        return Digests(self.keys[order], self.timestamp_ns[order])
+    def take(self, rows: "npt.NDArray[np.bool_ | np.intp]") -> "Digests":
+        return Digests(self.keys[rows], self.timestamp_ns[rows])
 
     def held_in(self, others: "Digests") -> npt.NDArray[np.bool_]:
         """Return bool[n], whether the others, sorted by key, have each entry too."""

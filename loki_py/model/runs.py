@@ -11,13 +11,13 @@ from loki_py.model.labels import LabelSet
 
 @dataclass(frozen=True, slots=True)
 class StreamRuns:
-    """When each stream of a unit has entries; three columns of equal length.
+    """When each stream of a fragment has entries; three columns of equal length.
 
     A stream may stand in several runs. Bounds are exact or wider, both ends
-    included; every row of the unit lies in a run of its stream.
+    included; every row of the fragment lies in a run of its stream.
 
     Attributes:
-        stream: position in the unit's `streams`.
+        stream: position in the fragment's `streams`.
         min_ns, max_ns: no row of the run is older, or newer.
     """
 
@@ -40,6 +40,22 @@ class StreamRuns:
             np.minimum.reduceat(timestamp_ns, starts),
             np.maximum.reduceat(timestamp_ns, starts),
         )
+
+    @classmethod
+    def joined(cls, parts: "Sequence[StreamRuns]") -> "StreamRuns":
+        return cls(
+            np.concatenate([part.stream for part in parts]),
+            np.concatenate([part.min_ns for part in parts]),
+            np.concatenate([part.max_ns for part in parts]),
+        )
+
+    def take(self, mask: "np.typing.NDArray[np.bool_]") -> "StreamRuns":
+        return StreamRuns(self.stream[mask], self.min_ns[mask], self.max_ns[mask])
+
+    def clipped(self, min_ns: int, max_ns: int) -> "StreamRuns":
+        """Return what the runs have between two timestamps, both included."""
+        low, high = np.maximum(self.min_ns, min_ns), np.minimum(self.max_ns, max_ns)
+        return StreamRuns(self.stream, low, high).take(low <= high)
 
 
 def run_starts(keys: "np.typing.NDArray[np.integer]") -> Rows:

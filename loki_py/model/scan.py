@@ -1,7 +1,7 @@
 """Scans: what a reader is asked for, and what reading it cost."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import TypeAlias
 
@@ -27,12 +27,20 @@ class Columns:
         in_place: whether lines may come as views of where they lie, good for as
             long as the batch is.
         search: finds lines that a reader may leave out; it may also keep them.
+        limit: if positive, a reader may leave out each row that this many others are
+            newer than, or older than unless `newest_first`.
     """
 
     line: bool = True
     metadata: frozenset[str] | None = ALL_METADATA
     in_place: bool = field(default=False, compare=False)
     search: LineSearch | None = field(default=None, compare=False)
+    limit: int = field(default=0, compare=False)
+    newest_first: bool = field(default=True, compare=False)
+
+    def whole(self) -> "Columns":
+        """Return the same with all that identifies an entry: line and metadata."""
+        return replace(self, line=True, metadata=ALL_METADATA)
 
 
 TIMES_ONLY = Columns(line=False, metadata=frozenset())
@@ -46,9 +54,9 @@ class Scan:
         matchers: what streams must match, all of them.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
         columns: what to load.
-        newest_first: in which order the units are wanted.
+        newest_first: in which order the fragments are wanted.
         literals: byte strings that every line of interest contains; a reader
-            may use them to skip whole pieces, and may ignore them.
+            may use them to skip rows, and may ignore them.
         needles: the same and more, for readers that know which texts there are.
         label_needles: (label, text) pairs: every line of interest contains the text,
             unless its stream or its structured metadata has the label.
@@ -73,7 +81,7 @@ class Scan:
 
 @dataclass(slots=True)
 class ReadStats:
-    """What reading really cost; units of work add to it, sums are exact.
+    """What reading really cost. Processes exchange the counts under these names.
 
     Attributes:
         head_rows, head_bytes: entries and their line bytes read from heads.
@@ -82,20 +90,24 @@ class ReadStats:
         compressed_bytes: bytes fetched from packs.
         chunks_matched: chunks that the index named for the matchers and the time.
         chunks_read: chunks of which anything was read.
-        units_read: units whose entries were read, evaluated here or elsewhere.
-        units_timed: units that were answered for by their times alone.
-        units_repeated: units not read because others hold all of their entries.
-        units_unneeded: units not read because what was read first suffices.
+        units_read: fragments whose entries were read, here or in another process.
+        units_timed: fragments of which only timestamps were read.
+        units_repeated: fragments not read because others hold all of their entries.
+        units_unneeded: scan tasks not run because the limit was reached before.
+        chunks_repeated: chunks of packs not read because another replica's are equal.
+        chunks_deleted: chunks not read because tombstones cover them.
+        rows_filtered: entries of packs whose metadata ruled them out.
+        rows_promoted: entries whose promoted fields were read in place of the line.
         blocks_searched: blocks whose lines were searched before rows were read.
         blocks_without: those of them that hold nothing of what was sought.
         duplicates: rows dropped as duplicates.
         packs_fetched: packs of which anything was fetched.
-        groups_without: row groups that, by their filters, lack what is sought.
+        groups_without: row groups that, by their Bloom filters, lack what is sought.
         rows_without: the entries of wanted streams in them.
-        rows_summed: entries of packs that tallies answered for.
-        results_asked: units whose partial result may have been kept.
-        results_found: those of them whose result was, so that they were not read.
-        results_stored: partial results that are kept from now on.
+        rows_summed: entries of packs that rollups counted.
+        results_asked: scan tasks that were looked up in the result cache.
+        results_found: those that were found, and so not read.
+        results_stored: partial results that were added to the cache.
         shards: parts of the query that other queriers evaluated.
     """
 
@@ -111,6 +123,10 @@ class ReadStats:
     units_timed: int = 0
     units_repeated: int = 0
     units_unneeded: int = 0
+    chunks_repeated: int = 0
+    chunks_deleted: int = 0
+    rows_filtered: int = 0
+    rows_promoted: int = 0
     blocks_searched: int = 0
     blocks_without: int = 0
     duplicates: int = 0

@@ -1,11 +1,8 @@
-"""Answer queries from ingesters and object storage.
+"""Run queries over ingesters and object storage.
 
-Reading order: `shared_ranges`, `requests`; `limits`, `texts`;
-`pack_units`, `overlap`, `small_units`, `merge`, `kept_units`; `volume` and
-`detected_fields` (what Grafana asks beside queries), `tail_entries`
-(tails); `result_cache`; then what does I/O: `leaf_run`, `memory`,
-`executor`, `summed_units`, `filter_search`, `store_index`,
-`store_reader`,
-`replicated_feed`, `served_leaves`, `sources`, `query_shards`, `federation`, `service`,
-`index_service`, `tail`.
+Start with `service`: parse, select, plan, execute. It uses `requests`, `limits` (with
+`texts`), `context` (with `memory`), `result_cache` and `shared_ranges`, and these
+packages: `sources` lists fragments, `plan` turns them into scan tasks, `exec` runs the
+tasks. `metadata` and `tail` serve the other read requests. `store_index` keeps the
+index of flushed data.
 """

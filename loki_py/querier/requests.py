@@ -1,4 +1,4 @@
-"""What the querier is asked, and what it answers."""
+"""The querier's requests and responses."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -9,6 +9,7 @@ from loki_py.logql.parser import parse
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Result
 from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Skipped
+from loki_py.querier.plan.explain import LeafPlan
 from loki_py.querier.shared_ranges import SharedRanges
 
 
@@ -17,7 +18,7 @@ class RangeRequest:
     """A query over a range of time.
 
     Attributes:
-        start_ns, end_ns: as asked; log queries answer [start_ns, end_ns),
+        start_ns, end_ns: as requested; log queries return [start_ns, end_ns),
             metric queries evaluate at both ends.
         step_ns: between evaluations of a metric query, positive.
         limit: entries that a log query returns at most, positive.
@@ -26,6 +27,7 @@ class RangeRequest:
         categorized: return stream labels, metadata and parsed labels separately.
         tags: the caller's query tags, with lower-case names.
         afresh: bypass the result cache.
+        explain: also return the physical plan.
     """
 
     query: str
@@ -38,6 +40,7 @@ class RangeRequest:
     categorized: bool = False
     tags: Mapping[str, str] = field(default_factory=dict)
     afresh: bool = False
+    explain: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,7 @@ class InstantRequest:
     Attributes:
         shared: what other queries of the tenant at this time have read; None if there
             are none.
+        explain: also return the physical plan.
     """
 
     query: str
@@ -55,11 +59,12 @@ class InstantRequest:
     newest_first: bool = True
     tags: Mapping[str, str] = field(default_factory=dict)
     shared: SharedRanges | None = None
+    explain: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class MetadataRequest:
-    """A question about labels and streams that have entries in [start, end].
+    """A request for the labels and streams that have entries in [start, end].
 
     Attributes:
         selectors: texts of stream selectors, any of which a stream must match;
@@ -107,11 +112,12 @@ class QueryCost:
         queue_ns: time in the queue.
         subqueries_count: parts that the query was split into.
         rows_kept: entries left after the pipeline.
-        rows_returned: entries in the answer.
+        rows_returned: entries in the result.
         streams_matched: streams that the selectors match.
         ingesters_reached: ingesters that were queried.
         bytes_estimated: line bytes of all matching chunks, from the index.
         skipped: chunks that were not read.
+        plans: of each leaf, if they were requested.
     """
 
     read: ReadStats = field(default_factory=ReadStats)
@@ -124,11 +130,12 @@ class QueryCost:
     ingesters_reached: int = 0
     bytes_estimated: int = 0
     skipped: Skipped = NOTHING_SKIPPED
+    plans: Sequence[LeafPlan] | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class QueryAnswer:
-    """The answer to a query.
+    """The result of a query, with its cost.
 
     Attributes:
         warnings: shown beside the result: what is missing, what was lossy.

@@ -1,30 +1,31 @@
-"""Answer questions about entries: queries, labels, series, under limits.
+"""Run queries under their tenant's limits: parse, select, plan, execute.
 
-Owns nothing; the executor and the store reader it is given are closed by
-whoever made them, after the last question.
+Owns nothing; whoever made the executor and the sources closes them.
 """
 
 import asyncio
-import threading
-from collections.abc import Awaitable, Coroutine, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Any
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import NamedTuple, TypeVar
 
-from loki_py.config.limits import Limits, Overrides
+from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
-from loki_py.logql.exec.range_leaf import RangeEvaluator
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import LogPlan, MetricPlan, Plan
+from loki_py.logql.plan import LogPlan, MetricPlan
 from loki_py.logql.question import LeafQuestion, Question
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.scan import ReadStats, Skipped
-from loki_py.model.units import ScanUnit
 from loki_py.querier import limits as rules
-from loki_py.querier.executor import LeafOutcome, QueryExecutor
-from loki_py.querier.memory import CountedLeaf, Held, QueryMemory
-from loki_py.querier.query_shards import QueryShards, read_with_shards
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.leaf_run import LeafRun
+from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.memory import QueryMemory, Reservation
+from loki_py.querier.plan.explain import LeafPlan, steps_of
+from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.requests import (
     InstantRequest,
     MetadataRequest,
@@ -34,28 +35,33 @@ from loki_py.querier.requests import (
     matcher_groups,
 )
 from loki_py.querier.result_cache import ResultCache
-from loki_py.querier.shared_ranges import SharedRanges, Valued
-from loki_py.querier.sources import Selected, Sources
-from loki_py.querier.summed_units import without_summed
+from loki_py.querier.shared_ranges import KnownRange, SharedRanges
+from loki_py.querier.sources.catalog import Selected, Sources
 from loki_py.runtime.clock import Clock
 
-FINISHED_AT_ONCE_BYTES = 64 << 10
-"""A value at one time that comes of so few samples is computed without a thread."""
+T = TypeVar("T")
+
+INLINE_FINISH_BYTES_MAX = 64 << 10
+"""An instant query that holds so little is finished without a thread."""
 
 _NS_PER_S = 1_000_000_000
 
 
+class LeafOutcome(NamedTuple):
+    """What was selected for a leaf, and what scanning it cost."""
+
+    selected: Selected
+    read: ReadStats
+    skipped: Skipped
+    plan: LeafPlan
+
+
 class Querier:
-    """Answers the questions of all tenants.
+    """Runs the queries of all tenants.
 
     Args:
-        sources: where entries are.
-        executor: what runs plans.
-        overrides: what each tenant may ask.
-        clock: tells the time.
-        partial_allowed: whether an answer may miss what cannot be read, with a
-            warning that says so; else the question fails.
-        results: partial results that are kept; default: in this process.
+        overrides: the limits of each tenant.
+        results: the result cache; by default one in this process.
         memory: what the running queries of all tenants share.
         shards: divides large queries among queriers; None if there are no others.
     """
@@ -67,7 +73,6 @@ class Querier:
         overrides: Overrides,
         clock: Clock,
         *,
-        partial_allowed: bool = False,
         results: ResultCache | None = None,
         memory: QueryMemory | None = None,
         shards: QueryShards | None = None,
@@ -76,7 +81,6 @@ class Querier:
         self._executor = executor
         self._overrides = overrides
         self._clock = clock
-        self._partial_allowed = partial_allowed
         self._results = results or ResultCache()
         self._memory = memory or QueryMemory()
         self._shards = shards
@@ -115,8 +119,8 @@ class Querier:
             categorize=request.categorized,
             afresh=request.afresh,
         )
-        asked = _Asked(question, expr, blank=span is None)
-        return await self._run(tenant, asked, limits)
+        query = _Query(question, expr, is_too_old=span is None)
+        return await self._response(tenant, query, explain=request.explain)
 
     async def query(self, tenant: str, request: InstantRequest) -> QueryAnswer:
         """Return the value of a metric query at one time.
@@ -142,8 +146,8 @@ class Querier:
             end_ns=request.time_ns,
             now_ns=self._clock.now_ns(),
         )
-        asked = _Asked(question, expr, blank=span is None, shared=request.shared)
-        return await self._run(tenant, asked, limits)
+        query = _Query(question, expr, is_too_old=span is None, shared=request.shared)
+        return await self._response(tenant, query, explain=request.explain)
 
     async def labels(self, tenant: str, request: MetadataRequest) -> Sequence[str]:
         """Return the names of labels on streams with entries, sorted.
@@ -188,213 +192,163 @@ class Querier:
             now_ns=self._clock.now_ns(),
         )
 
-    async def _run(self, tenant: str, asked: "_Asked", limits: Limits) -> QueryAnswer:
-        """Run a plan; repeat it if an instance was lost that others can replace."""
-        return await self._sources.whole(lambda: self._run_once(tenant, asked, limits))
+    async def run(
+        self,
+        tenant: str,
+        attempt: Callable[[QueryContext], Awaitable[tuple[T, Sequence[LeafOutcome]]]],
+        *,
+        explain: bool = False,
+    ) -> tuple[T, QueryCost, tuple[str, ...]]:
+        """Return a query's value, cost and warnings, once it was admitted and has run.
 
-    async def _run_once(
-        self, tenant: str, asked: "_Asked", limits: Limits
-    ) -> QueryAnswer:
-        """Run a plan in its turn and time."""
+        The attempt is repeated if it runs out of memory, or loses an ingester or a pack
+        that others can replace. The tenant's timeout covers all attempts.
 
-        async def attempt(
-            held: Held,
-        ) -> "tuple[Result, list[tuple[Selected, LeafOutcome]]]":
-            plan = asked.question.plan(asked.expr, series_max=limits.query_series_max)
-            plan = asked.with_known(plan)
-            outcomes = await self._run_leaves(tenant, plan, asked, limits, held)
-            if asked.question.instant and held.taken <= FINISHED_AT_ONCE_BYTES:
-                return asked.with_kept(plan, outcomes).finish(), outcomes
-            if isinstance(plan, LogPlan) and plan.evaluator.finishes_quickly:
-                return plan.finish(), outcomes
-            return await self._executor.call(plan.finish), outcomes
+        Raises: RequestRejected, Unavailable.
+        """
+        limits = self._overrides.limits_of(tenant)
+
+        async def once(memory: Reservation) -> tuple[T, Sequence[LeafOutcome]]:
+            with QueryContext(tenant, limits, memory, explain) as context:
+                return await attempt(context)
 
         timeout_s = limits.query_timeout_ns / _NS_PER_S or None
-        asked_ns = self._clock.monotonic_ns()
+        queued_ns = self._clock.monotonic_ns()
         try:
-            async with asyncio.timeout(timeout_s), self._executor.turn(tenant):
+            async with asyncio.timeout(timeout_s), self._executor.admitted(tenant):
                 began_ns = self._clock.monotonic_ns()
-                result, outcomes = await self._memory.run(tenant, attempt)
+                value, outcomes = await self._sources.retrying(
+                    lambda: self._memory.run(tenant, once)
+                )
         except TimeoutError:
             raise QueryTimeout(
                 f"query ran for more than {timeout_s} s, its limit"
             ) from None
-        return self._answer_of(
-            result,
-            outcomes,
-            queue_ns=began_ns - asked_ns,
+        cost = replace(
+            _cost_of(outcomes),
+            queue_ns=began_ns - queued_ns,
             exec_ns=self._clock.monotonic_ns() - began_ns,
+            plans=[each.plan for each in outcomes] if explain else None,
         )
+        warnings = (warning for each in outcomes for warning in each.selected.gone)
+        return value, cost, tuple(dict.fromkeys(warnings))
 
-    async def _run_leaves(
-        self, tenant: str, plan: Plan, asked: "_Asked", limits: Limits, held: Held
-    ) -> "list[tuple[Selected, LeafOutcome]]":
-        budget = _Budget(limits)
-        leaves = () if asked.blank else plan.leaves
-        numbers = [
-            number
-            for number, leaf in enumerate(leaves)
-            if not isinstance(leaf.evaluator, Valued)
+    async def scan(self, context: QueryContext, leaf: LeafScan) -> LeafOutcome:
+        """Select, plan and execute one leaf; its evaluator then holds the result."""
+        selected = await self._sources.select(context.tenant, leaf.scan)
+        if selected.missing:
+            raise DataUnreadable("; ".join(selected.missing))
+        context.expect(
+            chunks_count=selected.chunks_matched, line_bytes=selected.line_bytes
+        )
+        if leaf.query and any(each.live_from_ns for each in selected.tenants):
+            # Entries expire in the middle of fragments, which ingesters do not know.
+            afresh = replace(leaf.query.question, afresh=True)
+            leaf = replace(leaf, query=replace(leaf.query, question=afresh))
+        run = LeafRun(leaf, context, self._executor.threads_of(context.tenant))
+        is_shardable = (
+            leaf.query and not leaf.stops_early and len(selected.tenants) == 1
+        )
+        sharded = self._shards.scanner() if self._shards and is_shardable else None
+
+        def plan_and_execute() -> None:
+            planners = [Planner(leaf, each, run.stats) for each in selected.tenants]
+            if sharded:
+                sharded(run, planners[0])
+            else:
+                run.scan(planners, [p.unopened(k) for p in planners for k in p.packs])
+
+        if any(each.recent or each.packs for each in selected.tenants):
+            await self._executor.coordinate(context.tenant, plan_and_execute)
+        read, chunks = run.stats, selected.chunks_matched
+        read.chunks_matched += chunks
+        copies = Skipped(other_replicas=read.chunks_repeated)
+        skipped = Skipped.total_of([selected.skipped, copies])
+        steps = steps_of(skipped, read) if context.explain else ()
+        plan = LeafPlan(leaf.scan, chunks, steps, run.listed, run.tasks_count)
+        return LeafOutcome(selected, read, skipped, plan)
+
+    async def _response(
+        self, tenant: str, query: "_Query", *, explain: bool
+    ) -> QueryAnswer:
+        attempt = partial(self._evaluate, query)
+        result, cost, warnings = await self.run(tenant, attempt, explain=explain)
+        cost = replace(
+            cost, rows_kept=result.rows_kept, rows_returned=_rows_of(result.data)
+        )
+        return QueryAnswer(result, cost, warnings)
+
+    async def _evaluate(
+        self, query: "_Query", context: QueryContext
+    ) -> tuple[Result, Sequence[LeafOutcome]]:
+        """Scan the leaves of the logical plan concurrently, and compute the result."""
+        question, expr, shared = query.question, query.expr, query.shared
+        series_max = self._overrides.limits_of(context.tenant).query_series_max
+        plan = question.plan(expr, series_max=series_max)
+        if shared and not isinstance(expr, ast.LogQuery):
+            assert isinstance(plan, MetricPlan)
+            plan = shared.put_in(plan, expr)
+        leaves = [
+            LeafScan(
+                leaf.scan,
+                leaf.evaluator,
+                stops_early=isinstance(plan, LogPlan),
+                query=LeafQuestion(question, number),
+                cache=self._results.of_leaf(question, expr, number),
+            )
+            for number, leaf in enumerate(() if query.is_too_old else plan.leaves)
+            if not isinstance(leaf.evaluator, KnownRange)
         ]
+        outcomes = await self._scan_all(context, leaves)
+        is_small = question.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
+        is_complete = not (query.is_too_old or any(o.selected.gone for o in outcomes))
+        if shared and is_small and is_complete and not isinstance(expr, ast.LogQuery):
+            assert isinstance(plan, MetricPlan)
+            plan = shared.remember(plan, expr)
+        if is_small or (isinstance(plan, LogPlan) and plan.evaluator.finishes_quickly):
+            return plan.finish(), outcomes
+        return await self._executor.call(plan.finish), outcomes
 
-        def run(number: int) -> "Coroutine[Any, Any, tuple[Selected, LeafOutcome]]":
-            told = LeafQuestion(asked.question, number)
-            counted = CountedLeaf(leaves[number], held)
-            return self._run_leaf(tenant, asked, told, counted, budget)
-
-        if len(numbers) == 1:
-            return [await run(numbers[0])]
+    async def _scan_all(
+        self, context: QueryContext, leaves: Sequence[LeafScan]
+    ) -> list[LeafOutcome]:
+        if len(leaves) == 1:
+            return [await self.scan(context, leaves[0])]
         try:
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(run(each)) for each in numbers]
+                tasks = [group.create_task(self.scan(context, leaf)) for leaf in leaves]
         except BaseExceptionGroup as failures:
             raise failures.exceptions[0] from None
         return [task.result() for task in tasks]
 
-    async def _run_leaf(
-        self,
-        tenant: str,
-        asked: "_Asked",
-        told: LeafQuestion,
-        counted: CountedLeaf,
-        budget: "_Budget",
-    ) -> tuple[Selected, LeafOutcome]:
-        """Select what a leaf of the plan needs, and have it evaluated."""
-        scan, evaluator = counted.leaf.scan, counted.leaf.evaluator
-        selected = await self._sources.select(tenant, scan, stops_early=asked.is_log)
-        self._check_selected(selected, budget)
-        units, summed = selected.units, ReadStats()
-        if isinstance(evaluator, RangeEvaluator) and evaluator.takes_rollups:
-            units = await without_summed(units, evaluator, self._executor, summed)
-        results = self._results.of_leaf(asked.question, asked.expr, told.leaf)
-        results = results and results.since(selected.start_ns)
-        if selected.start_ns > scan.start_ns:
-            # Entries expire in the middle of units, which ingesters do not know.
-            told = replace(told, question=replace(told.question, afresh=True))
-
-        def read(units: Sequence[ScanUnit]) -> Awaitable[LeafOutcome]:
-            return self._executor.run_leaf(
-                results.joined(units) if results else units,
-                scan,
-                counted,
-                watch=budget,
-                stops_early=asked.is_log,
-                partial_allowed=self._partial_allowed,
-                question=told,
-                by_line=evaluator.by_line,
-                results=results,
-            )
-
-        if self._shards is None or asked.is_log:
-            outcome = await read(units)
-        else:
-            units, shards = self._shards.of(
-                tenant, units, selected.stored, results, budget.limits
-            )
-            outcome = await read_with_shards(read, units, shards, told, counted, budget)
-        outcome.stats.add(summed)
-        counted.count()
-        return selected, outcome
-
-    def _check_selected(self, selected: Selected, budget: "_Budget") -> None:
-        if selected.missing and not self._partial_allowed:
-            raise DataUnreadable("; ".join(selected.missing))
-        rules.check_chunks(budget.limits, selected.chunks_matched)
-        budget.expect(selected.line_bytes)
-
-    def _answer_of(
-        self,
-        result: Result,
-        outcomes: "Sequence[tuple[Selected, LeafOutcome]]",
-        *,
-        queue_ns: int,
-        exec_ns: int,
-    ) -> QueryAnswer:
-        read = ReadStats()
-        warnings: dict[str, None] = {}
-        for selected, outcome in outcomes:
-            read.add(outcome.stats)
-            read.chunks_matched += selected.chunks_matched
-            told = (*selected.missing, *selected.gone, *outcome.warnings)
-            warnings |= dict.fromkeys(told)
-        cost = QueryCost(
-            read=read,
-            exec_ns=exec_ns,
-            queue_ns=queue_ns,
-            subqueries_count=len(outcomes),
-            rows_kept=result.rows_kept,
-            rows_returned=_rows_of(result.data),
-            streams_matched=max((s.streams_matched for s, _ in outcomes), default=0),
-            ingesters_reached=max((s.ingesters_count for s, _ in outcomes), default=0),
-            bytes_estimated=sum(selected.line_bytes for selected, _ in outcomes),
-            skipped=Skipped.total_of(selected.skipped for selected, _ in outcomes),
-        )
-        return QueryAnswer(result, cost, tuple(warnings))
-
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
-    """A question, parsed.
+class _Query:
+    """A parsed query.
 
     Attributes:
-        blank: whether all that it could read is too old to be read.
+        is_too_old: whether all that it could read is beyond the lookback limit.
         shared: see `InstantRequest`.
     """
 
     question: Question
     expr: ast.Expr
-    blank: bool
+    is_too_old: bool
     shared: SharedRanges | None = None
 
-    @property
-    def is_log(self) -> bool:
-        """Whether it asks for entries."""
-        return isinstance(self.expr, ast.LogQuery)
 
-    def with_known(self, plan: Plan) -> Plan:
-        """Return the plan without what others have read for it."""
-        if self.shared is None or isinstance(self.expr, ast.LogQuery):
-            return plan
-        assert isinstance(plan, MetricPlan)
-        return self.shared.put_in(plan, self.expr)
-
-    def with_kept(
-        self, plan: Plan, outcomes: "Sequence[tuple[Selected, LeafOutcome]]"
-    ) -> Plan:
-        """Return the plan after others were given what was read, if it is whole."""
-        if self.shared is None or self.blank or isinstance(self.expr, ast.LogQuery):
-            return plan
-        if any(s.missing or s.gone or outcome.warnings for s, outcome in outcomes):
-            return plan
-        assert isinstance(plan, MetricPlan)
-        return self.shared.keep(plan, self.expr)
-
-
-@dataclass(slots=True)
-class _Budget:
-    """The bytes of lines that one query reads, over all its leaves."""
-
-    limits: Limits
-    expected: int = 0
-    read: int = 0
-    _lock: threading.Lock = field(default_factory=threading.Lock)
-
-    def expect(self, size_bytes: int) -> None:
-        """Count bytes that the index says will be read.
-
-        Raises: LimitBroken.
-        """
-        self.expected += size_bytes
-        rules.check_bytes(self.limits, self.expected)
-
-    def note(self, stats: ReadStats) -> None:
-        """Count what was read.
-
-        Raises: LimitBroken.
-        """
-        with self._lock:
-            self.read += stats.head_bytes + stats.block_bytes
-            rules.check_bytes(self.limits, self.read)
+def _cost_of(outcomes: Sequence[LeafOutcome]) -> QueryCost:
+    read, selected = ReadStats(), [each.selected for each in outcomes]
+    for outcome in outcomes:
+        read.add(outcome.read)
+    return QueryCost(
+        read=read,
+        subqueries_count=len(outcomes),
+        streams_matched=max((each.streams_matched for each in selected), default=0),
+        ingesters_reached=max((each.ingesters_count for each in selected), default=0),
+        bytes_estimated=sum(each.line_bytes for each in selected),
+        skipped=Skipped.total_of(each.skipped for each in outcomes),
+    )
 
 
 def _rows_of(data: Data) -> int:

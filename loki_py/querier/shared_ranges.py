@@ -1,4 +1,4 @@
-"""Ranges that several queries ask for at one time: each is read once.
+"""Ranges that several queries need at one time: each is read once.
 
 For example, a recording rule counts errors and an alerting rule compares the same
 count with a threshold.
@@ -13,11 +13,11 @@ from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.plan import Leaf, MetricPlan
 
 RANGES_MAX = 100
-"""Ranges that are kept for one evaluation time."""
+"""Ranges that are cached for one evaluation time."""
 
 
 @dataclass(slots=True)
-class Valued:
+class KnownRange:
     """Takes the place of an evaluator whose result is known."""
 
     table: SlicedTable
@@ -38,7 +38,7 @@ class SharedRanges:
     """The ranges of one tenant's queries at one time. Used on one event loop."""
 
     def __init__(self) -> None:
-        self._known: dict[RangeAggregation, Valued] = {}
+        self._known: dict[RangeAggregation, KnownRange] = {}
 
     def put_in(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
         """Return a plan in which the ranges that are known need not be read."""
@@ -49,11 +49,11 @@ class SharedRanges:
         ]
         return replace(plan, leaves=tuple(leaves))
 
-    def keep(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
-        """Keep the ranges of a plan that was run; return it with their results."""
+    def remember(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
+        """Cache the ranges of a plan that was run; return it with their results."""
         names = ranges_of(with_pushed_groupings(expr))
         for name, leaf in zip(names, plan.leaves, strict=True):
             if name not in self._known and len(self._known) < RANGES_MAX:
                 evaluator = leaf.evaluator
-                self._known[name] = Valued(evaluator.finish(), evaluator.rows_kept)
+                self._known[name] = KnownRange(evaluator.finish(), evaluator.rows_kept)
         return self.put_in(plan, expr)

@@ -1,6 +1,6 @@
-"""Let other processes read an ingester: its selections, units and partial results.
+"""Let other processes read an ingester: its selections, fragments and partial results.
 
-Owns a pool of reading threads, and a session for each reader: the units that it may
+Owns a pool of reading threads, and a session for each reader: the fragments that it may
 read. A session ends when its reader releases it, when it was not read for a while, or
 when there are too many. Reading it then fails, and the reader selects again.
 """
@@ -17,7 +17,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -30,10 +30,12 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.cells import CELLS_MAX, Cells
 from loki_py.model.components import Selection, ServedIngester
 from loki_py.model.digests import KIND, digests_of
+from loki_py.model.duplicates import DuplicateFilter
+from loki_py.model.fragments import Fragment, projected
 from loki_py.model.labels import LabelSet
+from loki_py.model.overlaps import Overlaps
 from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.shares import Share
-from loki_py.model.units import ScanUnit
+from loki_py.model.scopes import Scope
 from loki_py.replicas.outbox import Take, answers
 from loki_py.replicas.partials import counts_told, question_of
 from loki_py.replicas.sharing import are_few
@@ -55,56 +57,73 @@ from loki_py.wire.payloads import (
 SESSIONS_MAX = 4_096
 IDLE_NS_MAX = 120_000_000_000
 
-SHARES_MAX = 4
-"""Shares that a session keeps; a reader needs two."""
+SCOPES_MAX = 4
+"""Scopes that a session keeps; a reader needs two."""
 
 READ_THREADS = 2
 """Threads that read for one tenant."""
 
 READS_MAX = 8
-"""Units that may be in memory at once while they are sent; no tenant gets them all."""
+"""Fragments that may be in memory while they are sent; no tenant gets them all."""
 
 T = TypeVar("T")
 
-Distinct = Callable[[Sequence[ScanUnit]], Sequence[ScanUnit]]
-"""Returns one unit for each, with duplicates among them removed; blocking."""
+
+@dataclass(frozen=True, slots=True)
+class Scoped:
+    """The fragments of a session that have rows in a scope, by number.
+
+    Attributes:
+        duplicates: shared by all calls for the scope; None if no fragments overlap.
+    """
+
+    fragments: Mapping[int, Fragment]
+    duplicates: DuplicateFilter | None = None
 
 
 @dataclass(slots=True)
 class Session:
-    """The units that one reader may read, and the label sets that they refer to."""
+    """The fragments that one reader may read, and the label sets that they refer to."""
 
     tenant: str
     scan: Scan
-    units: Sequence[ScanUnit]
+    fragments: Sequence[Fragment]
     streams: Sequence[LabelSet]
     used_ns: int = 0
-    _shares: Lru[Mapping[int, ScanUnit]] = field(
-        default_factory=lambda: Lru(SHARES_MAX)
-    )
+    _scopes: Lru[Scoped] = field(default_factory=lambda: Lru(SCOPES_MAX))
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def shared(
-        self, asked: ShareAsked, bits: memoryview, distinct: Distinct
-    ) -> Mapping[int, ScanUnit]:
-        """Return the units reduced to a share, without duplicates, by number.
-
-        Blocking; computed once. Units without a row in the share are left out.
-        """
-        share = share_of(asked, bits, self.streams)
-        key = share.spans, bytes(bits)
+    def scoped(self, asked: ShareAsked | None, bits: memoryview) -> Scoped:
+        """Return what the session has in a scope; computed once. Blocking."""
+        if asked is None:
+            return Scoped(dict(enumerate(self.fragments)))
+        scope = scope_of(asked, bits, self.streams)
+        key = scope.spans, bytes(bits)
         with self._lock:
-            found = self._shares.get(key)
+            found = self._scopes.get(key)
             if found is None:
-                cut = (u if share.is_whole else u.shared(share) for u in self.units)
-                left = {n: unit for n, unit in enumerate(cut) if unit is not None}
-                found = dict(zip(left, distinct([*left.values()]), strict=True))
-                self._shares.put(key, found)
+                cut = (
+                    f if scope.is_whole else f.restrict(scope) for f in self.fragments
+                )
+                left = {n: each for n, each in enumerate(cut) if each is not None}
+                overlaps = Overlaps.of([*left.values()])
+                found = Scoped(left, DuplicateFilter(overlaps) if overlaps else None)
+                self._scopes.put(key, found)
             return found
 
-    def read(self, unit: ScanUnit, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Return a unit's rows; of lines only those with all of the scan's literals."""
-        batch, literals = unit.read(columns, stats), self.scan.literals
+    def read(
+        self, scoped: Scoped, number: int, columns: Columns, stats: ReadStats
+    ) -> EntryBatch:
+        """Return a fragment's rows; of lines only those with the scan's literals."""
+        fragment, duplicates = scoped.fragments.get(number), scoped.duplicates
+        if fragment is None:
+            raise CorruptData(f"session has no fragment {number} in the scope")
+        if duplicates and duplicates.overlaps.touch(fragment):
+            whole = fragment.read(columns.whole(), stats)
+            batch = projected(duplicates.unique(whole, fragment.origin, stats), columns)
+        else:
+            batch = fragment.read(columns, stats)
+        literals = self.scan.literals
         if not (len(batch) and literals and columns.line and self.scan.columns.line):
             return batch
         lines = pl.Series(pl.from_arrow(batch.line))
@@ -118,35 +137,35 @@ class LeafRunner(Protocol):
     """Evaluates leaves of plans for queriers in other processes."""
 
     async def run(
-        self, units: Sequence[ScanUnit], question: LeafQuestion, take: Take
+        self, scoped: Scoped, question: LeafQuestion, take: Take
     ) -> ReadStats:
-        """Evaluate units without duplicates; return what reading cost.
+        """Evaluate the fragments; return what reading cost.
 
         Args:
             take: gets each partial result, on any thread, one call at a time, in the
-                order in which to merge them. Units that cannot change the result are
-                not read.
+                order in which to merge them. Fragments that cannot change the result
+                are not read.
 
         Raises: QueryInvalid, DataUnreadable, Unavailable.
         """
         ...
 
     def close(self) -> None:
-        """Wait for the units at work."""
+        """Wait for the fragments at work."""
         ...
 
 
-def share_of(asked: ShareAsked, bits: memoryview, streams: Sequence[LabelSet]) -> Share:
-    """Return the share in a header.
+def scope_of(asked: ShareAsked, bits: memoryview, streams: Sequence[LabelSet]) -> Scope:
+    """Return the scope in a header.
 
     Raises: CorruptData if it has too few bits for the label sets, or no time span.
     """
     if not asked.spans:
-        raise CorruptData("share has no time span")
+        raise CorruptData("scope has no time span")
     if len(bits) != -(-len(streams) // 8):
-        raise CorruptData(f"share of {len(streams)} streams has {len(bits)} bytes")
+        raise CorruptData(f"scope of {len(streams)} streams has {len(bits)} bytes")
     flags = np.unpackbits(np.frombuffer(bits, np.uint8), count=len(streams))
-    return Share(flags.astype(np.bool_), tuple(asked.spans))
+    return Scope(flags.astype(np.bool_), tuple(asked.spans))
 
 
 class ReadCalls:
@@ -161,13 +180,11 @@ class ReadCalls:
         ingester: ServedIngester,
         *,
         clock: Clock,
-        distinct: Distinct,
         leaves: LeafRunner,
     ) -> None:
         self.sessions: OrderedDict[str, Session] = OrderedDict()
         self._ingester = ingester
         self._clock = clock
-        self._distinct = distinct
         self._leaves = leaves
         self._reads = FairSemaphore(READS_MAX)
         self._threads = FairThreadPool(
@@ -179,30 +196,33 @@ class ReadCalls:
         self._leaves.close()
 
     async def select(self, asked: wire.SelectAsked, _: memoryview) -> bytes:
-        """Open a session with the units that match a scan, and describe them."""
+        """Open a session with the fragments that match a scan, and describe them."""
         scan = asked.scan()
         found = await self._ingester.select(asked.tenant, scan)
         told = wire.SelectAnswered(
             "", found.chunks_matched, sorted(found.packs_covered)
         )
         told.missing, told.skipped = list(found.missing), counts_told(found.skipped)
-        if not (units := found.units):
+        if not (fragments := found.units):
             return encode_message(told)
         cells = await self._cells_of(asked.tenant, found) if asked.cells else None
         told.digests, told.evaluates = KIND, wire.PLANS
-        told.session = self.open(Session(asked.tenant, scan, units, units[0].streams))
-        return encode_selection(told, units, cells)
+        told.session = self.open(
+            Session(asked.tenant, scan, fragments, fragments[0].streams)
+        )
+        return encode_selection(told, fragments, cells)
 
     async def read(
         self, asked: wire.ReadAsked, bits: memoryview
     ) -> AsyncIterator[bytes]:
         session = self._session_of(asked.tenant, asked.session)
-        unit = await self._unit_of(session, asked, bits)
+        scoped = await self._scoped(session, asked.share, bits)
 
         def encoded() -> Iterator[bytes]:
             stats = ReadStats()
-            for piece in pieces_of(session.read(unit, asked.columns.columns(), stats)):
-                shape, rows = encode_batch(piece, piece.stream)
+            batch = session.read(scoped, asked.unit, asked.columns.columns(), stats)
+            for part in pieces_of(batch):
+                shape, rows = encode_batch(part, part.stream)
                 yield encode_message(
                     wire.ReadAnswered(shape, counts_told(stats)), [rows]
                 )
@@ -216,20 +236,21 @@ class ReadCalls:
     async def digests(self, asked: wire.DigestsAsked, bits: memoryview) -> bytes:
         """Return digests of the rows that `read` sends if it reads lines."""
         session = self._session_of(asked.tenant, asked.session)
-        unit = await self._unit_of(session, asked, bits)
+        scoped = await self._scoped(session, asked.share, bits)
         # The cost is not counted, because the entries are only compared.
-        read = partial(session.read, unit, Columns(), ReadStats())
+        read = partial(session.read, scoped, asked.unit, Columns(), ReadStats())
         async with self._reads.slot(asked.tenant):
             found = await self._run(asked.tenant, lambda: digests_of(read()))
         columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
         return encode_message(wire.DigestsAnswered(len(found)), columns)
 
     async def map(self, asked: wire.MapAsked, bits: memoryview) -> AsyncIterator[bytes]:
-        """Send the partial results of some units, in order."""
+        """Send the partial results of some fragments, in order."""
         session = self._session_of(asked.tenant, asked.session)
-        shared = await self._shared(session, asked.share, bits)
-        units = [shared[number] for number in asked.units if number in shared]
-        work = partial(self._leaves.run, units, question_of(asked.question))
+        scoped = await self._scoped(session, asked.share, bits)
+        some = {n: scoped.fragments[n] for n in asked.units if n in scoped.fragments}
+        question = question_of(asked.question)
+        work = partial(self._leaves.run, replace(scoped, fragments=some), question)
         async for message in answers(asked.tenant, self._reads, work):
             yield message
 
@@ -261,33 +282,15 @@ class ReadCalls:
         self.sessions.move_to_end(name)
         return session
 
-    async def _unit_of(
-        self,
-        session: Session,
-        asked: wire.ReadAsked | wire.DigestsAsked,
-        bits: memoryview,
-    ) -> ScanUnit:
-        if asked.share is None:
-            if not 0 <= asked.unit < len(session.units):
-                raise CorruptData(f"session has no unit {asked.unit}")
-            return session.units[asked.unit]
-        shared = await self._shared(session, asked.share, bits)
-        if asked.unit not in shared:
-            raise CorruptData(f"unit {asked.unit} has no row in the share")
-        return shared[asked.unit]
-
-    async def _shared(
-        self, session: Session, asked: ShareAsked, bits: memoryview
-    ) -> Mapping[int, ScanUnit]:
-        share = partial(session.shared, asked, bits, self._distinct)
-        return (
-            share()
-            if are_few(session.units)
-            else await self._run(session.tenant, share)
-        )
+    async def _scoped(
+        self, session: Session, asked: ShareAsked | None, bits: memoryview
+    ) -> Scoped:
+        scope = partial(session.scoped, asked, bits)
+        is_quick = asked is None or are_few(session.fragments)
+        return scope() if is_quick else await self._run(session.tenant, scope)
 
     async def _cells_of(self, tenant: str, found: Selection) -> Cells | None:
-        """Return the cells of a selection, if all its units use one table."""
+        """Return the cells of a selection, if all its fragments use one table."""
         if not found.cells or any(u.streams is not found.streams for u in found.units):
             return None
         count = partial(found.cells, CELLS_MAX)

@@ -15,10 +15,10 @@ import numpy.typing as npt
 
 from loki_py.model.cells import CELLS_MAX, Cells
 from loki_py.model.components import Selection
+from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.shares import ALWAYS, END_NS, FIRST_NS, Share, Spans
+from loki_py.model.scopes import ALWAYS, END_NS, FIRST_NS, Scope, Spans
 from loki_py.model.stream_numbers import StreamNumbers
-from loki_py.model.units import ScanUnit, chunks_of
 
 SPANS_MAX = 32
 """Time spans in which replicas differ; if there are more, near ones are joined."""
@@ -38,17 +38,17 @@ _Ints = npt.NDArray[np.int64]
 class Replica:
     """What one instance holds for a scan; its cells refer to `streams`."""
 
-    units: Sequence[ScanUnit]
+    units: Sequence[Fragment]
     streams: Sequence[LabelSet]
     cells: Cells
 
 
-def are_few(units: Sequence[ScanUnit]) -> bool:
+def are_few(units: Sequence[Fragment]) -> bool:
     """Return whether sharing out the units costs less than a thread does."""
     return sum(len(unit.streams) for unit in units) <= RUNS_AT_ONCE_MAX
 
 
-def shared_units(selections: Sequence[Selection]) -> tuple[list[ScanUnit], int]:
+def shared_units(selections: Sequence[Selection]) -> tuple[list[Fragment], int]:
     """Return the units of all selections, divided among replicas that are equal.
 
     Also returns the number of chunks that no unit covers. Blocking.
@@ -61,10 +61,11 @@ def shared_units(selections: Sequence[Selection]) -> tuple[list[ScanUnit], int]:
         replicas.append(Replica(each.units, each.streams, cells))
     units = shared_out(replicas)
     matched = sum(each.chunks_matched for each in selections)
-    return units, max(matched - sum(map(chunks_of, units)), 0)
+    read = sum(np.count_nonzero(np.bincount(each.runs.stream)) for each in units)
+    return units, max(matched - int(read), 0)
 
 
-def shared_out(replicas: Sequence[Replica]) -> list[ScanUnit]:
+def shared_out(replicas: Sequence[Replica]) -> list[Fragment]:
     """Return units with all entries; they overlap only where replicas differ."""
     shift = max(replica.cells.shift for replica in replicas)
     cells = [replica.cells.coarser(shift) for replica in replicas]
@@ -79,13 +80,13 @@ def shared_out(replicas: Sequence[Replica]) -> list[ScanUnit]:
     else:
         owners, doubtful = _compared(cells, numbers, fraction)
     equal, unequal = _spans_of(doubtful, shift)
-    found: list[ScanUnit] = []
+    found: list[Fragment] = []
     for position, (replica, own) in enumerate(zip(replicas, numbers, strict=True)):
         owned = owners[own] == position
         if equal and owned.any():
-            found += _cut(replica.units, Share(owned, equal))
+            found += _cut(replica.units, Scope(owned, equal))
         if unequal:
-            found += _cut(replica.units, Share(np.ones_like(owned), unequal))
+            found += _cut(replica.units, Scope(np.ones_like(owned), unequal))
     return found
 
 
@@ -188,7 +189,7 @@ def _spans_of(doubtful: _Ints, shift: int) -> tuple[Spans, Spans]:
     return equal, unequal
 
 
-def _cut(units: Sequence[ScanUnit], share: Share) -> list[ScanUnit]:
-    """Return the units' shares, if they have any."""
-    cut = (unit.shared(share) for unit in units)
+def _cut(units: Sequence[Fragment], scope: Scope) -> list[Fragment]:
+    """Return what the units have in the scope."""
+    cut = (unit.restrict(scope) for unit in units)
     return [unit for unit in cut if unit is not None]

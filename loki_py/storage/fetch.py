@@ -11,12 +11,10 @@ from typing import TypeAlias, TypeVar
 
 import pyarrow as pa
 
+from loki_py.chunks.byte_ranges import ByteRange, coalesce
 from loki_py.errors import TruncatedData
 
 T = TypeVar("T")
-
-ByteRange: TypeAlias = tuple[int, int]
-"""Offset and length."""
 
 ReadRange: TypeAlias = Callable[[int, int], "bytes | pa.Buffer"]
 """Returns the bytes of one object at an offset and length. Blocking."""
@@ -26,28 +24,6 @@ Buffers: TypeAlias = list[tuple[int, pa.Buffer]]
 
 REQUESTS_MAX = 32
 """Requests that one reader should have in flight."""
-
-GAP_BYTES_MAX = 256 << 10
-"""Ranges this close are one request: skipping the gap would cost more than it saves."""
-
-REQUEST_BYTES_MAX = 8 << 20
-"""Ranges are not coalesced beyond this size, so that large reads are concurrent too."""
-
-
-def coalesce(
-    ranges: Iterable[ByteRange], *, gap_bytes_max: int = GAP_BYTES_MAX
-) -> list[ByteRange]:
-    """Return few ascending ranges; each given range lies within one of them."""
-    requests: list[ByteRange] = []
-    for offset, length in sorted(ranges):
-        if requests:
-            start, size = requests[-1]
-            gap, joined = offset - start - size, max(size, offset + length - start)
-            if gap < 0 or (gap <= gap_bytes_max and joined <= REQUEST_BYTES_MAX):
-                requests[-1] = start, joined
-                continue
-        requests.append((offset, length))
-    return requests
 
 
 class Fetch:

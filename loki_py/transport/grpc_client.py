@@ -29,7 +29,7 @@ from loki_py.model.components import (
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan
-from loki_py.replicas.remote_units import (
+from loki_py.replicas.remote_fragments import (
     MAP_S_MAX,
     RemoteSelection,
 )

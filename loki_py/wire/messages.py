@@ -22,7 +22,7 @@ from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.model.json_types import decoder_of
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Columns, Scan
-from loki_py.model.shares import Spans
+from loki_py.model.scopes import Spans
 
 MAGIC = b"LP"
 VERSION = 1

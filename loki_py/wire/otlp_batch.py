@@ -21,7 +21,7 @@ from loki_py.model.batch import (
     with_names_in_rest,
 )
 from loki_py.model.labels import LabelSet, normalized_name
-from loki_py.model.shares import Flags
+from loki_py.model.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp_values import flattened
 

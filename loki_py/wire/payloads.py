@@ -26,10 +26,10 @@ from loki_py.encoding.decbuf import Decbuf
 from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch, array_of
 from loki_py.model.cells import Cells
+from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
 from loki_py.model.runs import StreamRuns
-from loki_py.model.units import ScanUnit
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (
@@ -159,7 +159,7 @@ def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
 
 
 def encode_selection(
-    header: SelectAnswered, units: Sequence[ScanUnit], cells: Cells | None
+    header: SelectAnswered, units: Sequence[Fragment], cells: Cells | None
 ) -> bytes:
     """Return a message that describes the units; completes the header for that."""
     tables = {id(unit.streams): unit.streams for unit in units}

@@ -12,8 +12,8 @@ from loki_py.api.context import ApiContext, Tenancy
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.model.results import Vector
 from loki_py.patterns.querier import Pattern, PatternAnswer
-from loki_py.querier.detected_fields import Field
-from loki_py.querier.index_service import FieldsRequest, IndexStats, VolumeRequest
+from loki_py.querier.metadata.detected_fields import Field
+from loki_py.querier.metadata.service import FieldsRequest, IndexStats, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost
 from loki_py.runtime.clock import ManualClock
 from loki_py.runtime.metrics import RequestMetrics, new_registry

@@ -17,7 +17,7 @@ from loki_py.errors import DataUnreadable, QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Categories
 from loki_py.querier.limits import LimitBroken
-from loki_py.querier.tail import Dropped, TailEnded, TailFrame
+from loki_py.querier.tail.service import Dropped, TailEnded, TailFrame
 from loki_py.runtime.clock import ManualClock
 from loki_py.runtime.metrics import RequestMetrics, new_registry
 

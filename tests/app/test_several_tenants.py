@@ -8,7 +8,7 @@ import pytest
 from loki_py.app.wiring import wire
 from loki_py.config.limits import Limits
 from loki_py.config.loader import parse_config
-from loki_py.querier.federation import strictest
+from loki_py.querier.sources.federation import strictest
 from loki_py.runtime.logs import LogLevel
 
 NOW_NS = time.time_ns() // 10**9 * 10**9

@@ -14,7 +14,7 @@ from loki_py.chunks.pack_reader import row_read
 from loki_py.chunks.rollups import HOUR_NS, MINUTE_NS, rollup_read
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.querier.volume import Tally
+from loki_py.querier.metadata.volume import Tally
 
 S = 1_000_000_000
 START = 472_220 * HOUR_NS

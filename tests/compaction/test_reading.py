@@ -6,8 +6,8 @@ from fakes.flushes import ALL
 
 from loki_py.errors import PackGone
 from loki_py.model.scan import Columns, ReadStats
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreReader
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreReader
 
 
 async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(world):
@@ -18,19 +18,20 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
     failures = []
 
     async def count_rows():
-        selected = await sources.select("t", ALL, stops_early=False)
+        selected = await sources.select("t", ALL)
         if not failures:
             await world.settle()
             world.clock.time_ns -= DELAY  # the reader's listing is still new
         try:
             return sum(
-                len(unit.read(Columns(), ReadStats())) for unit in selected.units
+                len(unit.read(Columns(), ReadStats()))
+                for unit in selected.tenants[0].packs
             )
         except PackGone as error:
             failures.append(error)
             raise
 
-    assert await sources.whole(count_rows) == 30
+    assert await sources.retrying(count_rows) == 30
     assert len(failures) == 1
 
     for key in list(world.store.list("t/packs/")):
@@ -38,13 +39,13 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
     new_reader = StoreReader(world.store, world.clock)
     sources = Sources([], new_reader)
     with pytest.raises(PackGone, match="t/packs/"):
-        await sources.whole(count_rows)
+        await sources.retrying(count_rows)
     reader.close()
     new_reader.close()
 
 
 async def count_of(reader):
-    reader.look_again()
+    reader.index.look_again()
     return (await reader.select("t", ALL)).chunks_matched
 
 

@@ -9,8 +9,8 @@ import pyarrow as pa
 from fakes.entry_batches import selected
 
 from loki_py.model.batch import EntryBatch
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.units import BatchUnit
 
 HERE = Path(__file__).parent
 MORE = HERE / "more"
@@ -150,7 +150,7 @@ def units_of(whole, scan, *, rows_max=1000):
     """Return what a reader would find for the scan, in units of some rows."""
     rows = np.flatnonzero(selected(whole, scan))
     units = [
-        BatchUnit(whole.take(rows[at : at + rows_max]))
+        BatchFragment(whole.take(rows[at : at + rows_max]))
         for at in range(0, len(rows), rows_max)
     ]
     if scan.newest_first:

@@ -3,17 +3,14 @@
 import io
 
 from fakes.entry_batches import batch_of, rows_of
+from fakes.scans import ALL, batches_of
 
 from loki_py.chunks.pack_writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.object_keys import index_key, pack_key, ulid_of
-from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.querier.merge import merged
-from loki_py.querier.store_reader import StoreReader
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
-
-ALL = Scan((), -(1 << 63), (1 << 63) - 1)
 
 
 def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
@@ -55,9 +52,7 @@ async def rows_stored(store, *, now_ns, tenant="t"):
     try:
         found = await reader.select(tenant, ALL)
         assert found.missing == (), found.missing
-        rows = []
-        for unit in merged(found.units, ALL):
-            rows += rows_of(unit.read(Columns(), ReadStats()))
+        rows = [row for batch in batches_of(found.fragments) for row in rows_of(batch)]
         return sorted(rows, key=repr)
     finally:
         reader.close()

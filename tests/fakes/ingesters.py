@@ -7,10 +7,10 @@ import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Arrivals, PushAnswer, Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
 from loki_py.model.scan import NOTHING_SKIPPED
-from loki_py.model.units import BatchUnit
 
 
 def batch_of(rows, *, metadata=None):
@@ -82,7 +82,7 @@ class FakeIngester:
             mask &= batch.timestamp_ns < scan.end_ns
             if owner == tenant and mask.any():
                 rows = batch.take(np.flatnonzero(mask))
-                units.append(BatchUnit(rows, origin=f"{self.origin}/{number}"))
+                units.append(BatchFragment(rows, origin=f"{self.origin}/{number}"))
         return Selection(
             units,
             self.packs_covered,

@@ -5,9 +5,9 @@ from itertools import pairwise
 import numpy as np
 
 from loki_py.logql.plan import plan_of, run
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import selects
 from loki_py.model.results import Matrix, Scalar, Streams
-from loki_py.model.units import BatchUnit
 
 
 def units_of(batches):
@@ -21,7 +21,7 @@ def units_of(batches):
             inside = (times >= scan.start_ns) & (times < scan.end_ns)
             part = one.filter(wanted[one.stream] & inside)
             if len(part):
-                units.append(BatchUnit(part))
+                units.append(BatchFragment(part))
         if scan.newest_first:
             return sorted(units, key=lambda unit: unit.max_ns)[::-1]
         return sorted(units, key=lambda unit: unit.min_ns)

@@ -4,8 +4,7 @@ import contextlib
 
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.schema import ServerConfig
-from loki_py.querier.merge import distinct_units
-from loki_py.querier.served_leaves import ServedLeaves
+from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.runtime.clock import SystemClock
 from loki_py.transport.grpc_server import GrpcServer
@@ -16,9 +15,7 @@ from loki_py.transport.pool import IngesterPool
 @contextlib.asynccontextmanager
 async def served(ingester, *, client=None, tls=None, name="i-1"):
     """Yield a client of the ingester, over a real connection."""
-    calls = IngesterCalls(
-        ingester, clock=SystemClock(), distinct=distinct_units, leaves=ServedLeaves()
-    )
+    calls = IngesterCalls(ingester, clock=SystemClock(), leaves=ServedLeaves())
     given = ServerConfig(
         grpc_listen_port=0,
         grpc_message_bytes_max=4 << 20,

@@ -8,8 +8,8 @@ from loki_py.ingester import head as heads
 from loki_py.ingester.head import Head, runs_of
 from loki_py.ingester.selection import (
     all_of,
+    fragments_of_head,
     selected_of,
-    units_of_head,
     wanted_of,
 )
 from loki_py.ingester.stream_table import StreamTable
@@ -49,7 +49,7 @@ def scan_of(*apps, start_ns=0, end_ns=10**9, columns=None):
 
 
 def found(table, head, scan):
-    units = units_of_head(head, wanted_of(table, scan), "head/1")
+    units = fragments_of_head(head, wanted_of(table, scan), "head/1")
     batches = [unit.read(scan.columns, ReadStats()) for unit in units]
     assert all(len(b) <= u.rows_max for b, u in zip(batches, units, strict=True))
     return sorted(line for batch in batches for line in batch.line.to_pylist())
@@ -78,7 +78,9 @@ def test_rows_of_a_stream_stay_in_order_of_arrival():
     for _ in range(8):
         found(table, head, scan_of("app1"))
 
-    (unit,) = units_of_head(head, wanted_of(table, scan_of("app5", "app6")), "head/1")
+    (unit,) = fragments_of_head(
+        head, wanted_of(table, scan_of("app5", "app6")), "head/1"
+    )
 
     batch = unit.read(Columns(line=False), ReadStats())
     assert np.bincount(batch.stream).tolist() == [12, 12]

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import dataclasses
-import os
 import random
 import shutil
 from types import SimpleNamespace
@@ -13,6 +12,7 @@ import polars as pl
 import pyarrow as pa
 import pytest
 from fakes.memory_store import MemoryStore
+from fakes.scans import batches_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
@@ -25,9 +25,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.querier.merge import merged
 from loki_py.runtime.clock import ManualClock
-from loki_py.wal import mapped_file
 from loki_py.wal.segment_file import Disk
 
 SECOND = 10**9
@@ -453,9 +451,9 @@ async def test_disk_is_as_full_as_df_says(tmp_path, monkeypatch):
         await ingester.stop()
 
 
-@pytest.mark.parametrize(("second", "counts"), [(2, [2, 2]), (3, [2, None])])
-async def test_overlapping_units_give_their_times_unless_an_entry_may_repeat(
-    tmp_path, second, counts
+@pytest.mark.parametrize(("second", "count"), [(2, 4), (3, 3)])
+async def test_entry_in_two_overlapping_block_files_counts_once(
+    tmp_path, second, count
 ):
     cell = Cell(tmp_path)
     async with cell.ingester() as ingester:
@@ -463,27 +461,7 @@ async def test_overlapping_units_give_their_times_unless_an_entry_may_repeat(
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch((0, second, "x"), (0, 4, "x")))
     async with cell.ingester() as ingester:
-        scan = dataclasses.replace(ALL, newest_first=False)
-        units = merged((await ingester.select("t", scan)).units, scan)
+        scan = dataclasses.replace(ALL, columns=Columns(line=False))
+        batches = batches_of((await ingester.select("t", scan)).units, scan)
 
-        found = [unit.read_times(Columns(line=False), ReadStats()) for unit in units]
-
-    assert [runs and runs[0].rows.sum() for runs in found] == counts
-
-
-async def test_block_is_at_hand_once_it_was_read_and_until_it_changes(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr(mapped_file, "TRUSTED_S", 10**12)
-    cell = Cell(tmp_path)
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch((0, 1, "x")))
-    async with cell.ingester() as ingester:
-        (unit,) = (await ingester.select("t", ALL)).units
-        assert not unit.is_at_hand
-
-        unit.read(Columns(), ReadStats())
-        assert unit.is_at_hand
-
-        os.utime(unit.scan.local.path, (1, 1))
-        assert not unit.is_at_hand
+    assert sum(map(len, batches)) == count

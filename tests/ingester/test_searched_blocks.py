@@ -1,6 +1,7 @@
 """Blocks searched before rows are read: the same entries, less work."""
 
 import types
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -11,14 +12,14 @@ from loki_py.chunks.block_reader import BlockFile
 from loki_py.chunks.block_writer import encode_block_file
 from loki_py.chunks.blocks import BlockFileHeader
 from loki_py.errors import DataUnreadable
-from loki_py.ingester.block_units import UNIT_OF_LINES, units_of_files
+from loki_py.ingester.block_fragments import SIZE_FOR_LINES, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore, TenantPart
 from loki_py.ingester.selection import Wanted
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Columns, ReadStats
-from loki_py.model.shares import ALWAYS, Share
+from loki_py.model.scopes import ALWAYS, Scope
 
 STREAMS = tuple(
     sorted(
@@ -77,7 +78,9 @@ def units(
     )
     part = TenantPart(refs, line_bytes=0, min_ns=0, max_ns=ROWS - 1, chunks=0)
     files = [(local, part)]
-    return units_of_files(BlockStore(tmp_path), files, "t", wanted, UNIT_OF_LINES)[0]
+    return fragments_of_files(BlockStore(tmp_path), files, "t", wanted, SIZE_FOR_LINES)[
+        0
+    ]
 
 
 def holding(batches, text):
@@ -133,7 +136,7 @@ def test_blocks_without_it_are_searched_and_not_read(tmp_path):
 
     unit.read(Columns(), plain)
     assert len(holding([batch], "needle")) == 4
-    assert 0 < stats.blocks_without < stats.blocks_searched == len(unit.pieces())
+    assert 0 < stats.blocks_without < stats.blocks_searched == len(unit.part.blocks)
     assert (stats.block_rows, stats.block_bytes) == (
         plain.block_rows,
         plain.block_bytes,
@@ -156,7 +159,8 @@ def test_only_lines_in_time_are_searched(tmp_path, times):
 
 def test_blocks_without_a_row_in_time_are_nothing(tmp_path):
     """Runs say when streams have entries, not that they have some in between."""
-    cut = units(tmp_path)[0].narrowed(start_ns=9_000, end_ns=9_001)
+    (whole,) = units(tmp_path)
+    cut = replace(whole, part=replace(whole.part, min_ns=9_000, is_cut=True))
 
     batch = cut.read(Columns(search=LiteralSearch(["x"])), ReadStats())
 
@@ -211,9 +215,9 @@ def test_damage_is_noticed_where_lines_are_only_searched(tmp_path):
 @pytest.mark.parametrize("mine", [(1, 0, 1), (0, 1, 0), (1, 1, 1), (0, 0, 0)])
 def test_share_of_a_unit_has_the_rows_of_the_share(tmp_path, mine, spans):
     (unit,) = units(tmp_path, streams=(0, 2, 3), start_ns=15)
-    share = Share(np.array(mine, np.bool_), spans)
+    share = Scope(np.array(mine, np.bool_), spans)
 
-    shared = unit.shared(share)
+    shared = unit.restrict(share)
 
     found = rows_of(shared.read(Columns(), ReadStats())) if shared else []
     assert found == rows_of(share.rows_of(unit.read(Columns(), ReadStats())))

@@ -14,7 +14,7 @@ from loki_py.errors import QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEvaluator
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
-from loki_py.model.units import BatchUnit
+from loki_py.model.fragments import BatchFragment
 
 A, B = {"app": "a"}, {"app": "b"}
 ALL = '{app=~".+"}'
@@ -68,7 +68,7 @@ def test_plan_stops_when_unread_units_cannot_contribute(forward):
     batches = [batch([(A, 10 * i + j, f"{i}.{j}") for j in range(5)]) for i in range(5)]
     read = []
 
-    class Noting(BatchUnit):
+    class Noting(BatchFragment):
         def read(self, columns, stats):
             read.append(int(self.batch.timestamp_ns[0]) // SECOND_NS)
             return super().read(columns, stats)

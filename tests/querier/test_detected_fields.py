@@ -5,7 +5,7 @@ import pyarrow as pa
 import pytest
 
 from loki_py.model.results import Categories, Streams
-from loki_py.querier.detected_fields import fields_of, kind_of, values_of
+from loki_py.querier.metadata.detected_fields import fields_of, kind_of, values_of
 
 
 def sample(*lines, labels=(("app", "a"),), metadata=(), parsed=()):

@@ -6,8 +6,8 @@ from test_store_reader import NOW, STREAMS, Bucket, S, entries, lines_of, scan
 
 from loki_py.model.object_keys import index_key, ulid_of
 from loki_py.querier import store_index as reader_module
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.querier.store_index import DAY_NS
-from loki_py.querier.store_reader import StoreReader
 from loki_py.runtime.clock import ManualClock
 
 DAYS = 60
@@ -57,7 +57,7 @@ def reader(bucket):
 async def test_recent_read_fetches_index_files_of_two_days(bucket, reader):
     found = await reader.select("t", scan(start=-3600))
 
-    assert len(found.units) == 1
+    assert len(found.fragments) == 1
     assert len(bucket.store.fetched) == 2
 
 
@@ -67,7 +67,7 @@ async def test_longer_reads_find_everything_whatever_came_before(bucket, reader,
 
     found = await reader.select("t", scan(start=-(days - 1) * DAY_S))
 
-    assert len(lines_of(found.units)) == days
+    assert len(lines_of(found.fragments)) == days
     assert len(bucket.store.fetched) == min(days + 1, DAYS)
 
 
@@ -97,7 +97,7 @@ async def test_damage_in_a_recent_file_is_made_up_for_by_its_own_pack(bucket, re
 
     found = await reader.select("t", scan(start=-3600))
 
-    assert len(lines_of(found.units)) == 1
+    assert len(lines_of(found.fragments)) == 1
     assert found.missing == ()
 
 
@@ -110,5 +110,5 @@ async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
     await reader.select("t", scan())
     found = await reader.select("t", scan())
 
-    assert len(found.units) == 1
+    assert len(found.fragments) == 1
     assert len(reader.index._tenants["t"].table.keys) == 2

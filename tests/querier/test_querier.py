@@ -11,15 +11,15 @@ from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
-from loki_py.model.units import BatchUnit
-from loki_py.querier.executor import QueryExecutor
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import InstantRequest, MetadataRequest, RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreSelection
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreSelection
 from loki_py.runtime.clock import ManualClock
 
 S = 1_000_000_000
@@ -55,7 +55,7 @@ class FakeIngester:
         times = self.batch.timestamp_ns
         mask = wanted[self.batch.stream]
         mask &= (times >= scan.start_ns) & (times < scan.end_ns)
-        units = [BatchUnit(self.batch.filter(mask), origin=self.origin)]
+        units = [BatchFragment(self.batch.filter(mask), origin=self.origin)]
         return Selection(units if mask.any() else [], self.covered, 1, self.missing)
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
@@ -75,10 +75,14 @@ class FakeStore:
     missing: tuple = ()
     skipped: frozenset | None = None
 
+    @property
+    def index(self):
+        return self
+
     def is_prepared(self, tenant, start_ns):
         return True
 
-    async def select(self, tenant, scan, *, skip, stops_early):
+    async def select(self, tenant, scan, *, skip):
         self.skipped = skip
         return StoreSelection([], missing=self.missing)
 
@@ -100,7 +104,7 @@ BATCH = entries(
 def make():
     executors = []
 
-    def querier(*ingesters, store=None, partial_allowed=False, **limits):
+    def querier(*ingesters, store=None, **limits):
         executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
         executors.append(executor)
         return Querier(
@@ -108,7 +112,6 @@ def make():
             executor,
             StaticOverrides(Limits.from_mapping(limits)),
             ManualClock(NOW),
-            partial_allowed=partial_allowed,
         )
 
     yield querier
@@ -145,7 +148,7 @@ class UnlistedStore(FakeStore):
     def is_prepared(self, tenant, start_ns):
         return ("prepare", tenant) in self.asked
 
-    async def prepare(self, tenant, start_ns):
+    async def get(self, tenant, start_ns):
         self.asked.append(("prepare", tenant))
         self.is_listing.set()
 
@@ -278,16 +281,6 @@ async def test_a_damaged_index_fails_the_query(make):
 
     with pytest.raises(DataUnreadable, match="index file x is damaged"):
         await querier.query_range("t", ranged('{app="api"}'))
-
-
-async def test_a_damaged_index_is_a_warning_where_that_is_allowed(make):
-    store = FakeStore(("index file x is damaged",))
-    querier = make(FakeIngester(BATCH), store=store, partial_allowed=True)
-
-    answer = await querier.query_range("t", ranged('{app="api"}'))
-
-    assert answer.warnings == ("index file x is damaged",)
-    assert len(answer.result.data) == 3
 
 
 def asked(*selectors):

@@ -5,19 +5,19 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 import pytest
+from test_querier import FakeStore
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import LimitExceeded
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.units import BatchUnit
-from loki_py.querier.executor import QueryExecutor
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreSelection
+from loki_py.querier.sources.catalog import Sources
 from loki_py.runtime.clock import ManualClock
 
 S = 1_000_000_000
@@ -32,9 +32,9 @@ class Holder:
         self.holds = asyncio.Event()
         self.may_end = asyncio.Event()
 
-    async def __call__(self, held):
+    async def __call__(self, reservation):
         self.begun += 1
-        held.put(self, self.size)
+        reservation.set(self, self.size)
         self.holds.set()
         await self.may_end.wait()
         return self.size
@@ -82,15 +82,7 @@ class Held1000:
         self.batch = EntryBatch(streams, np.zeros(1_000, np.uint32), times, line)
 
     async def select(self, tenant, scan, **_):
-        return Selection([BatchUnit(self.batch)], frozenset(), 1, ())
-
-
-class NoStore:
-    def is_prepared(self, tenant, start_ns):
-        return True
-
-    async def select(self, *_, **__):
-        return StoreSelection([])
+        return Selection([BatchFragment(self.batch)], frozenset(), 1, ())
 
 
 @pytest.fixture
@@ -98,7 +90,7 @@ def ask():
     executor = QueryExecutor(threads_count=2, concurrent_max=4, outstanding_max=9)
 
     async def answer(query, memory):
-        sources = Sources([Held1000()], NoStore())
+        sources = Sources([Held1000()], FakeStore())
         overrides = StaticOverrides(Limits.model_construct(query_series_max=0))
         querier = Querier(
             sources, executor, overrides, ManualClock(60 * S), memory=memory

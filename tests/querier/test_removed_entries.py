@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from fakes.scans import Batches, batches_of, run_leaf
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.deletion.in_force import RemovalsInForce
@@ -9,8 +10,8 @@ from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.querier.sources import Sources
+from loki_py.model.scan import Columns, Scan
+from loki_py.querier.sources.catalog import Sources
 from loki_py.runtime.clock import ManualClock
 from tests.fakes.memory_store import MemoryStore
 from tests.querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
@@ -25,7 +26,7 @@ BATCH = entries(
 class EmptyStore(FakeStore):
     """Nothing is flushed."""
 
-    async def prepare(self, tenant, start_ns):
+    async def get(self, tenant, start_ns):
         """The index is as good as it gets."""
 
 
@@ -51,8 +52,8 @@ class Setup:
 
     async def lines(self, columns=None, *, start=-3600):
         scan = Scan(ANY, NOW + start * S, NOW, columns or Columns())
-        selected = await self.sources.select("t", scan, stops_early=False)
-        batches = [unit.read(scan.columns, ReadStats()) for unit in selected.units]
+        [found] = (await self.sources.select("t", scan)).tenants
+        batches = batches_of(found.recent, scan, tombstones=found.tombstones)
         if not scan.columns.line:
             assert all(batch.line is None for batch in batches)
             return sum(map(len, batches))
@@ -62,16 +63,16 @@ class Setup:
         return await self.sources.series("t", ANY, start_ns=NOW - 3600 * S, end_ns=NOW)
 
 
-async def test_without_requests_units_are_passed_on_as_they_are():
-    """A tenant that deletes nothing pays nothing."""
-    setup = Setup()
-    plain = Sources(setup.sources.ingesters, setup.sources.store)
-    scan = Scan(ANY, NOW - 60 * S, NOW)
+@pytest.mark.parametrize("query", [None, '{app="other"} |= "x"'])
+async def test_fragments_that_no_request_touches_are_read_as_always(query):
+    setup, scan = Setup(), Scan(ANY, NOW - 60 * S, NOW, Columns(line=False))
+    if query:
+        setup.delete(query)
+    [found] = (await setup.sources.select("t", scan)).tenants
 
-    one = await setup.sources.select("t", scan, stops_early=False)
-    other = await plain.select("t", scan, stops_early=False)
+    run = run_leaf(found.recent, scan, Batches(), tombstones=found.tombstones)
 
-    assert [type(unit) for unit in one.units] == [type(unit) for unit in other.units]
+    assert run.listed == ["columns ingester rows<=4"]
 
 
 async def test_a_deletion_hides_entries_at_once():

@@ -7,8 +7,8 @@ from fakes.ingesters import FakeIngester, batch_of, rows_of
 from fakes.rings import joined
 
 from loki_py.errors import QuorumNotReached, Unavailable
-from loki_py.querier import replicated_feed
-from loki_py.querier.replicated_feed import ReplicatedFeed
+from loki_py.querier.tail import replicated_feed
+from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.ring.replication import ReadSet
 
 A = {"app": "a"}

@@ -1,22 +1,22 @@
-"""Kept results: answers are the same with them, without them, and with damaged ones."""
+"""Results are the same with the cache, without it, and with a damaged one."""
 
 from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from test_querier import FakeStore
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.units import BatchUnit
-from loki_py.querier.executor import QueryExecutor
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.result_cache import RESULT_AGE_S_MAX, ResultCache
 from loki_py.querier.service import Querier
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreSelection
+from loki_py.querier.sources.catalog import Sources
 from loki_py.runtime.clock import ManualClock
 from loki_py.storage.cache import encode_value
 
@@ -35,13 +35,13 @@ QUERIES = (
 
 
 @dataclass(frozen=True, slots=True)
-class LastingUnit(BatchUnit):
+class ClosedBlock(BatchFragment):
     """The rows of a closed block in the time that is asked for."""
 
-    lasting_name: str = ""
+    cache_key: str = ""
 
 
-class PackedUnit(LastingUnit):
+class OfPack(ClosedBlock):
     """The same of a pack, which other processes read too."""
 
     is_local = False
@@ -50,8 +50,8 @@ class PackedUnit(LastingUnit):
 class Blocks:
     """An ingester with a closed block for each ten minutes of an hour."""
 
-    def __init__(self, unit=LastingUnit):
-        self.unit = unit
+    def __init__(self, fragment=ClosedBlock):
+        self.fragment = fragment
         chance = np.random.default_rng(7)
         self.blocks = []
         for number in range(6):
@@ -66,7 +66,7 @@ class Blocks:
             self.blocks.append((f"t/{number}", batch))
 
     async def select(self, _tenant, scan):
-        units = []
+        fragments = []
         for name, batch in self.blocks:
             times = batch.timestamp_ns
             inside = batch.filter((times >= scan.start_ns) & (times < scan.end_ns))
@@ -75,19 +75,9 @@ class Blocks:
             ]
             inside = inside.filter(np.array(wanted)[inside.stream])
             if len(inside):
-                unit = self.unit(inside, origin="blocks", lasting_name=name)
-                units.append(unit)
-        return Selection(units, frozenset(), 1, ())
-
-
-class NoPacks:
-    """A store that holds nothing."""
-
-    def is_prepared(self, *_):
-        return True
-
-    async def select(self, *_, **__):
-        return StoreSelection([])
+                fragment = self.fragment(inside, origin="blocks", cache_key=name)
+                fragments.append(fragment)
+        return Selection(fragments, frozenset(), 1, ())
 
 
 class FarCache:
@@ -112,11 +102,11 @@ class FarCache:
 def querier():
     executors = []
 
-    def make(far=None, unit=LastingUnit, clock=None, **room):
+    def make(far=None, fragment=ClosedBlock, clock=None, **room):
         executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
         executors.append(executor)
         return Querier(
-            Sources([Blocks(unit)], NoPacks()),
+            Sources([Blocks(fragment)], FakeStore()),
             executor,
             StaticOverrides(Limits()),
             ManualClock(NOW),
@@ -135,7 +125,7 @@ def ranged(query, first_s=0, last_s=2400, **given):
 
 
 async def answer(querier, asked):
-    """What comes back, and what of it was kept."""
+    """What comes back, and what of it was cached."""
     found = await querier.query_range("t", asked)
     data, read = found.result.data, found.cost.read
     values = np.where(data.present, data.values, np.nan)
@@ -145,14 +135,14 @@ async def answer(querier, asked):
 
 @pytest.mark.parametrize("query", QUERIES)
 async def test_a_refreshed_panel_reads_only_what_is_new(querier, query):
-    """And says what an answer without kept results says."""
-    kept = querier()
-    await answer(kept, ranged(query))
+    """And says what an answer without cached results says."""
+    cached = querier()
+    await answer(cached, ranged(query))
     for first_s, last_s in ((0, 2400), (630, 3000), (1200, 2000), (60, 3600)):
         asked = ranged(query, first_s, last_s)
-        told, read = await answer(kept, asked)
-        afresh, all_read = await answer(kept, replace(asked, afresh=True))
-        assert told == afresh
+        found, read = await answer(cached, asked)
+        afresh, all_read = await answer(cached, replace(asked, afresh=True))
+        assert found == afresh
         assert read.results_found >= 2
         assert read.units_read <= all_read.units_read - read.results_found
         assert all_read.results_asked == all_read.results_stored == 0
@@ -161,12 +151,12 @@ async def test_a_refreshed_panel_reads_only_what_is_new(querier, query):
 async def test_units_are_read_again_after_a_day(querier):
     """So that damage is noticed, however often a panel is refreshed."""
     clock = ManualClock(NOW)
-    kept, asked = querier(clock=clock), ranged(QUERIES[0])
-    _, read = await answer(kept, asked)
-    _, again = await answer(kept, asked)
+    cached, asked = querier(clock=clock), ranged(QUERIES[0])
+    _, read = await answer(cached, asked)
+    _, again = await answer(cached, asked)
     assert (again.units_read, again.results_found) == (0, read.results_stored)
     clock.advance(RESULT_AGE_S_MAX * S)
-    _, later = await answer(kept, asked)
+    _, later = await answer(cached, asked)
     assert (later.units_read, later.results_found) == (read.units_read, 0)
 
 
@@ -184,12 +174,12 @@ async def test_damaged_results_are_made_again(querier, damage):
     far = FarCache()
 
     async def told_by_a_new_process():
-        fresh = querier(far, PackedUnit, bytes_max=0)
+        fresh = querier(far, OfPack, bytes_max=0)
         return await answer(fresh, ranged(QUERIES[1]))
 
-    told, _ = await told_by_a_new_process()
+    found, _ = await told_by_a_new_process()
     again, read = await told_by_a_new_process()
-    assert (again, read.units_read) == (told, 0)
+    assert (again, read.units_read) == (found, 0)
     far.damage = damage
     again, read = await told_by_a_new_process()
-    assert (again, read.results_found) == (told, 0)
+    assert (again, read.results_found) == (found, 0)

@@ -1,30 +1,30 @@
 """Flushed data through index and packs: found, read, bounded, checked."""
 
 import threading
-from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
+from fakes.scans import Batches, batches_of, run_leaf
 
 from loki_py.chunks import pack_order
 from loki_py.chunks.bloom_filters import PARTITIONS
 from loki_py.chunks.pack_reader import Pack, row_read
 from loki_py.errors import DataUnreadable
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.needles import Needles
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.model.units import BatchUnit
-from loki_py.querier import filter_search, merge
-from loki_py.querier import pack_units as units_module
-from loki_py.querier import store_reader as reader_module
-from loki_py.querier.leaf_run import PIECE_ROWS_MAX
-from loki_py.querier.merge import merged
-from loki_py.querier.store_reader import StoreReader
+from loki_py.querier import store_index
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.plan import planner
+from loki_py.querier.sources import packs as reader_module
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
 
 S = 1_000_000_000
@@ -67,9 +67,14 @@ def scan(matchers=ANY, start=0, end=10_000, **more):
     return Scan(matchers, NOW + start * S, NOW + end * S, **more)
 
 
-def lines_of(units, columns=Columns(), stats=None):  # noqa: B008
+def lines_of(fragments, columns=Columns(), stats=None):  # noqa: B008
     stats = stats or ReadStats()
-    batches = [unit.read(columns, stats) for unit in units]
+    batches = [fragment.read(columns, stats) for fragment in fragments]
+    return sorted(line for batch in batches for line in batch.line.to_pylist())
+
+
+def scanned(fragments, scan, stats=None):
+    batches = batches_of(fragments, scan, stats)
     return sorted(line for batch in batches for line in batch.line.to_pylist())
 
 
@@ -80,7 +85,7 @@ async def test_what_was_flushed_is_read_back(bucket, reader):
 
     found = await reader.select("t", scan())
 
-    assert lines_of(found.units, stats=stats) == sorted(batch.line.to_pylist())
+    assert lines_of(found.fragments, stats=stats) == sorted(batch.line.to_pylist())
     assert stats.block_rows == 40
     assert stats.block_bytes == found.line_bytes
     assert stats.compressed_bytes > 0
@@ -93,20 +98,20 @@ async def test_streams_and_times_select(bucket, reader):
 
     found = await reader.select("t", scan(one, start=3, end=5))
 
-    assert lines_of(found.units) == ["line 23 of many", "line 24 of many"]
+    assert lines_of(found.fragments) == ["line 23 of many", "line 24 of many"]
 
 
-async def test_nothing_of_a_pack_is_fetched_before_a_unit_is_read(bucket, reader):
+async def test_nothing_of_a_pack_is_fetched_before_a_fragment_is_read(bucket, reader):
     bucket.flush(entries(10))
     for key in bucket.keys("packs"):
         bucket.store.delete(key)
 
     found = await reader.select("t", scan())
 
-    assert [unit.rows_max for unit in found.units] == [40]
-    assert found.units[0].max_ns == NOW + 9 * S
+    assert [fragment.rows_max for fragment in found.fragments] == [40]
+    assert found.fragments[0].max_ns == NOW + 9 * S
     with pytest.raises(DataUnreadable, match=r"t/packs/.* is gone"):
-        lines_of(found.units)
+        lines_of(found.fragments)
 
 
 async def test_packs_that_another_source_covers_are_skipped(bucket, reader):
@@ -114,7 +119,7 @@ async def test_packs_that_another_source_covers_are_skipped(bucket, reader):
 
     found = await reader.select("t", scan(), skip=frozenset(bucket.keys("packs")))
 
-    assert (found.units, found.chunks_matched) == ([], 0)
+    assert (found.fragments, found.chunks_matched) == ([], 0)
     assert found.skipped == Skipped(held_locally=4)
 
 
@@ -140,40 +145,40 @@ async def test_store_whose_chunks_all_match_skips_none(bucket, reader):
 async def test_tenants_do_not_see_each_other(bucket, reader):
     bucket.flush(entries(10), tenant="other")
 
-    assert (await reader.select("t", scan())).units == []
+    assert (await reader.select("t", scan())).fragments == []
 
 
 async def test_a_new_index_file_is_seen_after_the_refresh(bucket, reader, clock):
-    assert (await reader.select("t", scan())).units == []
+    assert (await reader.select("t", scan())).fragments == []
     bucket.flush(entries(1))
 
     before = await reader.select("t", scan())
-    clock.advance(reader_module.INDEX_REFRESH_NS + 1)
+    clock.advance(store_index.INDEX_REFRESH_NS + 1)
     after = await reader.select("t", scan())
 
-    assert (before.units, len(after.units)) == ([], 1)
+    assert (before.fragments, len(after.fragments)) == ([], 1)
 
 
 async def test_an_index_is_prepared_until_its_listing_is_old(bucket, reader, clock):
     bucket.flush(entries(10))
-    before = reader.is_prepared("t")
+    before = reader.index.is_prepared("t", 0)
 
-    await reader.prepare("t")
+    await reader.index.get("t", 0)
 
     for key in bucket.keys("index"):
         bucket.store.delete(key)
     found = await reader.select("t", scan())
-    assert (before, reader.is_prepared("t")) == (False, True)
-    assert len(found.units) == 1, "nothing is listed again"
-    clock.advance(reader_module.INDEX_REFRESH_NS + 1)
-    assert not reader.is_prepared("t")
+    assert (before, reader.index.is_prepared("t", 0)) == (False, True)
+    assert len(found.fragments) == 1, "nothing is listed again"
+    clock.advance(store_index.INDEX_REFRESH_NS + 1)
+    assert not reader.index.is_prepared("t", 0)
 
 
 @pytest.mark.parametrize("at_once", [0, 10_000])
 async def test_long_and_short_indices_are_looked_through_alike(
     bucket, reader, monkeypatch, at_once
 ):
-    monkeypatch.setattr(reader_module, "CHUNKS_AT_ONCE_MAX", at_once)
+    monkeypatch.setattr(reader_module, "INLINE_CHUNKS_MAX", at_once)
     batch = entries(10)
     bucket.flush(batch)
     none = (Matcher("app", MatchType.EQUAL, "none"),)
@@ -181,26 +186,26 @@ async def test_long_and_short_indices_are_looked_through_alike(
     found = await reader.select("t", scan())
     skipped = await reader.select("t", scan(), skip=frozenset(bucket.keys("packs")))
 
-    assert lines_of(found.units) == sorted(batch.line.to_pylist())
-    assert (len(skipped.units), skipped.skipped) == (0, Skipped(held_locally=4))
+    assert lines_of(found.fragments) == sorted(batch.line.to_pylist())
+    assert (len(skipped.fragments), skipped.skipped) == (0, Skipped(held_locally=4))
     assert (await reader.select("t", scan(none))).skipped == Skipped(other_streams=4)
 
 
 async def test_what_this_process_flushes_is_seen_at_once(bucket, reader):
     await reader.select("t", scan())
 
-    reader.index_added("t", *bucket.flush(entries(1)))
+    reader.index.index_added("t", *bucket.flush(entries(1)))
 
-    assert len((await reader.select("t", scan())).units) == 1
+    assert len((await reader.select("t", scan())).fragments) == 1
 
 
 async def test_a_deleted_index_file_is_forgotten(bucket, reader, clock):
     key, _ = bucket.flush(entries(1))
-    assert len((await reader.select("t", scan())).units) == 1
+    assert len((await reader.select("t", scan())).fragments) == 1
     bucket.store.delete(key)
-    clock.advance(reader_module.INDEX_REFRESH_NS + 1)
+    clock.advance(store_index.INDEX_REFRESH_NS + 1)
 
-    assert (await reader.select("t", scan())).units == []
+    assert (await reader.select("t", scan())).fragments == []
 
 
 async def test_a_damaged_index_file_is_made_up_for_by_its_packs(bucket, reader, clock):
@@ -210,10 +215,10 @@ async def test_a_damaged_index_file_is_made_up_for_by_its_packs(bucket, reader, 
     bucket.damage(key, 40)
 
     found = await reader.select("t", scan())
-    clock.advance(reader_module.INDEX_REFRESH_NS + 1)
+    clock.advance(store_index.INDEX_REFRESH_NS + 1)
     again = await reader.select("t", scan())
 
-    assert len(lines_of(found.units)) == len(lines_of(again.units)) == 8
+    assert len(lines_of(found.fragments)) == len(lines_of(again.fragments)) == 8
     assert found.missing == again.missing == ()
 
 
@@ -227,7 +232,7 @@ async def test_a_pack_that_only_a_damaged_index_file_names_is_named(bucket, read
 
     found = await reader.select("t", scan())
 
-    assert len(lines_of(found.units)) == 4
+    assert len(lines_of(found.fragments)) == 4
     assert any(key in problem for problem in found.missing)
     assert any(pack in problem for problem in found.missing)
     with pytest.raises(DataUnreadable, match=key):
@@ -239,15 +244,15 @@ async def test_a_damaged_pack_is_named_and_the_rest_is_served(bucket, reader):
     bucket.flush(entries(2, start=5))
     first, second = bucket.keys("packs")
     found = await reader.select("t", scan())
-    (damaged,) = [unit for unit in found.units if unit.origin == first]
-    ranges = row_read(damaged.pieces()[0].selection, Columns()).ranges
+    (damaged,) = [fragment for fragment in found.fragments if fragment.origin == first]
+    ranges = row_read(damaged.row_groups(ReadStats()).rows, Columns()).ranges
     bucket.damage(first, ranges[-1][0] + 40)
-    reader._packs = reader_module._OpenPacks(bucket.store, ManualClock(NOW))
+    reader._packs.clear()
     found = await reader.select("t", scan())
 
     with pytest.raises(DataUnreadable, match=f"pack {first} is damaged"):
-        lines_of(unit for unit in found.units if unit.origin == first)
-    assert len(lines_of(u for u in found.units if u.origin == second)) == 8
+        lines_of(fragment for fragment in found.fragments if fragment.origin == first)
+    assert len(lines_of(u for u in found.fragments if u.origin == second)) == 8
 
 
 async def test_a_pack_of_another_length_is_damaged(bucket, reader):
@@ -258,100 +263,7 @@ async def test_a_pack_of_another_length_is_damaged(bucket, reader):
     found = await reader.select("t", scan())
 
     with pytest.raises(DataUnreadable, match="the index says"):
-        lines_of(found.units)
-
-
-async def test_many_chunks_become_units_of_bounded_size(bucket, reader, monkeypatch):
-    monkeypatch.setattr(units_module, "UNIT_LINE_BYTES", 300)
-    batch = entries(20)
-    bucket.flush(batch)
-
-    found = await reader.select("t", scan())
-
-    assert len(found.units) > 1
-    assert lines_of(found.units) == sorted(batch.line.to_pylist())
-
-
-async def test_a_unit_in_pieces_holds_the_same_rows(bucket, reader):
-    batch = entries(20_000)
-    bucket.flush(batch)
-    (unit,) = (await reader.select("t", scan(end=30_000), stops_early=True)).units
-
-    pieces = unit.pieces()
-
-    assert len(pieces) > 1
-    assert lines_of(pieces) == sorted(batch.line.to_pylist())
-    assert {piece.origin for piece in pieces} == {unit.origin}
-    assert max(piece.max_ns for piece in pieces) == unit.max_ns
-    assert all(piece.rows_max >= len(lines_of([piece])) for piece in pieces)
-
-
-async def test_a_narrowed_unit_holds_the_rows_of_that_time(bucket, reader):
-    bucket.flush(entries(10, streams=STREAMS[:1]))
-    (unit,) = (await reader.select("t", scan(start=2))).units
-
-    narrowed = unit.narrowed(start_ns=0, end_ns=NOW + 4 * S)
-
-    assert lines_of([narrowed]) == ["line 2 of many", "line 3 of many"]
-
-
-async def test_entries_in_two_packs_come_out_once(bucket, reader):
-    """A flush that was interrupted after its pack is done again."""
-    batch = entries(50)
-    bucket.flush(batch)
-    bucket.flush(batch)
-    found = await reader.select("t", scan())
-    stats = ReadStats()
-
-    assert lines_of(merged(found.units, scan()), stats=stats) == sorted(
-        batch.line.to_pylist()
-    )
-    assert stats.duplicates == 200
-
-
-@pytest.mark.parametrize("newest_first", [True, False])
-async def test_units_of_many_packs_are_made_when_they_are_needed(
-    bucket, reader, monkeypatch, newest_first
-):
-    """Those of which other packs may repeat entries are compared, as always."""
-    monkeypatch.setattr(merge, "MADE_AT_ONCE_MAX", 1)
-    for start in (0, 50, 100, 150, 150, 200):
-        bucket.flush(entries(50, start=start))
-    asked = scan(newest_first=newest_first)
-    found = await reader.select("t", asked, stops_early=True)
-    local = BatchUnit(entries(20, start=240), origin="head")
-
-    units = merge.merged_with_packs([local], found.units, asked)
-    made = len(found.units._units)
-    expected = merged([local, *found.units], asked)
-
-    assert made == 3
-    assert [unit.min_ns for unit in units] == [unit.min_ns for unit in expected]
-    assert lines_of(units) == lines_of(expected)
-    assert len(lines_of(units)) == 4 * 270
-
-
-async def test_open_packs_are_bounded(bucket, reader, monkeypatch):
-    monkeypatch.setattr(reader_module, "PACKS_OPEN_MAX", 1)
-    bucket.flush(entries(1))
-    bucket.flush(entries(1, start=5))
-    found = await reader.select("t", scan())
-    stats = ReadStats()
-
-    lines_of([*found.units, *found.units], stats=stats)
-
-    assert stats.packs_fetched == 4
-    assert len(reader._packs._kept) == 1
-
-
-@pytest.mark.parametrize("bound", ["FOOTER_BYTES_MAX", "PARSED_BYTES_MAX"])
-async def test_kept_footers_are_bounded(bucket, reader, monkeypatch, bound):
-    monkeypatch.setattr(reader_module, bound, 1)
-    bucket.flush(entries(1))
-    found = await reader.select("t", scan())
-
-    assert len(lines_of(found.units)) == 4
-    assert not reader._packs._kept
+        lines_of(found.fragments)
 
 
 async def test_chunk_tables_are_bounded(bucket, reader, monkeypatch):
@@ -361,7 +273,7 @@ async def test_chunk_tables_are_bounded(bucket, reader, monkeypatch):
     await reader.select("u", scan())
 
     assert list(reader.index._tenants) == ["u"]
-    assert len((await reader.select("t", scan())).units) == 1
+    assert len((await reader.select("t", scan())).fragments) == 1
 
 
 async def test_labels_and_series_come_from_the_index(bucket, reader):
@@ -375,7 +287,7 @@ async def test_labels_and_series_come_from_the_index(bucket, reader):
 
 
 async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypatch):
-    """Packs tell which have it; where that is damaged, all are read."""
+    """If the Bloom filters are damaged, all are read."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     batch = entries(400)
     bucket.flush(batch, is_merged=True)
@@ -383,15 +295,13 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
 
     found = await reader.select("t", scan(needles=needles))
     stats = ReadStats()
-    some = lines_of(found.units, stats=stats)
+    some = scanned(found.fragments, scan(needles=needles), stats)
     [key] = bucket.keys("packs")
     footer = Pack.open(pa.py_buffer(bucket.store.get(key))).footer
-    pieces = [piece for unit in found.units for piece in unit.pieces()]
 
     assert "line 1234 of many" in some
     assert stats.groups_without > 0
     assert len(some) + stats.rows_without == len(batch)
-    assert lines_of(pieces) == some
     for number in range(PARTITIONS):
         bucket.damage(
             key,
@@ -399,7 +309,9 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
         )
     fresh = StoreReader(bucket.store, ManualClock(NOW))
     found = await fresh.select("t", scan(needles=needles))
-    assert lines_of(found.units) == sorted(batch.line.to_pylist())
+    assert scanned(found.fragments, scan(needles=needles)) == sorted(
+        batch.line.to_pylist()
+    )
     fresh.close()
 
 
@@ -412,81 +324,104 @@ async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
     bucket.flush(batch)
     search = LiteralSearch([text])
 
-    [unit] = (await reader.select("t", scan())).units
-    found = lines_of([unit], Columns(search=search))
+    [fragment] = (await reader.select("t", scan())).fragments
+    found = lines_of([fragment], Columns(search=search))
 
     assert len(found) == rows
     assert {line for line in batch.line.to_pylist() if text in line} <= set(found)
 
 
-async def test_packs_far_away_are_searched_at_once(bucket, reader, monkeypatch):
+async def test_entries_in_two_packs_come_out_once(bucket, reader):
+    """A flush that was interrupted after its pack is done again."""
+    batch, stats = entries(50), ReadStats()
+    bucket.flush(batch)
+    bucket.flush(batch)
+
+    found = await reader.select("t", scan())
+
+    assert scanned(found.fragments, scan(), stats) == sorted(batch.line.to_pylist())
+    assert stats.duplicates == 200
+
+
+@pytest.mark.parametrize(("bytes_max", "fetched"), [(1 << 30, 2), (400 << 10, 4)])
+async def test_footers_are_cached_up_to_a_size(
+    bucket, clock, monkeypatch, bytes_max, fetched
+):
+    monkeypatch.setattr(reader_module, "FOOTERS_BYTES_MAX", bytes_max)
+    bucket.flush(entries(1))
+    bucket.flush(entries(1, start=5))
+    found, stats = (
+        await StoreReader(bucket.store, clock).select("t", scan()),
+        ReadStats(),
+    )
+
+    lines_of([*found.fragments, *found.fragments], stats=stats)
+
+    assert stats.packs_fetched == fetched
+
+
+async def test_a_task_is_one_request_for_several_row_groups(
+    bucket, reader, monkeypatch
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
+    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 20_000)
+    bucket.flush(batch := entries(1_000))
+    found, batches = await reader.select("t", scan()), Batches()
+
+    run = run_leaf(found.fragments, scan(), batches)
+
+    assert sum(map(len, batches.added)) == len(batch)
+    assert run.tasks_count == 4
+    assert all(" ranges=1 " in task for task in run.listed)
+
+
+async def test_footers_of_many_packs_are_fetched_at_once(bucket, reader, monkeypatch):
     """Else an id over a month on S3 would wait for one pack after the other."""
-    monkeypatch.setattr(filter_search, "FAR_NS", -1)
-    for _ in range(4):
-        bucket.flush(entries(5))
-    at_once = threading.Barrier(3, timeout=10)
-    is_first, opened = iter([True]), bucket.store.open_input
+    for start in range(0, 60, 5):
+        bucket.flush(entries(5, start=start))
+    at_once, opened = threading.Barrier(12, timeout=60), bucket.store.open_input
 
     def open_input(key):
-        if not next(is_first, False):
-            at_once.wait()
+        at_once.wait()
         return opened(key)
 
     monkeypatch.setattr(bucket.store, "open_input", open_input)
-    found = await reader.select(
-        "t", scan(needles=Needles((("nobody wrote this, here or elsewhere",),)))
-    )
-    stats = ReadStats()
+    wanted = scan(needles=Needles((("nobody wrote this, here or elsewhere",),)))
+    found = await reader.select("t", wanted)
+    executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 
-    assert lines_of(found.units, stats=stats) == []
-    assert stats.groups_without == stats.packs_fetched == 4
+    run = run_leaf(found.fragments, wanted, Batches(), threads=executor.threads_of("t"))
+    executor.close()
 
-
-COMMON = "what all of these lines have"
-
-
-async def test_few_long_lines_are_read_in_pieces(bucket, reader):
-    """A search looks at a pack as a whole first, which may be too much at once."""
-    batch = entries(100)
-    lines = [f"{COMMON} {line} " * 500 for line in batch.line.to_pylist()]
-    bucket.flush(replace(batch, line=pa.array(lines, pa.large_string())))
-
-    [unit] = (await reader.select("t", scan(needles=Needles(((COMMON,),))))).units
-
-    assert unit.rows_max > PIECE_ROWS_MAX
-    assert len(unit.pieces()) > 1
+    assert run.tasks_count == 0
+    assert run.stats.groups_without == run.stats.packs_fetched == 12
 
 
-async def test_log_queries_keep_what_they_read_last(bucket, reader):
-    """The next one may ask for other streams, which then have other numbers."""
-    bucket.flush(entries(10))
-    some = (Matcher("app", MatchType.REGEXP, "app[23]"),)
-    stats = ReadStats()
-    found = [await reader.select("t", scan(some), stops_early=True) for _ in range(2)]
-    other = await reader.select("t", scan(some, end=5), stops_early=True)
-
-    first = lines_of(found[0].units, stats=stats)
-    fetched_bytes = stats.compressed_bytes
-    again = lines_of(found[1].units, stats=stats)
-
-    assert fetched_bytes == stats.compressed_bytes > 0
-    assert first == again
-    assert len(lines_of(other.units)) == 10
-
-
-@pytest.mark.parametrize(("is_merged", "fetched"), [(False, 1), (True, 0)])
-async def test_idle_pack_of_a_flush_is_closed_when_another_is_opened(
-    bucket, reader, clock, is_merged, fetched
+@pytest.mark.parametrize("forward", [False, True])
+async def test_a_query_with_a_limit_reads_the_leading_row_groups_of_one_pack(
+    bucket, reader, monkeypatch, forward
 ):
-    bucket.flush(entries(2), is_merged=is_merged)
-    bucket.flush(entries(2, start=5))
-    early, late = [
-        (await reader.select("t", scan(start=s, end=s + 2))).units for s in (0, 5)
-    ]
-    lines_of(early)
-    clock.advance(reader_module.IDLE_S_MAX * S)
-    lines_of(late)
-    stats = ReadStats()
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 20)
+    for start in range(0, 4_000, 400):
+        bucket.flush(entries(400, start=start))
+    span = {"start_ns": NOW, "end_ns": NOW + 4_000 * S}
+    plan = plan_of(parse('{app=~".+"}'), **span, limit=8, forward=forward)
+    [leaf] = plan.leaves
+    found = await reader.select("t", leaf.scan)
 
-    assert len(lines_of(early, stats=stats)) == 8
-    assert stats.packs_fetched == fetched
+    run = run_leaf(found.fragments, leaf.scan, leaf.evaluator, stops_early=True)
+
+    seconds = {(ns - NOW) // S for ns in plan.finish().data.timestamp_ns.tolist()}
+    assert seconds == ({0, 1} if forward else {3_998, 3_999})
+    assert run.stats.packs_fetched == 1
+    assert run.stats.block_rows <= 4 * 2 * 20
+
+
+async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
+    bucket.flush(entries(100))
+    query = parse('{app=~".+"} | trace=~"t1."')
+    [leaf] = plan_of(query, start_ns=NOW, end_ns=NOW + 100 * S).leaves
+    found, stats = await reader.select("t", leaf.scan), ReadStats()
+
+    assert len(scanned(found.fragments, leaf.scan, stats)) == 10
+    assert (stats.block_rows, stats.rows_filtered) == (10, 390)

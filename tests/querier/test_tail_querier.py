@@ -10,11 +10,16 @@ from test_querier import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.model.components import Arrivals
-from loki_py.querier import tail as module
-from loki_py.querier.executor import QueryExecutor
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.service import Querier
-from loki_py.querier.sources import Sources
-from loki_py.querier.tail import TailEnded, TailMetrics, TailQuerier, TailRequest
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.tail import service as module
+from loki_py.querier.tail.service import (
+    TailEnded,
+    TailMetrics,
+    TailQuerier,
+    TailRequest,
+)
 from loki_py.runtime.clock import ManualClock
 
 

@@ -9,23 +9,23 @@ from test_store_reader import NOW, Bucket, S
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.model.components import InstanceLost, Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import selects
-from loki_py.model.units import BatchUnit
-from loki_py.querier import volume as volume_module
-from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.index_service import (
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.limits import LimitBroken
+from loki_py.querier.metadata import volume as volume_module
+from loki_py.querier.metadata.service import (
     FieldsRequest,
     IndexQuerier,
     IndexStats,
     VolumeRequest,
-    is_told,
+    is_listed,
 )
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.metadata.volume import edges_of
 from loki_py.querier.requests import MetadataRequest
 from loki_py.querier.service import Querier
-from loki_py.querier.sources import Sources
-from loki_py.querier.store_reader import StoreReader
-from loki_py.querier.volume import edges_of
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
 
 API = {"app": "api", "env": "prod"}
@@ -39,7 +39,7 @@ ROWS = [
 ]
 
 
-class LostUnit(BatchUnit):
+class LostUnit(BatchFragment):
     """A unit of an instance that goes away."""
 
     def read(self, columns, stats):
@@ -55,7 +55,7 @@ class LossyHead:
 
     async def select(self, tenant, scan):
         self.losses -= 1
-        kind = LostUnit if self.losses >= 0 else BatchUnit
+        kind = LostUnit if self.losses >= 0 else BatchFragment
         return Selection([kind(self.batch)], ingesters_count=2)
 
 
@@ -68,7 +68,7 @@ class Head:
     async def select(self, tenant, scan):
         batch = self.batch
         mask = selected(batch, scan)
-        return Selection([BatchUnit(batch.filter(mask))] if mask.any() else [])
+        return Selection([BatchFragment(batch.filter(mask))] if mask.any() else [])
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
         return [s for s in self.batch.streams if selects(matchers, s)]
@@ -90,7 +90,7 @@ def ask(request):
         overrides = StaticOverrides(Limits.from_mapping(limits or {}))
         sources = Sources(heads, reader)
         querier = Querier(sources, executor, overrides, clock)
-        index = IndexQuerier(querier, sources, executor, overrides, clock)
+        index = IndexQuerier(querier, executor, overrides, clock)
         return asyncio.run(getattr(index, name)("t", *arguments))
 
     yield ask
@@ -193,16 +193,16 @@ def test_detected_labels_leave_out_those_whose_values_are_ids(ask):
         "app": 2,
         "env": 1,
     }
-    assert not is_told("id", {"1", "2.5", "8a1b3c5e-0d1f-4a52-9b1c-2f6f5f0c9d7e"})
-    assert is_told("id", {"1", "x"})
-    assert is_told("pod", {"1"})
+    assert not is_listed("id", {"1", "2.5", "8a1b3c5e-0d1f-4a52-9b1c-2f6f5f0c9d7e"})
+    assert is_listed("id", {"1", "x"})
+    assert is_listed("pod", {"1"})
 
 
 def test_detected_labels_include_flags_and_what_only_python_reads_as_a_number():
     for values in {"0", "1"}, {"0"}, {"1_000"}, {" 7"}, {"٣"}, {"-".join("a" * 32)}:
-        assert is_told("label", values), values
+        assert is_listed("label", values), values
     for values in {"0", "1", "2"}, {"1", "2"}, {"0x1p4"}, {"a" * 32}:
-        assert not is_told("label", values), values
+        assert not is_listed("label", values), values
 
 
 def test_detected_fields_come_from_the_newest_lines(ask):
@@ -249,7 +249,7 @@ def ask_lossy():
     def ask(losses, lost):
         sources = Sources([LossyHead(losses)], reader, on_lost=lost.append)
         querier = Querier(sources, executor, overrides, clock)
-        index = IndexQuerier(querier, sources, executor, overrides, clock)
+        index = IndexQuerier(querier, executor, overrides, clock)
         request = VolumeRequest('{env="prod"}', NOW, NOW + 200 * S, 10)
         data, cost = asyncio.run(index.volume("t", request))
         return data.values.sum(), cost.ingesters_reached

@@ -1,7 +1,6 @@
 """What a plan makes of rows elsewhere is what it makes of them here."""
 
 import asyncio
-import os
 from dataclasses import replace
 
 import msgspec
@@ -15,12 +14,13 @@ from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import Block
 from loki_py.logql.parser import parse
 from loki_py.logql.question import LeafQuestion, Question
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.results import Streams
 from loki_py.model.scan import ReadStats
-from loki_py.model.shares import ALWAYS, Share
-from loki_py.model.units import BatchUnit, WrappedUnit
-from loki_py.querier.executor import AHEAD_PER_WORKER_EARLY
-from loki_py.querier.served_leaves import ServedLeaves
+from loki_py.model.scopes import ALWAYS, Scope
+from loki_py.querier.exec.served import ServedLeaves
+from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
+from loki_py.querier.plan.tasks import Access, ScanTask
 from loki_py.replicas.outbox import Outbox
 from loki_py.replicas.partials import (
     decode_partials,
@@ -28,8 +28,7 @@ from loki_py.replicas.partials import (
     question_asked,
     question_of,
 )
-from loki_py.replicas.remote_units import GROUP_ROWS_MAX, RemoteGroup, grouped
-from loki_py.replicas.serving import share_of
+from loki_py.replicas.serving import Scoped, scope_of
 from loki_py.wire.messages import MapAnswered, ShareAsked, decode_message
 
 S = 1_000_000_000
@@ -93,14 +92,16 @@ async def test_answer_is_the_same_as_of_rows_that_are_here(text):
     async with served(ingester) as (client, _):
         found = await client.select("t", leaf.scan)
         units = [
-            unit.shared(Share(np.ones(len(unit.streams), np.bool_), ALWAYS))
+            unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
             for unit in found.units
         ]
         stats = ReadStats()
         there = [
             partial
             for unit in units
-            for partial in await asyncio.to_thread(unit.mapped, question, stats)
+            for partial in await asyncio.to_thread(
+                unit.evaluate, [unit], question, stats
+            )
         ]
 
     assert shown(outcome_of(question, there)) == shown(outcome_of(question, here))
@@ -108,36 +109,34 @@ async def test_answer_is_the_same_as_of_rows_that_are_here(text):
     assert stats.units_read == len(local)
 
 
-class Timed(WrappedUnit):
+class Timed(BatchFragment):
     """A unit that cannot but be answered for by its times."""
-
-    knows_times = True
 
     def read(self, columns, stats):
         raise AssertionError("it is read")
 
-    def read_times(self, columns, stats):
+    def read_timestamps(self, columns, stats):
         return []
 
 
 async def test_unit_of_which_times_suffice_is_not_read():
     question = question_about('sum(count_over_time({app="a"}[60s]))')
-    unit = BatchUnit(batch_of(ROWS))
+    scoped = Scoped({0: Timed(batch_of(ROWS))})
 
-    stats = await ServedLeaves().run([Timed(unit)], question, [].append)
+    stats = await ServedLeaves().run(scoped, question, [].append)
 
     assert (stats.units_timed, stats.units_read) == (1, 0)
 
 
 async def test_units_behind_the_limit_are_left_unread():
-    """Whatever is begun ahead, by as many threads as there are."""
     question = question_about('{app="a"}', limit=2)
-    pieces = [BatchUnit(batch_of(ROWS[at : at + 20])) for at in (80, 60)]
-    ahead = AHEAD_PER_WORKER_EARLY * (os.cpu_count() or 1)
-    older = [BatchUnit(batch_of([({"app": "a"}, n, "old")])) for n in range(ahead + 2)]
+    pieces = [BatchFragment(batch_of(ROWS[at : at + 20])) for at in (80, 60)]
+    older = [BatchFragment(batch_of([({"app": "a"}, n, "old")])) for n in range(9)]
     taken = []
 
-    stats = await ServedLeaves().run([*pieces, *older], question, taken.append)
+    stats = await ServedLeaves().run(
+        Scoped(dict(enumerate([*pieces, *older]))), question, taken.append
+    )
 
     assert stats.units_unneeded >= 2
     assert outcome_of(question, taken).data.timestamp_ns.tolist()[0] == 50 * S
@@ -152,8 +151,8 @@ async def test_rows_larger_than_a_message_come_in_pieces():
     question = question_about('{app="a"}', limit=100)
     async with served(ingester) as (client, _):
         found = await client.select("t", question.planned().scan)
-        unit = found.units[0].shared(Share(np.ones(1, np.bool_), ALWAYS))
-        partials = await asyncio.to_thread(unit.mapped, question, ReadStats())
+        unit = found.units[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
+        partials = await asyncio.to_thread(unit.evaluate, [unit], question, ReadStats())
 
     assert sum(partial.kept for partial in partials) == 9
     assert len(outcome_of(question, partials).data) == 9
@@ -168,24 +167,29 @@ async def test_only_the_rows_of_the_share_are_evaluated():
         found = await client.select("t", question.planned().scan)
         unit = found.units[0]
         only_b = np.array([labels.get("app") == "b" for labels in unit.streams])
-        share = Share(only_b, ((0, 10 * S), (50 * S, 60 * S)))
-        mine = unit.shared(share)
-        partials = await asyncio.to_thread(mine.mapped, question, ReadStats())
+        share = Scope(only_b, ((0, 10 * S), (50 * S, 60 * S)))
+        mine = unit.restrict(share)
+        partials = await asyncio.to_thread(mine.evaluate, [mine], question, ReadStats())
         rows = await asyncio.to_thread(
             mine.read, question.planned().scan.columns, ReadStats()
         )
 
     assert outcome_of(question, partials).rows_kept == 9 + 10
     assert len(rows) == 9 + 10
-    assert unit.shared(Share(np.zeros_like(only_b), ALWAYS)) is None
+    assert unit.restrict(Scope(np.zeros_like(only_b), ALWAYS)) is None
 
 
 @pytest.mark.parametrize(
     ("spans", "bits"), [([], b"\xff"), ([(0, 1)], b""), ([(0, 1)], b"\xff\xff")]
 )
 def test_share_that_can_be_none_is_refused(spans, bits):
-    with pytest.raises(CorruptData, match="share"):
-        share_of(ShareAsked(spans), memoryview(bits), range(3))
+    with pytest.raises(CorruptData, match="scope"):
+        scope_of(ShareAsked(spans), memoryview(bits), range(3))
+
+
+def grouped(fragments):
+    tasks = [ScanTask(each, Access.REMOTE) for each in fragments]
+    return [task.fragment for task in coalesced(tasks, stops_early=False)]
 
 
 async def test_many_units_are_evaluated_in_few_calls():
@@ -195,19 +199,19 @@ async def test_many_units_are_evaluated_in_few_calls():
     question = question_about('count_over_time({app=~".+"}[60s])')
     async with served(ingester) as (client, _):
         found = await client.select("t", question.planned().scan)
-        share = Share(np.ones(2, np.bool_), ALWAYS)
-        units = [replace(unit, share=share) for unit in found.units]
+        share = Scope(np.ones(2, np.bool_), ALWAYS)
+        units = [replace(unit, scope=share) for unit in found.units]
         few = grouped(units)
         large = [
             replace(
                 unit,
-                desc=msgspec.structs.replace(unit.desc, rows_max=GROUP_ROWS_MAX // 10),
+                desc=msgspec.structs.replace(unit.desc, rows_max=REMOTE_ROWS // 10),
             )
             for unit in units
         ]
-        sizes = [len(group.units) for group in grouped(large)]
+        sizes = [len(group.members) for group in grouped(large)]
 
-    assert [len(group.units) for group in few] == [40]
+    assert [len(group.members) for group in few] == [40]
     assert sizes == [10, 10, 10, 10]
 
 
@@ -232,11 +236,10 @@ async def test_units_of_peers_with_other_plans_are_read_instead():
     async with served(ingester) as (client, _):
         found = await client.select("t", question_about('{app="a"}').planned().scan)
         unit = found.units[0]
-        shared = unit.shared(Share(np.ones(len(unit.streams), np.bool_), ALWAYS))
-        unit.selection.told.evaluates = "other"
+        shared = unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
+        unit.selection.header.evaluates = "other"
 
-        assert not shared.maps
-        assert not isinstance(grouped([shared])[0], RemoteGroup)
+        assert shared.call_key is None
 
 
 @pytest.mark.parametrize(

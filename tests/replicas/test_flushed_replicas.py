@@ -1,11 +1,12 @@
 """Packs of replicas that differ are read as their union, each entry once."""
 
-import asyncio
 import contextlib
+from dataclasses import replace
 
 import pytest
 from fakes.ingesters import batch_of, rows_of
 from fakes.memory_store import MemoryStore
+from fakes.scans import batches_of, run_leaf
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
@@ -14,10 +15,8 @@ from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.logql.parser import parse
 from loki_py.logql.question import Question
-from loki_py.model.scan import Columns, ReadStats
-from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.merge import merged
-from loki_py.querier.store_reader import StoreReader
+from loki_py.model.scan import Columns
+from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
 
 S = 10**9
@@ -75,21 +74,10 @@ async def test_replicas_that_missed_pushes_are_read_as_their_union(tmp_path, tex
     leaf = plan.leaves[0]
     async with flushed(tmp_path, rows) as reader:
         found = await reader.select("t", leaf.scan)
-        units = merged(found.units, leaf.scan)
-        read = await asyncio.to_thread(
-            lambda: [rows_of(unit.read(Columns(), ReadStats())) for unit in units]
-        )
-        executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
-        await executor.run_leaf(
-            units, leaf.scan, leaf.evaluator, watch=Unwatched(), stops_early=False
-        )
-        executor.close()
+        whole = replace(leaf.scan, columns=Columns(), rows_wanted=0)
+        read = [rows_of(batch) for batch in batches_of(found.fragments, whole)]
+        run_leaf(found.fragments, leaf.scan, leaf.evaluator)
 
     wanted = [row for row in rows if "app1" not in text or row[0]["app"] == "app1"]
     assert sorted(row for each in read for row in each) == rows_of(batch_of(wanted))
     assert plan.finish().rows_kept == len(wanted)
-
-
-class Unwatched:
-    def note(self, stats):
-        pass

@@ -8,7 +8,6 @@ from fakes.ingesters import FakeIngester, batch_of
 from test_evaluation import ROWS, question_about
 
 from loki_py.logql.exec.log_leaf import LogPartial
-from loki_py.querier.merge import distinct_units
 from loki_py.replicas.outbox import (
     ANSWER_BYTES,
     WAITING_BYTES_MAX,
@@ -112,9 +111,7 @@ class FullLeaves:
 
 
 def reads_of(ingester, leaves):
-    return ReadCalls(
-        ingester, clock=SystemClock(), distinct=distinct_units, leaves=leaves
-    )
+    return ReadCalls(ingester, clock=SystemClock(), leaves=leaves)
 
 
 async def test_work_for_a_reader_that_went_away_ends():

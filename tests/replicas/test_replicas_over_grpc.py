@@ -1,10 +1,12 @@
 """Replicas behind gRPC: equal ones share the work, others are compared."""
 
+import asyncio
 import contextlib
 
 import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
+from fakes.scans import run_leaf
 from fakes.served import served
 
 from loki_py.logql.parser import parse
@@ -13,9 +15,8 @@ from loki_py.logql.question import LeafQuestion, Question
 from loki_py.model.batch import concat
 from loki_py.model.cells import NO_CELLS, cells_of
 from loki_py.model.components import Selection
-from loki_py.model.units import BatchUnit
-from loki_py.querier.executor import QueryExecutor
-from loki_py.querier.merge import merged
+from loki_py.model.fragments import BatchFragment
+from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
 from loki_py.runtime.clock import SystemClock
@@ -49,7 +50,7 @@ class Holder(FakeIngester):
             return Selection([], cells=lambda _: NO_CELLS)
         batch = concat([unit.batch for unit in units])
         cells = cells_of(batch)
-        units = [BatchUnit(batch)]
+        units = [BatchFragment(batch)]
         return Selection(units, streams=batch.streams, cells=lambda _: cells)
 
 
@@ -87,24 +88,19 @@ async def answer_of(source, text):
     asked = LeafQuestion(question, 0)
     found = await source.select("t", leaf.scan)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
-    outcome = await executor.run_leaf(
-        merged(found.units, leaf.scan),
-        leaf.scan,
-        leaf.evaluator,
-        watch=Unwatched(),
-        stops_early=stops_early,
-        question=asked,
+    how = {
+        "stops_early": stops_early,
+        "query": asked,
+        "threads": executor.threads_of("t"),
+    }
+    outcome = await asyncio.to_thread(
+        run_leaf, found.units, leaf.scan, leaf.evaluator, **how
     )
-    executor.close()
+    await asyncio.to_thread(executor.close)
     data = plan.finish().data
     if stops_early:
         return (data.labels, data.timestamp_ns.tolist(), data.line.to_pylist()), outcome
     return repr(data), outcome
-
-
-class Unwatched:
-    def note(self, stats):
-        pass
 
 
 async def expected(text):

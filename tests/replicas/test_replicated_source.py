@@ -5,14 +5,14 @@ import asyncio
 import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
+from fakes.scans import batches_of
 
 from loki_py.errors import QuorumNotReached, Unavailable, ValidationFailed
 from loki_py.model.cells import cells_of
 from loki_py.model.components import Selection
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.model.units import BatchUnit
-from loki_py.querier.merge import merged
+from loki_py.model.scan import Scan, Skipped
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
 from loki_py.runtime.clock import SystemClock
@@ -52,9 +52,7 @@ async def test_entry_of_three_replicas_is_read_once():
     await cluster.hold(batch_of([(APP, 1, "a"), (APP, 2, "b")]))
     found = await cluster.source.select("t", SCAN)
 
-    units = merged(found.units, SCAN)
-    rows = [len(unit.read(Columns(), ReadStats())) for unit in units]
-    assert sum(rows) == 2
+    assert sum(map(len, batches_of(found.units, SCAN))) == 2
 
 
 async def test_one_instance_that_fails_is_no_error():
@@ -171,7 +169,7 @@ async def test_chunks_that_an_equal_replica_answers_for_are_counted():
 def equal_replica(batch, origin):
     async def select(tenant, scan):  # noqa: ARG001
         return Selection(
-            [BatchUnit(batch, origin=origin)],
+            [BatchFragment(batch, origin=origin)],
             chunks_matched=2,
             streams=batch.streams,
             cells=lambda _: cells_of(batch),

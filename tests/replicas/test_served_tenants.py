@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Scan
-from loki_py.model.units import BatchUnit
 from loki_py.replicas.serving import READS_MAX, ReadCalls, Session
 from loki_py.runtime.clock import SystemClock
 from loki_py.wire import messages as wire
@@ -22,14 +22,14 @@ BATCH = EntryBatch(STREAMS, np.zeros(1, np.uint32), np.zeros(1, np.int64), LINE)
 
 
 @dataclass(frozen=True, slots=True)
-class Slow(BatchUnit):
+class Slow(BatchFragment):
     """Is read once it may be."""
 
     may_end: threading.Event = field(default_factory=threading.Event)
 
     def read(self, columns, stats):
         self.may_end.wait(30)
-        return BatchUnit.read(self, columns, stats)
+        return BatchFragment.read(self, columns, stats)
 
 
 class NoLeaves:
@@ -38,7 +38,7 @@ class NoLeaves:
 
 
 async def test_reads_of_one_tenant_do_not_hold_up_another():
-    calls = ReadCalls(None, clock=SystemClock(), distinct=list, leaves=NoLeaves())
+    calls = ReadCalls(None, clock=SystemClock(), leaves=NoLeaves())
     slow = Slow(BATCH)
 
     async def ask(tenant, unit):
@@ -50,7 +50,7 @@ async def test_reads_of_one_tenant_do_not_hold_up_another():
     many = [asyncio.create_task(ask("a", slow)) for _ in range(2 * READS_MAX)]
     await asyncio.sleep(0)
 
-    assert await asyncio.wait_for(ask("b", BatchUnit(BATCH)), 10) == 1
+    assert await asyncio.wait_for(ask("b", BatchFragment(BATCH)), 10) == 1
     assert not any(task.done() for task in many)
     slow.may_end.set()
     assert await asyncio.gather(*many) == [1] * len(many)

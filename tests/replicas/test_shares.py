@@ -5,14 +5,14 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from fakes.ingesters import batch_of, rows_of
+from fakes.scans import batches_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.model.cells import SHIFT_MIN, added, cells_of
+from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.units import BatchUnit
-from loki_py.querier.merge import distinct_units, merged
 from loki_py.replicas import sharing as shares
 from loki_py.replicas.sharing import SPANS_MAX, Replica, shared_out
 
@@ -40,14 +40,20 @@ def replica_of(*pieces, name):
         )
         for batch in batches
     ]
-    units = [BatchUnit(each, origin=f"{name}/{n}") for n, each in enumerate(batches)]
+    units = [
+        BatchFragment(each, origin=f"{name}/{n}") for n, each in enumerate(batches)
+    ]
     cells = added([cells_of(batch) for batch in batches])
-    return Replica(distinct_units(units), streams, cells)
+    return Replica(units, streams, cells)
 
 
 def read(units):
     found = [rows_of(unit.read(Columns(), ReadStats())) for unit in units]
     return sorted(row for rows in found for row in rows)
+
+
+def read_once(units):
+    return sorted(row for batch in batches_of(units, SCAN) for row in rows_of(batch))
 
 
 def test_few_entries_are_asked_of_one_replica():
@@ -76,7 +82,7 @@ def test_only_slices_that_differ_are_compared():
     counted = sum(len(unit.read(Columns(), ReadStats())) for unit in units)
     in_slice = [row for row in lost if row[1] // SLICE_NS == 2]
     assert counted == len(ROWS) + len(in_slice)
-    assert read(merged(units, SCAN)) == rows_of(batch_of(ROWS))
+    assert read_once(units) == rows_of(batch_of(ROWS))
 
 
 def test_slice_that_one_replica_lacks_whole_is_left_to_the_others():
@@ -108,8 +114,8 @@ def test_many_differences_are_compared_in_few_spans():
     replicas = [replica_of(rows, name="i-0"), replica_of(rows[::2], name="i-1")]
     units = shared_out(replicas)
 
-    assert len(units[0].share.spans) <= SPANS_MAX + 1
-    assert read(merged(units, SCAN)) == rows_of(batch_of(rows))
+    assert len(units[0].scope.spans) <= SPANS_MAX + 1
+    assert read_once(units) == rows_of(batch_of(rows))
 
 
 @settings(max_examples=25, deadline=None)
@@ -135,5 +141,5 @@ def test_whatever_replicas_hold_each_entry_comes_once(spreads, held):
 
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(shares, "SPREAD_ROWS_MIN", 0 if spreads else 1_000)
-        found = read(merged(shared_out(replicas), SCAN))
+        found = read_once(shared_out(replicas))
     assert found == rows_of(batch_of([ROWS[n] for n in sorted(expected)]))

@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from loki_py.chunks.byte_ranges import REQUEST_BYTES_MAX, coalesce
 from loki_py.errors import TruncatedData
-from loki_py.storage.fetch import REQUEST_BYTES_MAX, Fetch, coalesce, prefetched
+from loki_py.storage.fetch import Fetch, prefetched
 
 DATA = bytes(range(256))
 

@@ -33,10 +33,10 @@ from loki_py.model.batch import (
     joined_arrays,
 )
 from loki_py.model.checkpoints import checkpoint
+from loki_py.model.fragments import no_rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Categories, Labels, Streams
 from loki_py.model.scan import Columns
-from loki_py.model.units import no_rows
 
 _SLACK = 8
 """Rows are cut back to the limit once this many times the limit are held."""

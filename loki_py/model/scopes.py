@@ -1,0 +1,59 @@
+"""Scopes: the rows of some streams in some time ranges, such as a replica's part.
+
+Pure.
+"""
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import EntryBatch
+from loki_py.model.runs import StreamRuns
+
+Flags = npt.NDArray[np.bool_]
+Spans = tuple[tuple[int, int], ...]
+
+FIRST_NS = int(np.iinfo(np.int64).min)
+END_NS = int(np.iinfo(np.int64).max)
+ALWAYS: Spans = ((FIRST_NS, END_NS),)
+
+
+@dataclass(frozen=True, eq=False)
+class Scope:
+    """Rows of some streams in some time ranges.
+
+    Attributes:
+        streams: bool by position in the selection's streams.
+        spans: one or more; half-open, ascending, disjoint.
+    """
+
+    streams: Flags
+    spans: Spans
+
+    @cached_property
+    def is_whole(self) -> bool:
+        """Whether every row is in the scope."""
+        return self.spans == ALWAYS and bool(self.streams.all())
+
+    @property
+    def hull(self) -> tuple[int, int]:
+        """The start of the first span and the end of the last."""
+        return self.spans[0][0], self.spans[-1][1]
+
+    def covers(self, min_ns: int, max_ns: int) -> bool:
+        """Return whether one span contains both timestamps."""
+        return any(start <= min_ns and max_ns < end for start, end in self.spans)
+
+    def runs_of(self, runs: StreamRuns) -> StreamRuns:
+        if self.is_whole:
+            return runs
+        mine = runs.take(self.streams[runs.stream])
+        return StreamRuns.joined([mine.clipped(a, b - 1) for a, b in self.spans])
+
+    def rows_of(self, batch: EntryBatch) -> EntryBatch:
+        times, mask = batch.timestamp_ns, self.streams[batch.stream]
+        if len(times) and not self.covers(int(times.min()), int(times.max())):
+            mask &= np.searchsorted(np.ravel(self.spans), times, "right") % 2 == 1
+        return batch.filter(mask)

@@ -1,0 +1,73 @@
+"""What all parts of one running query share."""
+
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from dataclasses import dataclass, field
+from typing import Any, Self, TypeVar
+
+from loki_py.config.limits import Limits
+from loki_py.errors import ClientGone
+from loki_py.model.checkpoints import checkpoint
+from loki_py.querier import limits as rules
+from loki_py.querier.memory import Reservation
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True, eq=False)
+class QueryContext:
+    """One attempt to run a query. Its threads stop when its `with` block ends.
+
+    Attributes:
+        limits: those on bytes read apply; None for work that has no such limit.
+        memory: what the query holds of the memory for all queries.
+        explain: whether the plan is recorded for the response.
+    """
+
+    tenant: str
+    limits: Limits | None = None
+    memory: Reservation = field(default_factory=Reservation)
+    explain: bool = False
+    _expected_bytes: int = 0
+    _read_bytes: dict[int, int] = field(default_factory=dict)
+    _ended: "Future[Any]" = field(default_factory=Future)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_failure: object) -> None:
+        self._ended.set_result(None)
+
+    def checkpoint(self) -> None:
+        """Let other tenants go first.
+
+        Raises: ClientGone if the query has ended.
+        """
+        if self._ended.done():
+            raise ClientGone("the query has ended")
+        checkpoint()
+
+    def result_of(self, future: "Future[T]") -> T:
+        """Wait for a future, but not beyond the end of the query."""
+        if not future.done():
+            wait((future, self._ended), return_when=FIRST_COMPLETED)
+        self.checkpoint()
+        return future.result()
+
+    def expect(self, *, chunks_count: int, line_bytes: int) -> None:
+        """Count what the index says that a leaf will read.
+
+        Raises: LimitBroken.
+        """
+        self._expected_bytes += line_bytes
+        if self.limits is not None:
+            rules.check_chunks(self.limits, chunks_count)
+            rules.check_bytes(self.limits, self._expected_bytes)
+
+    def note_read(self, leaf_id: int, line_bytes: int) -> None:
+        """Record how much a leaf has read so far.
+
+        Raises: LimitBroken.
+        """
+        self._read_bytes[leaf_id] = line_bytes
+        if self.limits is not None:
+            rules.check_bytes(self.limits, sum(self._read_bytes.copy().values()))

@@ -1,0 +1,87 @@
+"""The threads and the admission of queries, shared fairly among tenants.
+
+Each tenant has three kinds of threads. Coordinators wait for the other two, fetchers
+wait for other machines, and workers only compute. None waits for its own kind, so a
+full pool cannot deadlock. Threads start when they are needed; `close` waits for them.
+"""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import TypeVar
+
+from loki_py.querier.exec.leaf_run import Threads
+from loki_py.runtime.scheduler import (
+    TENANTS_AT_ONCE,
+    WORKER_NICENESS,
+    FairSemaphore,
+    FairThreadPool,
+    Job,
+    LoopExecutor,
+)
+from loki_py.storage.fetch import REQUESTS_MAX
+
+T = TypeVar("T")
+
+LEAVES_MIN = 8
+"""Leaves of one tenant that may run at once, or twice its queries if that is more."""
+
+
+class QueryExecutor:
+    """Runs the queries of one process.
+
+    Args:
+        threads_count: workers of one tenant; 0 means one per core.
+        concurrent_max: queries of one tenant that run at once; others are queued.
+        outstanding_max: queries of one tenant that may be queued.
+    """
+
+    def __init__(
+        self, *, threads_count: int, concurrent_max: int, outstanding_max: int
+    ) -> None:
+        self._workers_count = threads_count or os.cpu_count() or 1
+        self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
+        self._fetchers = _pool("fetch", REQUESTS_MAX)
+        self._workers = _pool("querier", self._workers_count)
+        self.slots = FairSemaphore(
+            concurrent_max * TENANTS_AT_ONCE,
+            each_max=concurrent_max,
+            outstanding_max=outstanding_max,
+        )
+
+    @asynccontextmanager
+    async def admitted(self, tenant: str) -> AsyncIterator[None]:
+        """Wait until a query of the tenant may run, and hold its slot.
+
+        Raises: LimitExceeded if too many queries of the tenant are queued.
+        """
+        async with self.slots.slot(tenant):
+            with Job(tenant):
+                yield
+
+    def threads_of(self, tenant: str) -> Threads:
+        fetchers, workers = self._fetchers.of(tenant), self._workers.of(tenant)
+        return Threads(fetchers, workers, self._workers_count)
+
+    async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
+        """Call a function that waits for fetchers and workers."""
+        return await asyncio.wrap_future(self._coordinators.of(tenant).submit(function))
+
+    async def call(self, function: Callable[[], T], *, tenant: str = "") -> T:
+        """Call a function on a worker of the tenant; by default the current job's."""
+        return await asyncio.wrap_future(self._workers.of(tenant).submit(function))
+
+    def serve_loop(self) -> None:
+        """Take over what the running event loop sends to threads for a request."""
+        asyncio.get_running_loop().set_default_executor(LoopExecutor(self._workers))
+
+    def close(self) -> None:
+        """Wait for running work; queries that need more threads then fail."""
+        for pool in (self._coordinators, self._fetchers, self._workers):
+            pool.close()
+
+
+def _pool(name: str, each_max: int) -> FairThreadPool:
+    count = each_max * TENANTS_AT_ONCE
+    return FairThreadPool(count, each_max=each_max, name=name, niceness=WORKER_NICENESS)

@@ -1,0 +1,67 @@
+"""Read the rows of a scan task, and apply its filters."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from loki_py.errors import CorruptData
+from loki_py.model.batch import EntryBatch
+from loki_py.model.fragments import PeerFragment, no_rows, projected
+from loki_py.model.scan import Columns, ReadStats
+from loki_py.querier.plan.tasks import ScanTask
+
+
+def fetch_rows(
+    task: ScanTask, columns: Columns, stats: ReadStats
+) -> Callable[[], EntryBatch]:
+    """Fetch what a task needs; return what decodes its live, unique rows.
+
+    Args:
+        columns: those of the scan.
+
+    Raises: DataUnreadable, Unavailable; so does the function that it returns.
+    """
+    fragment, duplicates = task.fragment, task.duplicates
+    unique = None if task.tombstones else _unique_of_peer(task, columns, stats)
+    decode = fragment.fetch(task.columns, stats) if unique is None else None
+
+    def rows() -> EntryBatch:
+        batch = decode() if decode else unique
+        assert batch is not None
+        if duplicates and decode:
+            batch = duplicates.unique(batch, fragment.origin, stats)
+        if task.tombstones:
+            batch = batch.filter(task.tombstones.kept(batch))
+        if task.columns != columns:
+            batch = projected(batch, columns)
+        return (
+            replace(batch, streams=task.relabel(batch.streams))
+            if task.relabel
+            else batch
+        )
+
+    return rows
+
+
+def _unique_of_peer(
+    task: ScanTask, columns: Columns, stats: ReadStats
+) -> EntryBatch | None:
+    """Drop a peer's duplicates by its hashes, so that their lines are not sent.
+
+    Returns None if the task is not of that kind.
+    """
+    fragment = task.fragment
+    if not (task.duplicates and isinstance(fragment, PeerFragment)):
+        return None
+    digests = fragment.digests()
+    if digests is None:
+        return None
+    is_own = task.duplicates.claim(digests, fragment.origin, stats)
+    if not is_own.any():
+        stats.units_repeated += 1
+        return no_rows(fragment.streams, columns)
+    batch = fragment.read(replace(columns, search=None), stats)
+    if len(batch) != len(digests):
+        raise CorruptData(
+            f"{fragment.origin} sent {len(batch)} rows, and {len(digests)} digests"
+        )
+    return batch.filter(is_own)

@@ -1,0 +1,128 @@
+"""Evaluate leaves for queriers in other processes: over an ingester, or over packs.
+
+They are planned and run like local ones, but on threads of their own, because the
+queries of this process wait for other processes in turn.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from typing import Any
+
+from loki_py.logql.exec.log_leaf import LogEvaluator
+from loki_py.logql.exec.range_leaf import RangePartial, joined
+from loki_py.logql.parser import parse
+from loki_py.logql.question import LeafQuestion
+from loki_py.model.duplicates import DuplicateFilter
+from loki_py.model.scan import ReadStats
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.leaf_run import LeafRun
+from loki_py.querier.plan.planner import LeafScan, Planner
+from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.result_cache import ResultCache
+from loki_py.querier.sources.catalog import Sources
+from loki_py.replicas.outbox import Take, answers
+from loki_py.replicas.partials import question_of
+from loki_py.replicas.serving import Scoped
+from loki_py.runtime.scheduler import FairSemaphore
+from loki_py.wire.messages import PacksAsked
+
+SENT_SAMPLES = 50_000
+"""Samples that are sent together: sending a few costs the same."""
+
+SHARDS_MAX = 8
+"""Shards of other queriers' queries that are evaluated at once."""
+
+
+class ServedLeaves:
+    """Evaluates the leaves that others request; a `replicas.serving.LeafRunner`."""
+
+    def __init__(self, results: ResultCache | None = None) -> None:
+        self._results = results or ResultCache()
+        self._executor = QueryExecutor(
+            threads_count=0, concurrent_max=0, outstanding_max=0
+        )
+
+    async def run(
+        self, scoped: Scoped, question: LeafQuestion, take: Take
+    ) -> ReadStats:
+        found = TenantFragments([*scoped.fragments.values()])
+        return await self.evaluate(found, question, take, scoped.duplicates)
+
+    async def evaluate(
+        self,
+        found: TenantFragments,
+        question: LeafQuestion,
+        take: Take,
+        duplicates: DuplicateFilter | None = None,
+    ) -> ReadStats:
+        """Evaluate a leaf and pass its partial results to `take`; see `LeafRunner`."""
+        threads = self._executor.threads_of("")
+
+        def scan(context: QueryContext) -> ReadStats:
+            expr = parse(question.question.text)
+            planned = question.question.plan(expr, series_max=0).leaves[question.leaf]
+            evaluator, samples = planned.evaluator, _Samples(take)
+            is_log = isinstance(evaluator, LogEvaluator)
+            cache = self._results.of_leaf(question.question, expr, question.leaf)
+            leaf = LeafScan(planned.scan, evaluator, is_log, cache=cache)
+            run = LeafRun(leaf, context, threads, None if is_log else samples.add)
+            planner = Planner(leaf, found, run.stats, duplicates)
+            run.scan([planner], [*map(planner.unopened, planner.packs)])
+            for partial in (
+                evaluator.collected() if isinstance(evaluator, LogEvaluator) else ()
+            ):
+                take(partial)
+            samples.send()
+            return run.stats
+
+        with QueryContext("") as context:
+            return await self._executor.coordinate("", lambda: scan(context))
+
+    def close(self) -> None:
+        self._executor.close()
+
+
+class _Samples:
+    """Sends the partial results of a range aggregation, many as one."""
+
+    def __init__(self, take: Callable[[Any], None]) -> None:
+        self._take = take
+        self._waiting: list[RangePartial] = []
+        self._count = 0
+
+    def add(self, partial: Sequence[RangePartial]) -> None:
+        self._waiting += partial
+        self._count += sum(len(each.block.series) for each in partial)
+        if self._count >= SENT_SAMPLES:
+            self.send()
+
+    def send(self) -> None:
+        if self._waiting:
+            self._take((joined(self._waiting),))
+        self._waiting, self._count = [], 0
+
+
+class ShardCalls:
+    """Evaluates packs for other queriers; a `grpc_server.Calls`."""
+
+    def __init__(self, sources: Sources, leaves: ServedLeaves) -> None:
+        self._sources = sources
+        self._leaves = leaves
+        self._slots = FairSemaphore(SHARDS_MAX)
+
+    def methods(self) -> Mapping[str, Any]:
+        return {"MapPacks": self.map_packs}
+
+    def close(self) -> None:
+        self._leaves.close()
+
+    def map_packs(self, request: PacksAsked, _: memoryview) -> AsyncIterator[bytes]:
+        """Send the partial results of some packs."""
+        question = question_of(request.question)
+
+        async def evaluate(take: Take) -> ReadStats:
+            scan, keys = question.planned().scan, frozenset(request.packs)
+            found = await self._sources.select_packs(request.tenant, scan, keys)
+            return await self._leaves.evaluate(found, question, take)
+
+        return answers(request.tenant, self._slots, evaluate)

@@ -1,0 +1,89 @@
+"""Have other queriers evaluate shards of a metric query, and scan the rest here.
+
+Only packs that need no tombstones and overlap nothing are given away. If a querier
+fails, its shard is scanned here too.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+
+from loki_py.errors import CorruptData
+from loki_py.model.components import InstanceLost
+from loki_py.model.scan import ReadStats
+from loki_py.querier.exec.leaf_run import LeafRun
+from loki_py.querier.plan.planner import Planner
+from loki_py.querier.plan.shards import shards_of
+from loki_py.replicas.partials import decoded_partials, question_asked
+from loki_py.replicas.remote_fragments import Peer
+from loki_py.replicas.source import Suspects
+from loki_py.runtime.clock import Clock
+from loki_py.wire.messages import PacksAsked
+
+
+@dataclass(frozen=True, slots=True)
+class QueryShards:
+    """The queriers of a cluster.
+
+    Attributes:
+        own_id: our name among them.
+        peers: returns the others that can be called now; on the event loop.
+    """
+
+    own_id: str
+    peers: Callable[[], Sequence[Peer]]
+    clock: Clock
+    _suspects: Suspects = field(default_factory=Suspects)
+
+    def scanner(self) -> Callable[[LeafRun, Planner], None]:
+        """Return, on the event loop, what scans a leaf with the present peers."""
+        suspects = self._suspects.at(self.clock.monotonic_ns())
+        peers = {
+            p.instance_id: p for p in self.peers() if p.instance_id not in suspects
+        }
+        loop = asyncio.get_running_loop()
+        return lambda run, planner: self._scan(run, planner, peers, loop)
+
+    def _scan(
+        self,
+        run: LeafRun,
+        planner: Planner,
+        peers: dict[str, Peer],
+        loop: asyncio.AbstractEventLoop,
+    ) -> None:
+        tenant, limits = run.context.tenant, run.context.limits
+        assert limits is not None
+        is_large = (
+            sum(pack.line_bytes for pack in planner.packs) > limits.shard_bytes_max
+        )
+        free = list(filter(planner.is_independent, planner.packs if is_large else ()))
+        shards = shards_of(
+            free, own_id=self.own_id, peer_ids=[*peers], tenant=tenant, limits=limits
+        )
+        query, calls = question_asked(run.leaf.query), {}
+        for name, packs in shards.items():
+            request = PacksAsked(tenant, sorted(pack.origin for pack in packs), query)
+            call = peers[name].fetch("MapPacks", request)
+            calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
+        given = {pack for packs in shards.values() for pack in packs}
+        try:
+            own = [
+                planner.unopened(pack) for pack in planner.packs if pack not in given
+            ]
+            run.scan([planner], own)
+            for name, packs in shards.items():
+                stats = ReadStats(shards=1)
+                try:
+                    messages = run.context.result_of(calls[name])
+                    partials = decoded_partials(messages, (), stats)
+                except (InstanceLost, CorruptData):
+                    now_ns = self.clock.monotonic_ns()
+                    loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
+                    run.scan([], [planner.unopened(pack) for pack in packs])
+                else:
+                    run.add(
+                        f"remote querier {name} packs={len(packs)}", partials, stats
+                    )
+        finally:
+            for future in calls.values():
+                future.cancel()

@@ -1,0 +1,4 @@
+"""Requests about entries that are not queries: volumes, statistics, detected fields.
+
+Reading order: `service`, `volume`, `detected_fields`.
+"""

@@ -1,0 +1,258 @@
+"""Serve Grafana's other requests: volumes, statistics, detected labels and fields.
+
+They read the same sources as queries do, and wait in the same queues.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import QueryInvalid, RequestRejected
+from loki_py.logql import ast
+from loki_py.logql.literals import TextInvalid, parse_float
+from loki_py.logql.parser import parse
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.model.results import Matrix, Streams, Vector
+from loki_py.model.scan import Columns, Scan
+from loki_py.querier import limits as rules
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.metadata.detected_fields import Field, fields_of, values_of
+from loki_py.querier.metadata.volume import (
+    VolumeCounter,
+    Volumes,
+    edges_of,
+    grouping_of,
+    series_volumes,
+)
+from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.requests import (
+    MetadataRequest,
+    QueryCost,
+    RangeRequest,
+    matcher_groups,
+)
+from loki_py.querier.service import LeafOutcome, Querier
+from loki_py.runtime.clock import Clock
+
+SPLIT_GAP_NS = 1_000_000
+"""The timestamp of an interval is this long before the next interval, as in Loki."""
+
+_BOOLEANS = frozenset("01")
+_HYPHENED = "[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
+_UUID = re.compile(rf"(?ai)(?:urn:uuid:)?{_HYPHENED}|\{{{_HYPHENED}\}}|[0-9a-f]{{32}}")
+_LISTED_LABELS = {"cluster", "namespace", "instance", "pod"}
+_IN_PLACE = Columns(in_place=True)
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRequest:
+    """Volumes in [start_ns, end_ns).
+
+    Attributes:
+        targets: the labels to group by; if empty, those in the query.
+        by_label: sum by label name.
+        limit: largest number of series.
+        step_ns: length of the intervals; None gives one sum for the whole range.
+    """
+
+    query: str
+    start_ns: int
+    end_ns: int
+    limit: int
+    targets: Sequence[str] = ()
+    by_label: bool = False
+    step_ns: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FieldsRequest:
+    """Which fields the newest lines of a query have.
+
+    Attributes:
+        line_limit: lines that are searched for fields.
+        limit: largest number of fields or values.
+    """
+
+    query: str
+    start_ns: int
+    end_ns: int
+    line_limit: int
+    limit: int
+
+
+@dataclass(frozen=True, slots=True)
+class IndexStats:
+    """Totals of the selected streams; bytes include structured metadata."""
+
+    streams: int
+    chunks: int
+    bytes: int
+    entries: int
+
+
+class IndexQuerier:
+    """Serves these requests; all methods may raise RequestRejected or Unavailable.
+
+    Args:
+        querier: runs their scans.
+    """
+
+    def __init__(
+        self,
+        querier: Querier,
+        executor: QueryExecutor,
+        overrides: Overrides,
+        clock: Clock,
+    ) -> None:
+        self._querier = querier
+        self._executor = executor
+        self._overrides = overrides
+        self._clock = clock
+
+    async def stats(self, tenant: str, request: MetadataRequest) -> IndexStats:
+        """Return the totals of the selected streams."""
+        [matchers] = matcher_groups(request.selectors)
+        edges_ns = np.array([request.start_ns])
+        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
+        return IndexStats(
+            len(volumes.used),
+            cost.read.chunks_matched,
+            int(volumes.size_bytes.sum()),
+            int(volumes.entries.sum()),
+        )
+
+    async def volume(
+        self, tenant: str, request: VolumeRequest
+    ) -> tuple[Vector | Matrix, QueryCost]:
+        """Return bytes by series, for the whole range or for each interval."""
+        limits = self._overrides.limits_of(tenant)
+        if not limits.volume_enabled:
+            raise RequestRejected("not found", status=404)
+        [given] = matcher_groups((request.query,) if request.query else ())
+        grouping, matchers = grouping_of(
+            given, request.targets, by_label=request.by_label
+        )
+        edges_ns = np.array([request.start_ns])
+        if request.step_ns is not None:
+            edges_ns = edges_of(
+                start_ns=request.start_ns,
+                end_ns=request.end_ns,
+                step_ns=request.step_ns,
+            )
+        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
+        found = await self._executor.call(
+            lambda: series_volumes(
+                volumes,
+                grouping,
+                spans=len(edges_ns),
+                series_max=limits.volume_series_max,
+            ),
+            tenant=tenant,
+        )
+        labels, sizes = found.labels[: request.limit], found.size_bytes[: request.limit]
+        if request.step_ns is None or not labels:
+            total = sizes.sum(axis=1).astype(np.float64)
+            return Vector(labels, request.end_ns, total), cost
+        times_ns = np.append(edges_ns[1:] - SPLIT_GAP_NS, request.end_ns)
+        return Matrix.of_grid(
+            labels, times_ns, sizes.astype(np.float64), sizes > 0
+        ), cost
+
+    async def detected_labels(
+        self, tenant: str, request: MetadataRequest
+    ) -> Mapping[str, int]:
+        """Return how many values each label has that is useful for filtering."""
+        series = await self._querier.series(tenant, request)
+        return await self._executor.call(lambda: _counts_of(series), tenant=tenant)
+
+    async def detected_fields(
+        self, tenant: str, request: FieldsRequest
+    ) -> Mapping[str, Field]:
+        """Return the fields of the newest lines of a query."""
+        sample = await self._sample(tenant, request)
+        return await self._executor.call(
+            lambda: fields_of(sample, count_max=request.limit), tenant=tenant
+        )
+
+    async def detected_field_values(
+        self, tenant: str, name: str, request: FieldsRequest
+    ) -> Sequence[str]:
+        """Return the values that a field has in the newest lines of a query."""
+        sample = await self._sample(tenant, request)
+        return await self._executor.call(
+            lambda: values_of(sample, name, count_max=request.limit), tenant=tenant
+        )
+
+    async def _sample(self, tenant: str, request: FieldsRequest) -> Streams:
+        if not isinstance(parse(request.query), ast.LogQuery):
+            raise QueryInvalid("only log selector is supported")
+        response = await self._querier.query_range(
+            tenant,
+            RangeRequest(
+                query=request.query,
+                start_ns=request.start_ns,
+                end_ns=request.end_ns,
+                step_ns=NS_PER_S,
+                limit=request.line_limit,
+                categorized=True,
+            ),
+        )
+        assert isinstance(response.result.data, Streams)
+        return response.result.data
+
+    async def _volumes(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        request: MetadataRequest | VolumeRequest,
+        edges_ns: "np.typing.NDArray[np.int64]",
+    ) -> tuple[Volumes, QueryCost]:
+        """Return the volumes of [start, end), and what reading them cost."""
+        limits = self._overrides.limits_of(tenant)
+        start_ns, end_ns = request.start_ns, request.end_ns
+        rules.check_labels(limits, matchers)
+        span = rules.metadata_span(
+            limits, start_ns=start_ns, end_ns=end_ns, now_ns=self._clock.now_ns()
+        )
+        scan = Scan(tuple(matchers), span.start_ns, end_ns, _IN_PLACE)
+
+        async def attempt(context: QueryContext) -> tuple[Volumes, list[LeafOutcome]]:
+            context.limits = None  # only the timeout limits what volumes read
+            counter = VolumeCounter(edges_ns)
+            outcome = await self._querier.scan(context, LeafScan(scan, counter))
+            return await self._executor.call(counter.volumes), [outcome]
+
+        volumes, cost, _ = await self._querier.run(tenant, attempt)
+        return volumes, replace(
+            cost, streams_matched=len(volumes.used), bytes_estimated=0
+        )
+
+
+def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:
+    values: dict[str, set[str]] = {}
+    for labels in series:
+        for name, value in labels.pairs:
+            values.setdefault(name, set()).add(value)
+    return {
+        name: len(given) for name, given in values.items() if is_listed(name, given)
+    }
+
+
+def is_listed(name: str, values: set[str]) -> bool:
+    """Return whether a label is useful for filtering: not all its values are ids."""
+    return name in _LISTED_LABELS or values <= _BOOLEANS or not all(map(_is_id, values))
+
+
+def _is_id(value: str) -> bool:
+    """Return whether Go reads the value as a number or as a UUID."""
+    try:
+        parse_float(value)
+    except TextInvalid:
+        return _UUID.fullmatch(value) is not None
+    return True

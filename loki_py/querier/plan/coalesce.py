@@ -1,0 +1,58 @@
+"""The planning step that joins small tasks, because each has a fixed cost."""
+
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import replace
+
+from loki_py.model.fragments import FragmentGroup, PeerFragment
+from loki_py.querier.plan.tasks import Access, ScanTask
+
+LOCAL_ROWS = 50_000
+"""Local tasks that read lines are joined up to about this many rows."""
+
+SEARCHED_ROWS = 200_000
+"""The same if the lines are searched, so that few of them become rows."""
+
+REMOTE_ROWS = 1_500_000
+"""Rows that one call evaluates, so that a cancelled query does not go on for long."""
+
+
+def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]:
+    """Return the same work in fewer tasks; every REMOTE task is then a group.
+
+    A peer reads a group with several threads, and stops early by itself.
+    """
+    found: list[ScanTask] = []
+    alike: dict[Hashable, list[ScanTask]] = {}
+    for task in tasks:
+        fragment = task.fragment
+        is_plain = fragment.is_local and not (task.has_filters or task.cache_key)
+        if task.access is Access.REMOTE:
+            assert isinstance(fragment, PeerFragment)
+            alike.setdefault(fragment.call_key, []).append(task)
+        elif task.access is Access.LINES and is_plain and not stops_early:
+            alike.setdefault(id(fragment.streams), []).append(task)
+        else:
+            found.append(task)
+    for first, *others in alike.values():
+        is_remote = first.access is Access.REMOTE
+        rows_max = SEARCHED_ROWS if first.columns.search else LOCAL_ROWS
+        for group in _groups([first, *others], REMOTE_ROWS if is_remote else rows_max):
+            members = FragmentGroup([task.fragment for task in group])
+            is_group = is_remote or len(group) > 1
+            found.append(replace(group[0], fragment=members) if is_group else group[0])
+    return found
+
+
+def _groups(tasks: Sequence[ScanTask], rows_max: int) -> Iterator[list[ScanTask]]:
+    """Yield neighbours in groups of about equal size."""
+    total = sum(task.fragment.rows_max for task in tasks)
+    most = total / max(-(-total // rows_max), 1)
+    group: list[ScanTask] = []
+    rows = 0
+    for task in tasks:
+        if group and rows + task.fragment.rows_max / 2 > most:
+            yield group
+            group, rows = [], 0
+        group.append(task)
+        rows += task.fragment.rows_max
+    yield group

@@ -1,0 +1,241 @@
+"""Fragments of packs: first as the index knows them, then as row groups."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any, Protocol, TypeVar
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.byte_ranges import PackRead
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_reader import filter_read, row_read
+from loki_py.chunks.pack_selection import PackSelection
+from loki_py.errors import CorruptData, DataUnreadable
+from loki_py.index.chunk_table import ChunkSelection
+from loki_py.index.files import PackRef
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex
+from loki_py.model.fragments import Fragment, cache_key_of
+from loki_py.model.labels import LabelSet
+from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.needles import RowFilter
+from loki_py.model.runs import StreamRuns, run_starts
+from loki_py.model.scan import Columns, ReadStats
+
+T = TypeVar("T")
+
+LEADING_RATIO = 16
+"""The leading row groups of a fragment reach into this part of its time range."""
+
+
+class PackReader(Protocol):
+    """Fetches from packs. Methods block; they raise DataUnreadable or Unavailable."""
+
+    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
+        """Return the footers, fetched concurrently unless they are cached."""
+        ...
+
+    def fetch(
+        self, ref: PackRef, read: PackRead[T], stats: ReadStats, *, sparse: bool = False
+    ) -> Callable[[], T]:
+        """Fetch the ranges of a read; return what decodes them.
+
+        Args:
+            sparse: whether they are few and small, so that gaps are worth skipping.
+        """
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class PackScan:
+    """The chunks that the index has for a scan in [start_ns, end_ns)."""
+
+    reader: PackReader
+    chunks: ChunkSelection
+    start_ns: int
+    end_ns: int
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class PackFragment(Fragment):
+    """The matching chunks of one pack. Cheap to make: a scan may have thousands.
+
+    Attributes:
+        position: of the pack in the scan's chunks.
+        live: which of its matching chunks are left; None for all.
+    """
+
+    scan: PackScan
+    position: int
+    min_ns: int = field()
+    max_ns: int = field()
+    rows_max: int = field()
+    line_bytes: int
+    live: npt.NDArray[np.bool_] | None = None
+
+    is_local = False
+
+    @classmethod
+    def all_of(cls, scan: PackScan) -> "list[PackFragment]":
+        return [
+            cls(
+                scan,
+                at,
+                max(low, scan.start_ns),
+                min(high, scan.end_ns - 1),
+                rows,
+                size,
+            )
+            for at, (low, high, _, rows, size) in enumerate(
+                scan.chunks.totals.T.tolist()
+            )
+        ]
+
+    @property
+    def ref(self) -> PackRef:
+        return self.scan.chunks.packs[self.position]
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.scan.chunks.streams
+
+    @property
+    def origin(self) -> str:
+        return self.ref.key
+
+    @property
+    def runs(self) -> StreamRuns:
+        stream, numbers = self._chunks()
+        return StreamRuns(stream, numbers[0], numbers[1])
+
+    def without(self, dropped: npt.NDArray[np.bool_]) -> "PackFragment | None":
+        """Return the fragment without some of its `runs`; None if none is left."""
+        if dropped.all() or not dropped.any():
+            return None if dropped.all() else self
+        live = ~dropped
+        if self.live is not None:
+            live = self.live.copy()
+            live[self.live] = ~dropped
+        return replace(self, live=live)
+
+    def row_groups(self, stats: ReadStats) -> "RowGroups":
+        """Return the same rows by row group; fetches the footer."""
+        scan, (stream, numbers) = self.scan, self._chunks()
+        times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
+        [footer] = scan.reader.footers([self.ref], stats)
+        try:
+            rows = PackSelection.of(footer, self.streams, stream, numbers, **times)
+        except CorruptData as error:
+            raise DataUnreadable(f"pack {self.origin} is damaged: {error}") from error
+        return RowGroups(scan.reader, self.ref, rows)
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        return self.row_groups(stats).read(columns, stats)
+
+    def _chunks(self) -> tuple[StreamIndex, Rows]:
+        stream, numbers = self.scan.chunks.chunks_of(self.position)
+        if self.live is None:
+            return stream, numbers
+        return stream[self.live], numbers[:, self.live]
+
+
+@dataclass(frozen=True, eq=False)
+class RowGroups(Fragment):
+    """Rows of an open pack.
+
+    Attributes:
+        row_filter: applied to its metadata columns before the others are fetched.
+        fields: promoted fields that may be read in place of lines.
+    """
+
+    reader: PackReader
+    ref: PackRef
+    rows: PackSelection
+    row_filter: RowFilter | None = None
+    fields: FieldsAsked | None = None
+    _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
+
+    is_local = False
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.rows.streams
+
+    @property
+    def origin(self) -> str:
+        return self.ref.key
+
+    @property
+    def runs(self) -> StreamRuns:
+        return self.rows.runs
+
+    @property
+    def rows_max(self) -> int:
+        return self.rows.rows_max
+
+    @cached_property
+    def min_ns(self) -> int:
+        return self.rows.min_ns
+
+    @cached_property
+    def max_ns(self) -> int:
+        return self.rows.max_ns
+
+    @property
+    def cache_key(self) -> str:
+        return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
+
+    def split(self, line_bytes: int) -> "list[RowGroups]":
+        """Return parts of adjacent row groups, each with about so many line bytes."""
+        parts = self.rows.split(line_bytes) if self.rows else ()
+        return [replace(self, rows=part) for part in parts]
+
+    def split_leading(self, *, newest_first: bool) -> "list[RowGroups]":
+        """Return the row groups that a scan needs first, then the rest if any."""
+        rows, reach_ns = self.rows, (self.max_ns - self.min_ns) // LEADING_RATIO
+        if newest_first:
+            leads = rows.through_ns >= self.max_ns - reach_ns
+        else:
+            leads = rows.from_ns <= self.min_ns + reach_ns
+        starts = run_starts(rows.row_group)
+        leads = np.logical_or.reduceat(leads, starts)
+        if leads.all():
+            return [self]
+        leads = leads.repeat(np.diff(starts, append=len(rows.row_group)))
+        return [replace(self, rows=rows.take(some)) for some in (leads, ~leads)]
+
+    def first_read(self, columns: Columns) -> PackRead[Any]:
+        """Return the read of the row filter's columns, or else of the rows."""
+        if columns not in self._reads:
+            filtering = filter_read(self.rows, self.row_filter)
+            self._reads[columns] = filtering or self._row_read(self.rows, columns)
+        return self._reads[columns]
+
+    def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
+        stats.chunks_read += len(run_starts(self.rows.stream))
+        decode = self.reader.fetch(self.ref, self.first_read(columns), stats)
+        if self.row_filter is not None and self.rows:
+            matching = decode()
+            stats.rows_filtered += self.rows_max - matching.rows_max
+            decode = self.reader.fetch(
+                self.ref, self._row_read(matching, columns), stats
+            )
+
+        def batch() -> EntryBatch:
+            found: EntryBatch = decode()
+            stats.block_rows += len(found)
+            stats.block_bytes += 0 if found.line is None else found.total_line_bytes()
+            stats.metadata_bytes += found.total_metadata_bytes()
+            if found.fields is None:
+                return columns.search.matching(found) if columns.search else found
+            stats.rows_promoted += found.line.null_count if found.line else len(found)
+            return found
+
+        return batch
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        return self.fetch(columns, stats)()
+
+    def _row_read(self, rows: PackSelection, columns: Columns) -> PackRead[EntryBatch]:
+        return row_read(rows, columns, fields=self.fields)

@@ -1,0 +1,291 @@
+"""Plan the scan of one leaf over one tenant's fragments.
+
+The steps, in order; each drops work or makes it cheaper:
+
+    replicas    drop chunks that another replica has flushed too
+    tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
+    prune       drop row groups by their time range and Bloom filters
+    rollups     count what needs no rows
+    cache       reuse the partial results of earlier queries
+    coalesce    join small tasks
+
+Steps that need a pack's footer run only when the scan gets near the pack.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property, partial
+from typing import Any, Protocol
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.bloom_filters import BloomQuery, bloom_read
+from loki_py.chunks.rollups import rollup_read
+from loki_py.model.duplicates import DuplicateFilter
+from loki_py.model.fragments import Fragment, PeerFragment
+from loki_py.model.overlaps import Overlaps
+from loki_py.model.removals import FOR_EVER
+from loki_py.model.runs import StreamRuns
+from loki_py.model.scan import ReadStats, Scan
+from loki_py.model.scopes import END_NS, FIRST_NS, Scope
+from loki_py.querier.plan.coalesce import coalesced
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.querier.plan.replicas import without_copies
+from loki_py.querier.plan.tasks import Access, ScanTask, TenantFragments, UnopenedPack
+from loki_py.querier.plan.tombstones import Tombstones
+
+TASK_LINE_BYTES = 4 << 20
+"""Lines in the row groups of one task: so many that its fixed cost is small."""
+
+NARROW_TASK_LINE_BYTES = 16 << 20
+"""The same for a task that does not read the lines."""
+
+COMPARED_PACKS_MAX = 1_024
+COMPARED_PACKS_EARLY_MAX = 64
+"""Packs whose digests a scan compares; fewer if it may stop early."""
+
+
+class LeafCache(Protocol):
+    """The cached partial results of one leaf; see `querier/result_cache.py`."""
+
+    def key_of(self, fragment_key: str) -> bytes: ...
+
+    def find(
+        self, fragments: dict[bytes, Fragment], stats: ReadStats
+    ) -> dict[bytes, Any]:
+        """Return the partial results that are cached under the keys. Blocking."""
+        ...
+
+    def store(self, task: ScanTask, partials: Sequence[Any], stats: ReadStats) -> None:
+        """Cache what the leaf made of all rows of a task."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class LeafScan:
+    """A leaf of the logical plan, and what may be used for it.
+
+    Attributes:
+        evaluator: a `logql.plan.Evaluator`. It may offer `counts_times` with
+            `map_times`, `takes_rollups` with `map_rollups`, and `map_runs`.
+        stops_early: whether the newest (or oldest) rows may be enough.
+        query: the `LeafQuestion` from which other processes plan the same leaf; None
+            if they cannot.
+    """
+
+    scan: Scan
+    evaluator: Any
+    stops_early: bool = False
+    query: Any = None
+    cache: LeafCache | None = None
+
+    def bound_of(self, fragment: Fragment) -> int:
+        """Return what fragments are sorted by: their newest or oldest timestamp."""
+        return -fragment.max_ns if self.scan.newest_first else fragment.min_ns
+
+
+class Planner:
+    """Plans one tenant's part of a leaf. Blocking; packs are planned on any thread.
+
+    Args:
+        duplicates: shared with other scans of the same fragments, if there are any.
+
+    Attributes:
+        packs: what is left to scan of packs, in the scan's order.
+        own_duplicates: the filter that only this scan uses, if origins overlap.
+    """
+
+    def __init__(
+        self,
+        leaf: LeafScan,
+        found: TenantFragments,
+        stats: ReadStats,
+        duplicates: DuplicateFilter | None = None,
+    ) -> None:
+        self._leaf, self._found = leaf, found
+        self._tombstones = Tombstones(found.tombstones)
+        most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
+        in_order = sorted(found.packs, key=leaf.bound_of)
+        self.packs = without_copies(in_order, stats, compared_max=most)
+        overlaps = None if duplicates else Overlaps.of([*found.recent, *self.packs])
+        self.own_duplicates = DuplicateFilter(overlaps) if overlaps else None
+        self._duplicates = duplicates or self.own_duplicates
+
+    def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
+        """Return the tasks for what ingesters hold."""
+        tasks = []
+        for each in sorted(self._found.recent, key=self._leaf.bound_of):
+            if (fragment := self._tombstones.live(each, stats)) is not None:
+                for part in self._around_overlaps(fragment):
+                    tasks += self._with_run_bytes(self._task_of(part))
+        return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
+
+    def unopened(self, pack: PackFragment) -> UnopenedPack:
+        return UnopenedPack(pack, partial(self._pack_tasks, pack))
+
+    def is_independent(self, pack: PackFragment) -> bool:
+        """Return whether another querier can scan the pack, knowing only its key."""
+        return pack.live is None and not self._task_of(pack).has_filters
+
+    def _pack_tasks(self, pack: PackFragment, stats: ReadStats) -> list[ScanTask]:
+        live = self._tombstones.live(pack, stats)
+        if not isinstance(live, PackFragment):
+            return []
+        groups = self._pruned(live.row_groups(stats), stats)
+        rollups, groups = self._rolled_up(groups, stats)
+        reads_lines = self._task_of(groups).columns.line
+        parts = groups.split(TASK_LINE_BYTES if reads_lines else NARROW_TASK_LINE_BYTES)
+        return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
+
+    def _row_groups_task(self, groups: RowGroups) -> ScanTask:
+        scan, task = self._leaf.scan, self._task_of(groups)
+        # A delete predicate or a hash needs the lines, not fields derived from them.
+        fields = None if task.has_filters else scan.fields
+        # The row filter would see a tenant's own labels, not those of the query.
+        row_filter = None if task.relabel else scan.needles.row_filter
+        groups = replace(groups, row_filter=row_filter, fields=fields)
+        return replace(task, fragment=groups)
+
+    def _task_of(self, fragment: Fragment) -> ScanTask:
+        """Return the task that reads a fragment, with the row filters that it needs."""
+        leaf, scan, relabel = self._leaf, self._leaf.scan, self._found.relabel
+        tombstones = self._tombstones.touching(fragment)
+        duplicates = self._duplicates if self._overlaps(fragment) else None
+        columns = scan.columns
+        if tombstones:
+            columns = self._tombstones.columns_for(columns)
+        elif scan.rows_wanted:
+            columns = replace(
+                columns, limit=scan.rows_wanted, newest_first=scan.newest_first
+            )
+        if duplicates:
+            columns = columns.whole()
+        if relabel:
+            columns = replace(columns, search=None)
+        access = Access.LINES if columns.line else Access.COLUMNS
+        if not (tombstones or duplicates or relabel):
+            if isinstance(fragment, PeerFragment):
+                access = Access.REMOTE if leaf.query and fragment.call_key else access
+            elif fragment.is_local and getattr(leaf.evaluator, "counts_times", False):
+                access = Access.TIMESTAMPS
+        return ScanTask(fragment, access, columns, duplicates, tombstones, relabel)
+
+    def _overlaps(self, fragment: Fragment) -> bool:
+        return self._duplicates is not None and self._duplicates.overlaps.touch(
+            fragment
+        )
+
+    def _around_overlaps(self, fragment: Fragment) -> list[Fragment]:
+        """Return a local fragment's middle apart from the edges that overlap others.
+
+        Late entries make neighbouring files overlap a little. The middle can still be
+        cached, or counted without its lines.
+        """
+        is_worth = self._leaf.cache or not self._leaf.scan.columns.line
+        gap = None
+        if (
+            self._duplicates
+            and is_worth
+            and fragment.is_local
+            and self._overlaps(fragment)
+        ):
+            gap = self._duplicates.overlaps.widest_gap(fragment)
+        if gap is None:
+            return [fragment]
+        streams = np.ones(len(fragment.streams), np.bool_)
+        spans = (FIRST_NS, gap[0]), gap, (gap[1], END_NS)
+        parts = (fragment.restrict(Scope(streams, (s,))) for s in spans if s[0] < s[1])
+        return [part for part in parts if part is not None]
+
+    def _with_run_bytes(self, task: ScanTask) -> list[ScanTask]:
+        """Take line bytes from a fragment's metadata, if that is all a leaf needs."""
+        map_runs: Callable[[Fragment], Any] | None
+        map_runs = getattr(self._leaf.evaluator, "map_runs", None)
+        sums = map_runs(task.fragment) if map_runs and not task.has_filters else None
+        if sums is None:
+            return [task]
+        return [
+            ScanTask(task.fragment, Access.ROLLUP, partial=lambda: sums),
+            ScanTask(task.fragment, Access.COLUMNS, replace(task.columns, line=False)),
+        ]
+
+    @cached_property
+    def _bloom_query(self) -> BloomQuery | None:
+        streams = self._found.packs[0].streams
+        relabel = self._found.relabel
+        return BloomQuery.of(
+            self._leaf.scan.needles, relabel(streams) if relabel else streams
+        )
+
+    def _pruned(self, groups: RowGroups, stats: ReadStats) -> RowGroups:
+        if self._bloom_query is None or not groups.rows:
+            return groups
+        read = bloom_read(groups.rows, self._bloom_query)
+        rows = groups.reader.fetch(groups.ref, read, stats, sparse=True)()
+        stats.groups_without += len(groups.rows.row_groups) - len(rows.row_groups)
+        stats.rows_without += groups.rows_max - rows.rows_max
+        return replace(groups, rows=rows)
+
+    def _rolled_up(
+        self, groups: RowGroups, stats: ReadStats
+    ) -> tuple[list[ScanTask], RowGroups]:
+        """Return a task for what rollups count, and the rows that they leave."""
+        evaluator, streams = self._leaf.evaluator, groups.streams
+        if not (groups.rows and getattr(evaluator, "takes_rollups", False)):
+            return [], groups
+        task = self._task_of(groups)
+
+        def needs_rows(runs: StreamRuns) -> npt.NDArray[np.bool_]:
+            found = np.zeros(len(runs.stream), np.bool_)
+            if task.tombstones:
+                found |= task.tombstones.touched(runs)
+            if task.duplicates:
+                found |= task.duplicates.overlaps.touched(streams, runs)
+            return found
+
+        read = rollup_read(groups.rows, evaluator, exclude=needs_rows)
+        if read is None:
+            return [], groups
+        rollups, left = groups.reader.fetch(groups.ref, read, stats)()
+        stats.rows_summed += int(rollups.entries.sum())
+        shown = task.relabel(streams) if task.relabel else streams
+        counted = partial(evaluator.map_rollups, shown, rollups)
+        tasks = (
+            [ScanTask(groups, Access.ROLLUP, partial=counted)] if len(rollups) else []
+        )
+        return tasks, replace(groups, rows=left)
+
+    def _cached(self, tasks: list[ScanTask], stats: ReadStats) -> list[ScanTask]:
+        cache = self._leaf.cache
+        if cache is None:
+            return tasks
+        keys = [
+            (key := self._fragment_key(task)) and cache.key_of(key) for task in tasks
+        ]
+        keyed = [
+            replace(t, cache_key=k) if k else t
+            for t, k in zip(tasks, keys, strict=True)
+        ]
+        found = cache.find(
+            {t.cache_key: t.fragment for t in keyed if t.cache_key}, stats
+        )
+        return [
+            ScanTask(
+                task.fragment, Access.CACHED, partial=partial(found.pop, task.cache_key)
+            )
+            if task.cache_key in found
+            else task
+            for task in keyed
+        ]
+
+    def _fragment_key(self, task: ScanTask) -> str:
+        """Return what names a task's live rows; "" if they depend on this query."""
+        live_from_ns, removals = self._found.live_from_ns, self._tombstones.removals
+        is_expiring = live_from_ns is not None and task.fragment.min_ns <= live_from_ns
+        if task.duplicates or task.relabel or is_expiring:
+            return ""
+        key = task.fragment.cache_key
+        if not (key and task.tombstones):
+            return key
+        return f"{key} {removals.requests!r}" if removals.retention == FOR_EVER else ""

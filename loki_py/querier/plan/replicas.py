@@ -1,0 +1,106 @@
+"""The planning step that drops chunks of packs which another replica has flushed too.
+
+Range digests (`model/pack_digests.py`) are summed by writer, stream and time slice. If
+two writers have the same sum, they have the same entries there, however these are
+divided into packs. Of such writers the first is the owner. A chunk is read only if its
+writer owns one of its time slices; what is then still repeated is dropped row by row.
+"""
+
+from collections.abc import Sequence
+from itertools import compress
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import Rows
+from loki_py.model.object_keys import parts_of_key
+from loki_py.model.overlaps import overlap_in_time
+from loki_py.model.pack_digests import SLICE_SHIFT, PackDigests
+from loki_py.model.runs import run_starts
+from loki_py.model.scan import ReadStats
+from loki_py.querier.plan.pack_fragments import PackFragment
+
+_SLICE_BITS = 64 - SLICE_SHIFT
+_SLICE_ZERO = 1 << (_SLICE_BITS - 1)
+
+
+def without_copies(
+    packs: Sequence[PackFragment], stats: ReadStats, *, compared_max: int
+) -> list[PackFragment]:
+    """Return the packs without the chunks that other writers' packs make redundant.
+
+    Args:
+        compared_max: only the first so many packs that overlap are compared, because
+            that takes their footers.
+    """
+    overlaps = overlap_in_time(packs, [pack.origin for pack in packs])
+    some = list(compress(packs, overlaps))
+    overlaps = overlap_in_time(some, [_writer_of(pack) for pack in some])
+    some = list(compress(some, overlaps))[:compared_max]
+    if not some:
+        return list(packs)
+    footers = some[0].scan.reader.footers([pack.ref for pack in some], stats)
+    digests = {
+        pack: footer.digests
+        for pack, footer in zip(some, footers, strict=True)
+        if footer.digests is not None
+    }
+    left: dict[PackFragment, PackFragment | None] = {}
+    if digests:
+        owned = _OwnedSlices(digests)
+        for pack in digests:
+            is_copy = owned.copies_in(pack)
+            left[pack] = pack.without(is_copy)
+            stats.chunks_repeated += int(is_copy.sum())
+            stats.units_repeated += left[pack] is None
+    return [each for pack in packs if (each := left.get(pack, pack)) is not None]
+
+
+def _writer_of(pack: PackFragment) -> str:
+    key = parts_of_key(pack.origin)
+    return key.writer if key else pack.origin
+
+
+class _OwnedSlices:
+    """Which writer owns which time slices of which streams, as sorted integers."""
+
+    def __init__(self, digests: dict[PackFragment, PackDigests]) -> None:
+        self._writers = sorted({_writer_of(pack) for pack in digests})
+        prints, slices, sums = np.concatenate([*digests.values()], axis=1)
+        writer = np.repeat(
+            [self._writers.index(_writer_of(pack)) for pack in digests],
+            [each.shape[1] for each in digests.values()],
+        )
+        self._prints, stream = np.unique(prints, return_inverse=True)
+        keys = self._key_of(stream, writer, slices.view(np.int64))
+        order = keys.argsort()
+        starts = run_starts(keys[order])
+        first, sums = order[starts], np.add.reduceat(sums[order], starts)
+        # The sort is stable, so the first writer comes first among equal digests.
+        digest = np.stack((sums, slices[first], prints[first]))
+        order = np.lexsort(digest)
+        is_owned = np.append(True, np.diff(digest[:, order]).any(axis=0))
+        self._owned = np.sort(keys[first][order[is_owned]])
+        streams = next(iter(digests)).streams
+        self._scan_prints = np.array([each.fingerprint for each in streams], np.uint64)
+
+    def copies_in(self, pack: PackFragment) -> npt.NDArray[np.bool_]:
+        """Return by chunk whether its writer owns none of its slices in the scan."""
+        runs, writer = pack.runs, self._writers.index(_writer_of(pack))
+        prints = self._scan_prints[runs.stream]
+        stream = self._prints.searchsorted(prints).clip(max=len(self._prints) - 1)
+        first, last = (
+            self._key_of(
+                stream, writer, ns.clip(pack.min_ns, pack.max_ns) >> SLICE_SHIFT
+            )
+            for ns in (runs.min_ns, runs.max_ns)
+        )
+        owns_none = self._owned.searchsorted(first) == self._owned.searchsorted(
+            last + 1
+        )
+        is_copy: npt.NDArray[np.bool_] = owns_none & (self._prints[stream] == prints)
+        return is_copy
+
+    def _key_of(self, stream: Rows, writer: Rows | int, slices: Rows) -> Rows:
+        source = stream * len(self._writers) + writer
+        return (source << _SLICE_BITS) + slices + _SLICE_ZERO

@@ -1,0 +1,107 @@
+"""The planner's input and output: a tenant's fragments, and scan tasks."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Any
+
+from loki_py.chunks.byte_ranges import ByteRange, coalesce
+from loki_py.model.duplicates import DuplicateFilter
+from loki_py.model.fragments import Fragment
+from loki_py.model.labels import LabelSet
+from loki_py.model.removals import NO_REMOVALS, Removals, StreamRemovals
+from loki_py.model.scan import Columns, ReadStats
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+
+Relabel = Callable[[Sequence[LabelSet]], Sequence[LabelSet]]
+
+
+@dataclass(frozen=True, slots=True)
+class TenantFragments:
+    """What the sources hold of one tenant for a scan.
+
+    Attributes:
+        recent: the fragments of ingesters.
+        tombstones: the delete requests and retention that concern the scan.
+        live_from_ns: where retention moved the start of the scan; None if it did not.
+        relabel: returns the label sets as a query over several tenants shows them.
+    """
+
+    recent: Sequence[Fragment] = ()
+    packs: Sequence[PackFragment] = ()
+    tombstones: Removals = NO_REMOVALS
+    live_from_ns: int | None = None
+    relabel: Relabel | None = None
+
+
+class Access(StrEnum):
+    """How a task gets its partial result, cheapest first."""
+
+    CACHED = "cached"
+    """From the result cache."""
+    ROLLUP = "rollup"
+    """From sums that were stored with the entries."""
+    TIMESTAMPS = "timestamps"
+    """By counting timestamps; local fragments fall back to COLUMNS if they cannot."""
+    COLUMNS = "columns"
+    """From timestamps and metadata."""
+    LINES = "lines"
+    """From lines as well, or from promoted fields where a pack has them."""
+    REMOTE = "remote"
+    """From the process that has the rows."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ScanTask:
+    """A fragment, and how it becomes a partial result.
+
+    Attributes:
+        columns: what is read; the filters below may need more than the scan.
+        duplicates: drops the rows that other tasks have too.
+        tombstones: drops the deleted and expired rows.
+        relabel: see `TenantFragments`.
+        cache_key: under which the partial result is cached; b"" if it is not.
+        partial: returns the partial result, for CACHED and ROLLUP.
+    """
+
+    fragment: Fragment
+    access: Access
+    columns: Columns = field(default_factory=Columns)
+    duplicates: DuplicateFilter | None = None
+    tombstones: StreamRemovals | None = None
+    relabel: Relabel | None = None
+    cache_key: bytes = b""
+    partial: Callable[[], Any] | None = None
+
+    @property
+    def has_filters(self) -> bool:
+        return bool(self.duplicates or self.tombstones or self.relabel)
+
+    @property
+    def ranges(self) -> Sequence[ByteRange]:
+        """The byte ranges of a pack that are fetched first, a request each."""
+        if self.partial is None and isinstance(self.fragment, RowGroups):
+            return coalesce(self.fragment.first_read(self.columns).ranges)
+        return ()
+
+    def __str__(self) -> str:
+        words = [
+            f"{self.access} {self.fragment.origin}",
+            f"rows<={self.fragment.rows_max}",
+        ]
+        if ranges := self.ranges:
+            words.append(f"ranges={len(ranges)} bytes={sum(n for _, n in ranges)}")
+        filters = {"dedup": self.duplicates, "tombstones": self.tombstones}
+        return " ".join([*words, *(name for name, used in filters.items() if used)])
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class UnopenedPack:
+    """A pack whose tasks are planned only when the scan gets near it.
+
+    Attributes:
+        tasks: fetches its footer, filters and rollups, and returns its tasks. Blocking.
+    """
+
+    fragment: PackFragment
+    tasks: Callable[[ReadStats], Sequence[ScanTask]]

@@ -1,0 +1,97 @@
+"""The planning step for deleted and expired entries.
+
+Chunks that tombstones cover are dropped. Tasks that they touch read their rows and
+filter them; a delete request's predicate gets whole entries.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from loki_py.model.fragments import Fragment
+from loki_py.model.labels import LabelSet
+from loki_py.model.removals import Removals, StreamRemovals
+from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
+from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.tasks import TenantFragments
+
+CHECKED_LINE_BYTES = 4 << 20
+"""Lines of a pack that are read at a time to find out whether a stream has entries."""
+
+
+class Tombstones:
+    """A tenant's removals, matched once with each list of streams. For any thread."""
+
+    def __init__(self, removals: Removals) -> None:
+        self.removals = removals
+        self._matched: dict[int, StreamRemovals] = {}
+
+    def touching(self, fragment: Fragment) -> StreamRemovals | None:
+        """Return the filter for a fragment's rows; None if all of them are live."""
+        if not self.removals:
+            return None
+        streams = fragment.streams
+        matched = self._matched.get(id(streams))
+        if matched is None:
+            matched = self._matched[id(streams)] = self.removals.over(streams)
+        return matched if matched.touched(fragment.runs).any() else None
+
+    def live(self, fragment: Fragment, stats: ReadStats) -> Fragment | None:
+        """Return the fragment without covered chunks, as far as it can drop them."""
+        matched = self.touching(fragment)
+        if matched is None:
+            return fragment
+        gone = matched.gone(fragment.runs)
+        if isinstance(fragment, PackFragment) or gone.all():
+            stats.chunks_deleted += int(gone.sum())
+            return (
+                fragment.without(gone) if isinstance(fragment, PackFragment) else None
+            )
+        return fragment
+
+    def columns_for(self, columns: Columns) -> Columns:
+        """Return what must be read of a touched fragment for a scan of `columns`."""
+        has_predicate = any(request.passes for request in self.removals.requests)
+        return columns.whole() if has_predicate else columns
+
+
+def live_streams(found: TenantFragments) -> set[LabelSet]:
+    """Return the streams that still have entries. Reads rows only if in doubt."""
+    tombstones, stats = Tombstones(found.tombstones), ReadStats()
+    live: set[LabelSet] = set()
+    doubtful: list[tuple[Fragment, StreamRemovals]] = []
+    for each in (*found.recent, *found.packs):
+        if (fragment := tombstones.live(each, stats)) is not None:
+            runs = fragment.runs
+            if matched := tombstones.touching(fragment):
+                doubtful.append((fragment, matched))
+                runs = runs.take(~matched.touched(runs))
+            live |= _labels_of(fragment.streams, runs.stream)
+    for fragment, matched in doubtful:
+        for part in _parts_with_other_streams(fragment, live, stats):
+            batch = part.read(tombstones.columns_for(TIMES_ONLY), stats)
+            live |= _labels_of(batch.streams, batch.stream[matched.kept(batch)])
+    return live
+
+
+def _parts_with_other_streams(
+    fragment: Fragment, known: set[LabelSet], stats: ReadStats
+) -> Iterator[Fragment]:
+    """Yield the parts that have a stream beyond `known`, which may grow meanwhile."""
+
+    def has_others(part: Fragment) -> bool:
+        return not _labels_of(part.streams, part.runs.stream) <= known
+
+    if has_others(fragment):
+        if isinstance(fragment, PackFragment):
+            yield from filter(
+                has_others, fragment.row_groups(stats).split(CHECKED_LINE_BYTES)
+            )
+        else:
+            yield fragment
+
+
+def _labels_of(
+    streams: Sequence[LabelSet], stream: "np.typing.NDArray[np.uint32]"
+) -> set[LabelSet]:
+    return {streams[position] for position in np.unique(stream).tolist()}

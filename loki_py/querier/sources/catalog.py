@@ -1,0 +1,243 @@
+"""List what ingesters and object storage hold: fragments, series and labels."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import chain
+from typing import TypeVar
+
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.errors import DataUnreadable, PackGone
+from loki_py.model.components import InstanceLost, LabelledSource
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.model.removals import NO_REMOVALS, Removals
+from loki_py.model.scan import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
+from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.plan.tombstones import live_streams
+from loki_py.querier.sources.packs import StoreReader
+
+T = TypeVar("T")
+
+LOSSES_MAX = 2
+"""How often a read is repeated because an instance was lost during it."""
+
+SERIES_READ_MAX = 2
+"""Label requests that read entries at once, because some are deleted."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selected:
+    """What all sources hold for one scan.
+
+    Attributes:
+        tenants: the fragments of each tenant of the query.
+        chunks_matched: chunks that matched, of all sources.
+        streams_matched: streams that matched, of the source that has most.
+        line_bytes: line bytes of the chunks in object storage.
+        missing: descriptions of data that could not be read.
+        gone: descriptions of data that is lost for good. Responses report it as a
+            warning, because refusing every query forever would help nobody.
+        ingesters_count: how many ingesters answered.
+        skipped: chunks that sources hold and no fragment has.
+    """
+
+    tenants: Sequence[TenantFragments]
+    chunks_matched: int
+    streams_matched: int
+    line_bytes: int
+    missing: tuple[str, ...] = ()
+    gone: tuple[str, ...] = ()
+    ingesters_count: int = 0
+    skipped: Skipped = NOTHING_SKIPPED
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """Where entries are: some ingesters and one store.
+
+    The index is searched after the ingesters have answered. So entries that are flushed
+    in the meantime are found in both places, and dropped as duplicates, instead of in
+    neither. The index files are listed while the ingesters answer: a listing that is a
+    moment older misses only what ingesters still hold.
+
+    Attributes:
+        ingesters: one, or one that stands for all of a ring.
+        on_lost: called with an instance that was lost while it was read.
+        removals: what is deleted or expired; None if nothing ever is.
+    """
+
+    ingesters: Sequence[LabelledSource]
+    store: StoreReader
+    on_lost: Callable[[str], None] | None = None
+    removals: RemovalsInForce | None = None
+    _series_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
+    )
+
+    async def retrying(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Return what a read returns; repeat it if others can replace what was lost.
+
+        That is an instance, or a pack that was merged into others and deleted.
+
+        Raises: Unavailable where too many were lost, and whatever `read` raises.
+        """
+        for _ in range(LOSSES_MAX):
+            try:
+                return await read()
+            except PackGone:
+                self.store.index.look_again()
+            except InstanceLost as lost:
+                if self.on_lost is None:
+                    raise
+                self.on_lost(lost.instance_id)
+        return await read()
+
+    async def select(self, tenant: str, scan: Scan) -> Selected:
+        """Return what matches the scan; no entry is read.
+
+        Raises: Unavailable.
+        """
+        live, scan = await self._live(tenant, scan)
+        calls = [ingester.select(tenant, scan) for ingester in self.ingesters]
+        selections = await self._prepared(tenant, scan.start_ns, _all_of(calls))
+        covered = frozenset[str]().union(*(each.packs_covered for each in selections))
+        stored = await self.store.select(tenant, scan, skip=covered)
+        recent = [fragment for each in selections for fragment in each.units]
+        streams = max((len(fragment.streams) for fragment in recent), default=0)
+        return Selected(
+            [replace(live, recent=recent, packs=stored.fragments)],
+            sum(each.chunks_matched for each in selections) + stored.chunks_matched,
+            max(streams, stored.streams_matched),
+            stored.line_bytes,
+            stored.missing,
+            tuple(warning for each in selections for warning in each.missing),
+            sum(each.ingesters_count for each in selections),
+            Skipped.total_of([stored.skipped, *(s.skipped for s in selections)]),
+        )
+
+    async def select_packs(
+        self, tenant: str, scan: Scan, keys: frozenset[str]
+    ) -> TenantFragments:
+        """Return what some packs hold for a scan, for another querier.
+
+        Raises: Unavailable, also if a pack is not in the index.
+        """
+        live, scan = await self._live(tenant, scan)
+        for is_last in (False, True):
+            stored = await self.store.select(tenant, scan)
+            packs = [pack for pack in stored.fragments if pack.origin in keys]
+            if len(packs) == len(keys):
+                return replace(live, packs=packs)
+            if not is_last:
+                self.store.index.look_again()
+        raise PackGone(f"one of {len(keys)} packs is not in the index")
+
+    async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
+        """Return the tombstones, and the scan without the time that has expired."""
+        removals, start_ns = await self._removals(tenant, scan.start_ns, scan.end_ns)
+        if start_ns == scan.start_ns:
+            return TenantFragments(tombstones=removals), scan
+        live = TenantFragments(tombstones=removals, live_from_ns=start_ns)
+        return live, replace(scan, start_ns=start_ns)
+
+    async def _prepared(self, tenant: str, start_ns: int, responses: Awaitable[T]) -> T:
+        """Return the ingesters' responses, after the index was refreshed too.
+
+        Raises: Unavailable.
+        """
+        if self.store.index.is_prepared(tenant, start_ns):
+            return await responses
+        found, _ = await asyncio.gather(
+            responses, self.store.index.get(tenant, start_ns)
+        )
+        return found
+
+    async def _removals(
+        self, tenant: str, start_ns: int, end_ns: int
+    ) -> tuple[Removals, int]:
+        """Return what is deleted or expired in [start, end), and a start to read from.
+
+        The time before that start holds no live entry.
+
+        Raises: Unavailable.
+        """
+        if self.removals is None:
+            return NO_REMOVALS, start_ns
+        if not self.removals.is_prepared(tenant):
+            await asyncio.gather(
+                self.removals.prepare(tenant), self.store.index.get(tenant, start_ns)
+            )
+        removals = self.removals.of(tenant)
+        start_ns = max(start_ns, min(removals.kept_from_ns, end_ns - 1))
+        return removals.within(start_ns=start_ns, end_ns=end_ns), start_ns
+
+    async def series(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> set[LabelSet]:
+        """Return the label sets of matching streams with entries in [start, end).
+
+        Raises: Unavailable.
+        """
+        removals, start_ns = await self._removals(tenant, start_ns, end_ns)
+        if removals:
+            return await self._live_series(tenant, matchers, start_ns, end_ns)
+        calls = [
+            source.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+            for source in self.ingesters
+        ]
+        found = await _all_of(calls)
+        stored = await self.store.series(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
+        return set(stored).union(*found)
+
+    async def labels(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        name: str | None,
+        start_ns: int,
+        end_ns: int,
+    ) -> list[str]:
+        """Return the label names of such streams, or the values of one label.
+
+        Those of each source are sorted, and may repeat those of another.
+
+        Raises: Unavailable.
+        """
+        removals, start_ns = await self._removals(tenant, start_ns, end_ns)
+        if removals:
+            live = await self._live_series(tenant, matchers, start_ns, end_ns)
+            return labels_in(live, name)
+        times = {"start_ns": start_ns, "end_ns": end_ns}
+        calls = [
+            each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
+        ]
+        found = await _all_of(calls)
+        stored = await self.store.labels(tenant, matchers, name=name, **times)
+        return list(chain(stored, *found))
+
+    async def _live_series(
+        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
+    ) -> set[LabelSet]:
+        """Return the label sets with entries that are neither deleted nor expired."""
+        scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
+        found = await Sources.select(self, tenant, scan)
+        if found.missing:
+            raise DataUnreadable("; ".join(found.missing))
+        async with self._series_slots:
+            return await asyncio.to_thread(live_streams, found.tenants[0])
+
+
+async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:
+    """Return all responses; a single one is awaited without the cost of a task."""
+    return [await calls[0]] if len(calls) == 1 else await asyncio.gather(*calls)
+
+
+def labels_in(streams: Iterable[LabelSet], name: str | None) -> list[str]:
+    """Return the label names of streams, or the values of one label; sorted."""
+    if name is None:
+        return sorted({name for labels in streams for name, _ in labels.pairs})
+    return sorted({labels.get(name) for labels in streams} - {""})

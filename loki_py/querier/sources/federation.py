@@ -1,0 +1,175 @@
+"""Query several tenants together; a label says which tenant a stream belongs to.
+
+A request names the tenants as `a|b`. Their streams get the label `__tenant_id__`; a
+stored label of that name becomes `original___tenant_id__`. Matchers on the first select
+tenants, matchers on the second the stored label. Each tenant is read separately: the
+modules below this one know only single tenants.
+"""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from loki_py.config.limits import Limits, Overrides
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.model.scan import Scan, Skipped
+from loki_py.querier.sources.catalog import Selected, Sources, labels_in
+
+SEPARATOR = "|"
+TENANT_LABEL = "__tenant_id__"
+STORED_LABEL = "original___tenant_id__"
+
+_SMALLEST = (
+    *("query_entries_max", "query_series_max", "query_length_ns_max"),
+    *("query_range_ns_max", "query_lookback_ns_max", "query_chunks_max"),
+    *("query_bytes_read_max", "querier_bytes_read_max", "query_timeout_ns"),
+    *("query_matchers_max", "volume_series_max"),
+)
+
+
+def labels_of(tenant: str, labels: LabelSet) -> LabelSet:
+    """Return a stream's labels as a query over several tenants shows them."""
+    shown = {STORED_LABEL if n == TENANT_LABEL else n: v for n, v in labels.pairs}
+    return LabelSet.of({**shown, TENANT_LABEL: tenant})
+
+
+def tenants_of(
+    tenant: str, matchers: Sequence[Matcher]
+) -> tuple[list[str], tuple[Matcher, ...]]:
+    """Return the tenants of `a|b` that are selected, and the matchers for streams."""
+    tenants = [
+        one
+        for one in tenant.split(SEPARATOR)
+        if all(m.matches(one) for m in matchers if m.name == TENANT_LABEL)
+    ]
+    own = tuple(
+        replace(matcher, name=TENANT_LABEL) if matcher.name == STORED_LABEL else matcher
+        for matcher in matchers
+        if matcher.name != TENANT_LABEL
+    )
+    return tenants, own
+
+
+@dataclass(slots=True)
+class TenantLabels:
+    """The label sets of a tenant with the label `__tenant_id__`.
+
+    Each source has one list of label sets, which is converted once. Two threads that
+    need it at the same time may both convert it.
+    """
+
+    tenant: str
+    _lists: dict[int, tuple[Sequence[LabelSet], Sequence[LabelSet]]] = field(
+        default_factory=dict
+    )
+
+    def __call__(self, streams: Sequence[LabelSet]) -> Sequence[LabelSet]:
+        """Return the converted list; for the same list always the same object."""
+        known = self._lists.get(id(streams))
+        if known is None:
+            # We keep the source's list too, so that its id stays unique.
+            made = [labels_of(self.tenant, labels) for labels in streams]
+            known = self._lists.setdefault(id(streams), (streams, made))
+        return known[1]
+
+
+@dataclass(frozen=True, slots=True)
+class FederatedSources(Sources):
+    """Sources for queries over several tenants."""
+
+    async def select(self, tenant: str, scan: Scan) -> Selected:
+        if SEPARATOR not in tenant:
+            return await Sources.select(self, tenant, scan)
+        tenants, matchers = tenants_of(tenant, scan.matchers)
+        own = replace(scan, matchers=matchers)
+        found = await asyncio.gather(*(Sources.select(self, t, own) for t in tenants))
+        return Selected(
+            [
+                replace(selected.tenants[0], relabel=TenantLabels(one))
+                for one, selected in zip(tenants, found, strict=True)
+            ],
+            sum(each.chunks_matched for each in found),
+            sum(each.streams_matched for each in found),
+            sum(each.line_bytes for each in found),
+            tuple(warning for each in found for warning in each.missing),
+            tuple(warning for each in found for warning in each.gone),
+            max((each.ingesters_count for each in found), default=0),
+            Skipped.total_of(each.skipped for each in found),
+        )
+
+    async def series(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> set[LabelSet]:
+        if SEPARATOR not in tenant:
+            return await Sources.series(
+                self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            )
+        tenants, own = tenants_of(tenant, matchers)
+        found = await asyncio.gather(
+            *(
+                Sources.series(self, one, own, start_ns=start_ns, end_ns=end_ns)
+                for one in tenants
+            )
+        )
+        return {
+            labels_of(one, labels)
+            for one, each in zip(tenants, found, strict=True)
+            for labels in each
+        }
+
+    async def labels(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        name: str | None,
+        **times: int,
+    ) -> list[str]:
+        if SEPARATOR not in tenant:
+            return await Sources.labels(self, tenant, matchers, name=name, **times)
+        return labels_in(await self.series(tenant, matchers, **times), name)
+
+
+@dataclass(frozen=True, slots=True)
+class FederatedOverrides:
+    """The limits of a query over several tenants: of each limit the strictest."""
+
+    overrides: Overrides
+
+    @property
+    def defaults(self) -> Limits:
+        return self.overrides.defaults
+
+    @property
+    def tenants(self) -> Mapping[str, Limits]:
+        return self.overrides.tenants
+
+    def limits_of(self, tenant: str) -> Limits:
+        """Return the limits of one tenant, or of several with `|` between them."""
+        each = [self.overrides.limits_of(one) for one in tenant.split(SEPARATOR)]
+        return each[0] if len(each) == 1 else strictest(each)
+
+
+def strictest(each: Sequence[Limits]) -> Limits:
+    """Return limits that allow only what all of these allow.
+
+    0 means no limit, except for parallelism.
+    """
+    changes: dict[str, Any] = {
+        name: min((getattr(one, name) for one in each if getattr(one, name)), default=0)
+        for name in _SMALLEST
+    }
+    changes |= {
+        name: min(getattr(one, name) for one in each)
+        for name in ("query_parallelism_max", "tsdb_query_parallelism_max")
+    }
+    names = (name for one in each for name in one.required_labels)
+    changes |= {
+        "label_matchers_min": max(one.label_matchers_min for one in each),
+        "required_labels": tuple(dict.fromkeys(names)),
+        "blocked_queries": tuple(b for one in each for b in one.blocked_queries),
+        "volume_enabled": all(one.volume_enabled for one in each),
+    }
+    return each[0].model_copy(update=changes)

@@ -1,0 +1,207 @@
+"""Flushed data: list packs through the index, and fetch from them.
+
+Owns the threads that make requests and a cache of footers; `close` waits for running
+requests.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from loki_py.chunks.byte_ranges import GAP_BYTES_MAX, PackRead, SparseFile, coalesce
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_reader import Pack
+from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
+from loki_py.index.chunk_table import ChunkSelection
+from loki_py.index.files import PackRef
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Scan, Skipped
+from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
+from loki_py.querier.store_index import INDEX_REFRESH_NS, StoreIndex
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.lru import Lru
+from loki_py.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.fetch import REQUESTS_MAX, Fetch
+from loki_py.storage.packs import open_pack
+
+T = TypeVar("T")
+
+FOOTERS_BYTES_MAX = 512 << 20
+"""Memory for parsed footers."""
+
+FOOTER_IDLE_S_MAX = 900
+"""Most packs are merged within minutes, and then their footers are of no use."""
+
+OPEN_PACK_BYTES = 256 << 10
+"""What an open object may hold besides its footer: the bytes at its end."""
+
+SPARSE_GAP_BYTES_MAX = 16 << 10
+
+INLINE_CHUNKS_MAX = 10_000
+"""Up to this many chunks are searched on the event loop: a thread costs more."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreSelection:
+    """The flushed data for a scan.
+
+    Attributes:
+        chunks_matched, line_bytes, streams_matched: totals of the matching chunks.
+        missing: descriptions of data that could not be read.
+        skipped: the other chunks.
+    """
+
+    fragments: Sequence[PackFragment]
+    chunks_matched: int = 0
+    line_bytes: int = 0
+    streams_matched: int = 0
+    missing: tuple[str, ...] = ()
+    skipped: Skipped = NOTHING_SKIPPED
+
+
+class StoreReader:
+    """Reads flushed data; a `plan.pack_fragments.PackReader`.
+
+    Args:
+        refresh_ns, ahead_ns: see `StoreIndex`.
+    """
+
+    def __init__(
+        self,
+        store: ObjectStore,
+        clock: Clock,
+        *,
+        refresh_ns: int = INDEX_REFRESH_NS,
+        ahead_ns: Callable[[str], int] = lambda _: 0,
+    ) -> None:
+        self._store = store
+        self._index_pool = ThreadPoolExecutor(REQUESTS_MAX, "index")
+        self._requests = FairThreadPool(
+            REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
+        )
+        self._packs = Lru[Pack](FOOTERS_BYTES_MAX, idle_s_max=FOOTER_IDLE_S_MAX)
+        self.index = StoreIndex(
+            store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns
+        )
+
+    async def select(
+        self, tenant: str, scan: Scan, *, skip: frozenset[str] = frozenset()
+    ) -> StoreSelection:
+        """Return the packs that match the scan, without fetching from them.
+
+        Args:
+            skip: packs whose entries another source returns.
+
+        Raises: Unavailable if the index cannot be listed.
+        """
+        index = await self.index.get(tenant, scan.start_ns)
+
+        def select() -> StoreSelection:
+            times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
+            found = index.table.select(scan.matchers, skip=skip, **times)
+            return StoreSelection(
+                PackFragment.all_of(PackScan(self, found, **times)),
+                len(found),
+                found.line_bytes,
+                len(found.streams),
+                index.missing,
+                Skipped(found.outside_time, found.other_streams, found.held),
+            )
+
+        is_small = len(index.table) <= INLINE_CHUNKS_MAX
+        return select() if is_small else await asyncio.to_thread(select)
+
+    async def series(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Sequence[LabelSet]:
+        """Return the label sets of matching streams with chunks in [start, end).
+
+        Raises: DataUnreadable, Unavailable.
+        """
+        select = await self._selector(tenant, matchers, start_ns, end_ns)
+        return await asyncio.to_thread(lambda: list(select().streams))
+
+    async def labels(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        name: str | None,
+        start_ns: int,
+        end_ns: int,
+    ) -> Sequence[str]:
+        """Return the label names of such streams, or the values of one label; sorted.
+
+        Raises: DataUnreadable, Unavailable.
+        """
+        select = await self._selector(tenant, matchers, start_ns, end_ns)
+        return await asyncio.to_thread(lambda: select().labels(name))
+
+    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
+        if len(refs) == 1:
+            return [self._opened(refs[0], stats).footer]
+        costs = [ReadStats() for _ in refs]
+        packs = list(self._requests.of().map(self._opened, refs, costs))
+        for cost in costs:
+            stats.add(cost)
+        return [pack.footer for pack in packs]
+
+    def fetch(
+        self, ref: PackRef, read: PackRead[T], stats: ReadStats, *, sparse: bool = False
+    ) -> Callable[[], T]:
+        gap_bytes_max = SPARSE_GAP_BYTES_MAX if sparse else GAP_BYTES_MAX
+        ranges = coalesce(read.ranges, gap_bytes_max=gap_bytes_max)
+        source = self._opened(ref, stats).source
+        assert callable(source)
+        with _naming(ref):
+            # This thread would only wait, so it makes the first request itself.
+            others = Fetch(self._requests.of(), source, ranges[1:])
+            buffers = [
+                (at, source(at, size)) for at, size in ranges[:1]
+            ] + others.result()
+        stats.compressed_bytes += sum(size for _, size in ranges)
+
+        def decode() -> T:
+            with _naming(ref):
+                return read.decode(SparseFile(buffers))
+
+        return decode
+
+    def close(self) -> None:
+        self._index_pool.shutdown(wait=True)
+        self._requests.close()
+
+    def _opened(self, ref: PackRef, stats: ReadStats) -> Pack:
+        pack = self._packs.get(ref.key)
+        if pack is None:
+            with _naming(ref):
+                pack = open_pack(self._store, ref)
+            stats.packs_fetched += 1
+            stats.compressed_bytes += ref.footer_bytes
+            self._packs.put(ref.key, pack, pack.footer.memory_bytes + OPEN_PACK_BYTES)
+        return pack
+
+    async def _selector(
+        self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
+    ) -> Callable[[], ChunkSelection]:
+        index = await self.index.get(tenant, start_ns)
+        for problem in index.missing:
+            raise DataUnreadable(problem)
+        return partial(index.table.select, matchers, start_ns=start_ns, end_ns=end_ns)
+
+
+@contextmanager
+def _naming(ref: PackRef) -> Iterator[None]:
+    """Name the pack in errors about its bytes."""
+    try:
+        yield
+    except CorruptData as error:
+        raise DataUnreadable(f"pack {ref.key} is damaged: {error}") from error
+    except ObjectNotFound as error:
+        raise PackGone(f"pack {ref.key} is gone") from error

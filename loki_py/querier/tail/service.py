@@ -1,0 +1,271 @@
+"""Tails: the entries that a log query matches from now on, after the stored ones.
+
+Each tail belongs to the caller that opened it. It subscribes to new entries before it
+reads the stored ones, so that none is missed in between; entries that arrive both ways
+are shown once.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+import numpy as np
+from prometheus_client import CollectorRegistry
+
+from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import LokiError
+from loki_py.logql import ast
+from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
+from loki_py.logql.parser import parse
+from loki_py.model.batch import EntryBatch
+from loki_py.model.components import Arrivals, EntryFeed, Following
+from loki_py.model.results import Labels, Streams
+from loki_py.querier import limits as rules
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.limits import LimitBroken
+from loki_py.querier.requests import RangeRequest
+from loki_py.querier.service import Querier
+from loki_py.querier.tail.entries import (
+    NOTHING,
+    Hold,
+    Overlap,
+    frame_bounds,
+    in_order,
+    joined,
+    merged,
+)
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.metrics import Metrics
+
+GATHER_S = 0.05
+"""How long new entries are collected after a frame; the first one does not wait."""
+
+OVERLAP_NS = 30_000_000_000
+"""How long after the stored entries one of them may still arrive as new."""
+
+REACHED_DURATION = "reached tail max duration limit"
+ONLY_SELECTORS = "only log selector is supported"
+
+
+class TailEnded(LokiError):
+    """A tail is over, for the reason given."""
+
+
+@dataclass(frozen=True, slots=True)
+class TailRequest:
+    """What a tail shows.
+
+    Attributes:
+        start_ns: stored entries since then are sent first.
+        limit: the most of these; the newest ones are sent.
+        delay_ns: how long new entries are delayed so that they can be sorted.
+        categorized: whether labels are grouped by where they come from.
+    """
+
+    query: str
+    start_ns: int
+    limit: int
+    delay_ns: int = 0
+    categorized: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Dropped:
+    """An entry that was dropped because the reader was too slow."""
+
+    labels: Labels
+    timestamp_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class TailFrame:
+    """Some entries, and what was dropped before them."""
+
+    entries: TailEntries | None
+    dropped: Sequence[Dropped] = ()
+
+
+class TailMetrics:
+    """Metrics of tails, under Loki's names."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        new = Metrics(registry, "loki_querier_tail_")
+        self.active = new.gauge("active", "Tails that are open.")
+        self.bytes = new.counter("bytes_total", "Line bytes sent to tails.")
+        self.dropped = new.counter(
+            "dropped_entries_total", "Entries dropped because a tail's reader was slow."
+        )
+
+
+@dataclass(slots=True)
+class TailQuerier:
+    """Opens tails for all tenants.
+
+    Attributes:
+        feed: sends new entries.
+        querier: reads stored entries.
+        duration_ns_max: how long a tail may last.
+    """
+
+    feed: EntryFeed
+    querier: Querier
+    executor: QueryExecutor
+    overrides: Overrides
+    clock: Clock
+    metrics: TailMetrics
+    duration_ns_max: int
+    _open: Counter[str] = field(default_factory=Counter)
+
+    def check(self, tenant: str, request: TailRequest) -> None:
+        """Check a request before anything is opened.
+
+        Raises: RequestRejected.
+        """
+        limits = self.overrides.limits_of(tenant)
+        expr = parse(request.query)
+        rules.check_query(limits, request.query, expr, tags={})
+        rules.check_entries(limits, request.limit)
+        now_ns = self.clock.now_ns()
+        end_ns = max(now_ns, request.start_ns)
+        rules.metadata_span(
+            limits, start_ns=request.start_ns, end_ns=end_ns, now_ns=now_ns
+        )
+        most = limits.tail_requests_max
+        count = self._open[tenant] + 1
+        if most and count > most:
+            raise LimitBroken(
+                "max concurrent tail requests limit exceeded, count > limit"
+                f" ({count} > {most})"
+            )
+
+    @contextmanager
+    def opened(self, tenant: str, request: TailRequest) -> Iterator["Tail"]:
+        """Return a tail, open until the end of the context.
+
+        Raises: RequestRejected, see `check`.
+        """
+        self.check(tenant, request)
+        self._open[tenant] += 1
+        self.metrics.active.inc()
+        try:
+            yield Tail(self, tenant, request)
+        finally:
+            self.metrics.active.dec()
+            self._open[tenant] -= 1
+            if not self._open[tenant]:
+                del self._open[tenant]
+
+
+@dataclass(slots=True)
+class Tail:
+    """One tail of one reader."""
+
+    _service: TailQuerier
+    _tenant: str
+    _request: TailRequest
+
+    async def frames(self) -> AsyncGenerator[TailFrame, None]:
+        """Yield frames; each is made when the reader has taken the one before.
+
+        Raises: TailEnded, or the error because of which no entries arrive.
+        """
+        service, request = self._service, self._request
+        deadline_ns = service.clock.monotonic_ns() + service.duration_ns_max
+        query = parse(request.query)
+        if not isinstance(query, ast.LogQuery):
+            raise TailEnded(ONLY_SELECTORS)
+        evaluator = TailEvaluator(query, categorized=request.categorized)
+        following = service.feed.tail(self._tenant, query.matchers)
+        try:
+            await following.begun()
+            found = await self._backlog()
+            overlap = Overlap(found)
+            overlap_end_ns = service.clock.monotonic_ns() + OVERLAP_NS
+            for frame in self._framed(found, ()):
+                yield frame
+            hold = Hold(request.delay_ns)
+            while True:
+                arrivals = await self._next(following, hold, deadline_ns)
+                due = hold.take_due(arrivals.batches, service.clock.now_ns())
+                entries = await self._evaluated(evaluator, due)
+                if service.clock.monotonic_ns() < overlap_end_ns:
+                    entries = overlap.without_known(entries)
+                for frame in self._framed(entries, self._noted(arrivals)):
+                    yield frame
+                await asyncio.sleep(GATHER_S)
+        finally:
+            following.close()
+
+    async def _next(
+        self, following: Following, hold: Hold, deadline_ns: int
+    ) -> Arrivals:
+        """Return new entries, or nothing if delayed entries are due.
+
+        Raises: TailEnded at the deadline.
+        """
+        clock = self._service.clock
+        left_ns = deadline_ns - clock.monotonic_ns()
+        if left_ns <= 0:
+            raise TailEnded(REACHED_DURATION)
+        wait_ns = min(left_ns, hold.due_in_ns(clock.now_ns()))
+        try:
+            async with asyncio.timeout(wait_ns / NS_PER_S):
+                return await following.arrivals()
+        except TimeoutError:
+            return Arrivals(())
+
+    async def _backlog(self) -> TailEntries:
+        """Return the newest entries since the start, oldest first."""
+        service, request = self._service, self._request
+        limits = service.overrides.limits_of(self._tenant)
+        # Stored entries may have timestamps ahead of our clock.
+        end_ns = service.clock.now_ns() + limits.creation_grace_ns + 1
+        if request.start_ns >= end_ns:
+            return NOTHING
+        backlog = RangeRequest(
+            query=request.query,
+            start_ns=request.start_ns,
+            end_ns=end_ns,
+            step_ns=NS_PER_S,
+            limit=request.limit,
+            categorized=request.categorized,
+        )
+        response = await service.querier.query_range(self._tenant, backlog)
+        assert isinstance(response.result.data, Streams)
+        return in_order(response.result.data)
+
+    async def _evaluated(
+        self, evaluator: TailEvaluator, batches: Sequence[EntryBatch]
+    ) -> TailEntries:
+        if not batches:
+            return NOTHING
+        return await self._service.executor.call(
+            lambda: merged([evaluator.entries_of(each) for each in joined(batches)]),
+            tenant=self._tenant,
+        )
+
+    def _noted(self, arrivals: Arrivals) -> Sequence[Dropped]:
+        self._service.metrics.dropped.inc(arrivals.dropped_count)
+        return [
+            Dropped(batch.streams[stream].pairs, timestamp_ns)
+            for batch in arrivals.dropped
+            for stream, timestamp_ns in zip(
+                batch.stream.tolist(), batch.timestamp_ns.tolist(), strict=True
+            )
+        ]
+
+    def _framed(
+        self, entries: TailEntries, dropped: Sequence[Dropped]
+    ) -> Iterator[TailFrame]:
+        if not len(entries):
+            if dropped:
+                yield TailFrame(None, dropped)
+            return
+        sizes = entries.line_bytes()
+        self._service.metrics.bytes.inc(int(sizes.sum()))
+        for start, end in frame_bounds(sizes):
+            yield TailFrame(entries.take(np.arange(start, end)), dropped)
+            dropped = ()

@@ -1,0 +1,31 @@
+"""Fragments that record how they are read."""
+
+from dataclasses import dataclass, field
+
+from loki_py.model.digests import digests_of
+from loki_py.model.fragments import BatchFragment, PeerFragment
+
+
+@dataclass(frozen=True, slots=True)
+class Recorded(BatchFragment):
+    """Rows in memory; `reads` has the columns of each read."""
+
+    reads: list = field(default_factory=list, compare=False)
+
+    def read(self, columns, stats):
+        self.reads.append(columns)
+        return BatchFragment.read(self, columns, stats)
+
+
+@dataclass(frozen=True, slots=True)
+class OfPeer(Recorded, PeerFragment):
+    """The same in another process."""
+
+    has_our_hash: bool = True
+    call_key = None
+
+    def digests(self):
+        return digests_of(self.batch) if self.has_our_hash else None
+
+    def evaluate(self, fragments, query, stats):
+        raise AssertionError("this peer evaluates nothing")

@@ -1,0 +1,75 @@
+"""Plan and run one leaf over given fragments, as the querier does."""
+
+from concurrent.futures import Executor, Future
+
+from loki_py.model.removals import NO_REMOVALS
+from loki_py.model.scan import ReadStats, Scan
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.leaf_run import LeafRun, Threads
+from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.planner import LeafScan, Planner
+from loki_py.querier.plan.tasks import TenantFragments
+
+ALL = Scan((), -(1 << 63), (1 << 63) - 1)
+
+
+class Inline(Executor):
+    """Runs everything at once, on the calling thread."""
+
+    def submit(self, fn, /, *args):
+        future = Future()
+        try:
+            future.set_result(fn(*args))
+        except Exception as error:  # noqa: BLE001
+            future.set_exception(error)
+        return future
+
+
+class Batches:
+    """An evaluator that collects the batches."""
+
+    by_line = False
+    held_bytes = 0
+
+    def __init__(self):
+        self.added = []
+
+    def map(self, batch):
+        return batch
+
+    def add(self, partial):
+        self.added.append(partial)
+
+    def bytes_of(self, _):
+        return 0
+
+    def enough(self, _):
+        return False
+
+
+def run_leaf(
+    fragments,
+    scan,
+    evaluator,
+    *,
+    tombstones=NO_REMOVALS,
+    threads=None,
+    context=None,
+    **how,
+):
+    """Return the finished run; `how` is for `LeafScan`. Blocking."""
+    packs = [each for each in fragments if isinstance(each, PackFragment)]
+    recent = [each for each in fragments if not isinstance(each, PackFragment)]
+    leaf = LeafScan(scan, evaluator, **how)
+    context = context or QueryContext("t", explain=True)
+    run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), 2))
+    planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)
+    run.scan([planner], map(planner.unopened, planner.packs))
+    return run
+
+
+def batches_of(fragments, scan=ALL, stats=None, **how):
+    """Return the live entries of the fragments, each once. Blocking."""
+    batches = Batches()
+    (stats or ReadStats()).add(run_leaf(fragments, scan, batches, **how).stats)
+    return batches.added

@@ -1,0 +1,129 @@
+"""Packs of several replicas: each entry counts once, and copies are hardly read."""
+
+import random
+from collections import Counter
+from itertools import pairwise
+
+import pytest
+from fakes.entry_batches import rows_of
+from fakes.flushes import flush
+from fakes.memory_store import MemoryStore
+from fakes.scans import batches_of, run_leaf
+from fakes.sums import points_of
+
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import LogPlan, plan_of
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.removals import Removal, Removals
+from loki_py.model.scan import ReadStats, Scan
+from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.querier.plan.planner import LeafScan, Planner
+from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.querier.sources.packs import StoreReader
+from loki_py.runtime.clock import ManualClock
+
+S = 10**9
+HOUR = 3600 * S
+START = 472_220 * HOUR
+DAY = Scan((), START, START + 7 * HOUR)
+ROWS = [
+    (
+        {"app": f"a{n % 5}"},
+        START + n // 10 * 60 * S + S,
+        f"n={n} m={n % 7}",
+        {"u": f"{n % 3}"},
+    )
+    for n in range(3_600)
+]
+"""Six hours of five streams; two entries of a stream share each timestamp."""
+
+QUERIES = [
+    'sum by (app) (count_over_time({app=~".+"}[1h]))',
+    'sum by (u) (count_over_time({app=~".+"} | logfmt | m="3" [1h]))',
+    '{app=~".+"} |= "m=3"',
+    '{app=~"a[12]"}',
+]
+
+
+def store_of(*replicas, seed=0):
+    """Each replica flushes its rows in four packs, at times of its own."""
+    store, dice = MemoryStore(), random.Random(seed)
+    for number, rows in enumerate(replicas):
+        cuts = [0, *sorted(dice.sample(range(1, len(rows)), 3)), len(rows)]
+        for start, end in pairwise(cuts):
+            flush(store, rows[start:end], now_ns=START, writer=f"i-{number}")
+    return store
+
+
+async def packs_of(store, scan=DAY):
+    reader = StoreReader(store, ManualClock(START))
+    return (await reader.select("t", scan)).fragments
+
+
+async def result_of(store, query):
+    span = {"start_ns": START, "end_ns": START + 6 * HOUR}
+    plan = plan_of(parse(query), **span, step_ns=HOUR, limit=200)
+    [leaf], is_log = plan.leaves, isinstance(plan, LogPlan)
+    packs = await packs_of(store, leaf.scan)
+    run = run_leaf(packs, leaf.scan, leaf.evaluator, stops_early=is_log)
+    data = plan.finish().data
+    return (sorted(data.line.to_pylist()) if is_log else points_of(data)), run.stats
+
+
+@pytest.mark.parametrize("query", QUERIES)
+async def test_of_equal_replicas_one_is_read_wherever_their_packs_end(query):
+    expected, one = await result_of(store_of(ROWS), query)
+
+    found, three = await result_of(store_of(ROWS, ROWS, ROWS), query)
+
+    assert found == expected
+    assert (three.block_rows, three.rows_summed) == (one.block_rows, one.rows_summed)
+    assert three.units_repeated == 8
+
+
+@pytest.mark.parametrize("query", QUERIES)
+async def test_replicas_that_missed_different_entries_give_their_union(query):
+    """The two entries have the same stream, timestamp and length."""
+    replicas = [[row for row in ROWS if row is not ROWS[n]] for n in (3_531, 3_536)]
+    expected, _ = await result_of(store_of(ROWS), query)
+
+    found, stats = await result_of(store_of(*replicas), query)
+
+    assert found == expected
+    assert stats.chunks_repeated >= 2 * 3
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_whatever_replicas_missed_each_entry_is_read_once(seed):
+    dice = random.Random(seed)
+    replicas = []
+    for _ in range(3):
+        start = dice.randrange(len(ROWS))
+        lost = range(start, start + dice.choice([0, 1, 500]))
+        replicas.append([row for n, row in enumerate(ROWS) if n not in lost])
+    start_ns = START + dice.randrange(3 * HOUR)
+    scan = Scan((), start_ns, start_ns + dice.randrange(4 * HOUR))
+    store, stats = store_of(*replicas, seed=seed), ReadStats()
+
+    batches = batches_of(await packs_of(store, scan), scan, stats)
+
+    stored = [
+        r for rows in replicas for r in rows if scan.start_ns <= r[1] < scan.end_ns
+    ]
+    found = Counter(row[2] for batch in batches for row in rows_of(batch))
+    assert found == Counter({row[2] for row in stored})
+    assert stats.block_rows <= len(stored)
+
+
+async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_queriers():
+    store = MemoryStore()
+    for start, end in ((0, 500), (490, 1_000), (1_000, 2_000), (2_000, 3_000)):
+        flush(store, ROWS[start:end], now_ns=START)
+    packs: list[PackFragment] = await packs_of(store)
+    one = (Matcher("app", MatchType.EQUAL, "a1"),)
+    tombstones = Removals((Removal(one, ROWS[2_500][1], ROWS[2_600][1]),))
+
+    found = TenantFragments(packs=packs, tombstones=tombstones)
+    planner = Planner(LeafScan(DAY, None), found, ReadStats())
+
+    assert list(filter(planner.is_independent, packs)) == [packs[2]]

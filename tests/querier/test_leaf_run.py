@@ -1,0 +1,313 @@
+"""Running a leaf's tasks: order, early stop, concurrency, budgets, cancellation."""
+
+import asyncio
+import gc
+import threading
+import weakref
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+import pyarrow as pa
+import pytest
+from fakes.fragments import OfPeer, Recorded
+from fakes.scans import Batches, run_leaf
+
+from loki_py.config.limits import Limits
+from loki_py.errors import ClientGone, DataUnreadable, LimitExceeded
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
+from loki_py.model.scan import TIMES_ONLY, ReadStats, Scan
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.leaf_run import (
+    BATCH_ROWS_FIRST_BY_LINE,
+    INLINE_ROWS_MAX,
+    PEER_ROW_BYTES,
+)
+from loki_py.querier.limits import LimitBroken
+from loki_py.querier.memory import QueryMemory, Reservation
+from loki_py.querier.plan.coalesce import LOCAL_ROWS
+
+STREAMS = [LabelSet.of({"app": "api"})]
+NEWEST = Scan((), 0, 10**7, TIMES_ONLY)
+OLDEST = replace(NEWEST, newest_first=False)
+LINES = Scan((), 0, 10**7)
+LARGE = INLINE_ROWS_MAX + 1
+
+
+def at(start_ns, rows=10, kind=Recorded):
+    times = np.arange(start_ns, start_ns + rows)
+    lines = pa.repeat(pa.scalar("line", pa.large_string()), rows)
+    return kind(EntryBatch(STREAMS, np.zeros(rows, np.uint32), times, lines))
+
+
+class Newest(Batches):
+    """Wants the newest `limit` timestamps."""
+
+    by_line = True
+
+    def __init__(self, limit=10**9):
+        super().__init__()
+        self.limit, self.mapped = limit, 0
+
+    def map(self, batch):
+        self.mapped += 1
+        return sorted(batch.timestamp_ns.tolist(), reverse=True)
+
+    def add(self, partial):
+        self.added.extend(partial)
+
+    def enough(self, bound_ns):
+        return len(self.added) >= self.limit and bound_ns <= self.added[self.limit - 1]
+
+
+@pytest.fixture
+def executor():
+    made = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=2)
+    yield made
+    made.close()
+
+
+@pytest.fixture
+def run(executor):
+    def on_threads(fragments, evaluator, scan=NEWEST, **how):
+        threads = executor.threads_of("t")
+        return run_leaf(fragments, scan, evaluator, threads=threads, **how)
+
+    return on_threads
+
+
+@pytest.mark.parametrize("kind", [Recorded, OfPeer])
+@pytest.mark.parametrize(("scan", "order"), [(NEWEST, "9741"), (OLDEST, "1479")])
+def test_partial_results_are_added_in_the_order_of_the_scan(run, kind, scan, order):
+    evaluator = Newest()
+
+    done = run([at(n * 10, kind=kind) for n in (4, 9, 1, 7)], evaluator, scan)
+
+    assert evaluator.added[::10] == [int(n) * 10 + 9 for n in order]
+    assert done.stats.head_rows == 40
+
+
+def test_a_leaf_without_fragments_ends_at_once(run):
+    assert run([], Newest()).stats == ReadStats()
+
+
+def test_a_limited_query_reads_only_what_can_change_its_result(run):
+    evaluator, fragments = Newest(limit=15), [at(n * 10) for n in range(500)]
+
+    done = run(fragments, evaluator, stops_early=True)
+
+    assert evaluator.added[0] == 4_999
+    assert sum(len(each.reads) for each in fragments) == 2
+    assert (done.stats.units_read, done.stats.units_unneeded) == (2, 498)
+
+
+def test_timestamps_alone_are_counted_if_a_fragment_offers_them(run):
+    class Timed(Recorded):
+        def read_timestamps(self, columns, stats):
+            return [self.min_ns]
+
+    evaluator = Newest()
+    evaluator.counts_times, evaluator.map_times = True, list
+    fragments = [at(0, kind=Timed), at(20), at(40, kind=Timed)]
+
+    done = run(fragments, evaluator)
+
+    assert (done.stats.units_timed, done.stats.units_read) == (2, 1)
+    assert [len(each.reads) for each in fragments] == [0, 1, 0]
+
+
+def test_small_local_fragments_are_evaluated_together(run):
+    evaluator = Newest()
+    evaluator.by_line = False
+
+    done = run(
+        [at(n * 1_000, 1_000) for n in range(LOCAL_ROWS // 500)], evaluator, LINES
+    )
+
+    assert (done.tasks_count, evaluator.mapped) == (2, 2)
+    assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
+
+
+def test_large_fragments_are_evaluated_on_all_workers(run):
+    together = threading.Barrier(2, timeout=60)
+
+    class Meeting(Recorded):
+        def read(self, columns, stats):
+            together.wait()
+            return super().read(columns, stats)
+
+    done = run([at(n * LARGE, LARGE, Meeting) for n in range(2)], Newest())
+
+    assert done.stats.head_rows == 2 * LARGE
+
+
+@dataclass
+class InFlight:
+    """Makes fragments whose fetches wait until `together` of them have started."""
+
+    together: int
+    started: int = 0
+    most_ahead: int = 0
+    evaluator: Newest = field(default_factory=Newest)
+
+    def fragments(self, count):
+        barrier, lock, counts = (
+            threading.Barrier(self.together, timeout=60),
+            threading.Lock(),
+            self,
+        )
+
+        class Far(OfPeer):
+            def fetch(self, columns, stats):
+                with lock:
+                    counts.started += 1
+                    ahead = counts.started - counts.evaluator.mapped
+                    counts.most_ahead = max(counts.most_ahead, ahead)
+                    is_early = counts.started <= counts.together
+                if is_early:
+                    barrier.wait()
+                return super().fetch(columns, stats)
+
+        return [at(n * 10, kind=Far) for n in range(count)]
+
+
+def test_dozens_of_fetches_are_in_flight_although_two_workers_compute(run):
+    flight = InFlight(together=24)
+
+    run(flight.fragments(100), flight.evaluator)
+
+    assert len(flight.evaluator.added) == 1_000
+
+
+def test_no_more_is_fetched_ahead_than_the_memory_budget_allows(run):
+    flight, memory = InFlight(together=3), QueryMemory(40 * 10 * PEER_ROW_BYTES)
+    context = QueryContext("t", memory=Reservation(memory, "t"))
+    evaluating_max = 2 * 3
+
+    run(flight.fragments(100), flight.evaluator, context=context)
+
+    assert flight.most_ahead <= 3 + evaluating_max
+    assert memory.taken == 0
+
+
+def test_peers_evaluate_their_fragments_in_one_call(run):
+    class Evaluating(OfPeer):
+        call_key = "session"
+
+        def evaluate(self, fragments, query, stats):
+            stats.block_rows += 3
+            return [[query, len(fragments)]]
+
+    evaluator = Newest()
+
+    done = run([at(n, kind=Evaluating) for n in (0, 10)], evaluator, query="query")
+
+    assert (evaluator.added, done.stats.block_rows) == (["query", 2], 3)
+
+
+@pytest.mark.parametrize("base", [Recorded, OfPeer])
+def test_damaged_data_fails_the_query_unless_it_is_not_needed(run, base):
+    class Damaged(base):
+        def read(self, *_):
+            raise DataUnreadable("pack 't/packs/1' is damaged")
+
+    fragments = [at(0), at(50, kind=Damaged), at(70)]
+
+    with pytest.raises(DataUnreadable, match="t/packs/1"):
+        run(fragments, Newest())
+    assert run(fragments, Newest(5), stops_early=True).stats.units_read == 1
+
+
+def test_an_error_in_an_evaluator_ends_the_query(run):
+    class Faulty(Newest):
+        def map(self, _):
+            raise LimitExceeded("too much")
+
+    with pytest.raises(LimitExceeded):
+        run([at(n * LARGE, LARGE) for n in range(20)], Faulty())
+
+
+def test_a_query_ends_when_it_has_read_too_much(run):
+    fragments = [at(n * 10) for n in range(500)]
+    context = QueryContext("t", Limits.from_mapping({"max_query_bytes_read": "400B"}))
+
+    with pytest.raises(LimitBroken, match="too many bytes"):
+        run(fragments, Newest(), LINES, context=context, stops_early=True)
+
+    assert sum(len(each.reads) for each in fragments) < 20
+
+
+async def test_a_cancelled_query_returns_at_once_and_starts_no_further_batch(
+    executor, run
+):
+    began, go_on = threading.Event(), threading.Event()
+
+    class Held(Newest):
+        def map(self, batch):
+            began.set()
+            assert go_on.wait(60)
+            return super().map(batch)
+
+    evaluator = Held()
+    fragments = [at(n * 10**5, 10 * BATCH_ROWS_FIRST_BY_LINE) for n in range(9)]
+    with QueryContext("t") as context:
+        running = asyncio.ensure_future(
+            executor.coordinate("t", lambda: run(fragments, evaluator, context=context))
+        )
+        await asyncio.to_thread(began.wait, 60)
+
+    with pytest.raises(ClientGone):
+        await running
+    go_on.set()
+    executor.close()
+    assert evaluator.mapped <= 2
+    assert evaluator.added == []
+
+
+async def test_a_query_that_waits_for_the_store_does_not_delay_another(executor, run):
+    release = threading.Event()
+
+    class Stuck(OfPeer):
+        def fetch(self, columns, stats):
+            release.wait(60)
+            return super().fetch(columns, stats)
+
+    stuck = [at(n * 10, kind=Stuck) for n in range(8)]
+    long = asyncio.ensure_future(executor.coordinate("t", lambda: run(stuck, Newest())))
+    short = [at(n * LARGE, LARGE) for n in range(4)]
+
+    await executor.coordinate("t", lambda: run(short, Newest()))
+
+    assert not long.done()
+    release.set()
+    await long
+
+
+@pytest.mark.parametrize("scan", [NEWEST, OLDEST])
+@pytest.mark.parametrize("stops_early", [True, False])
+def test_a_large_fragment_is_evaluated_in_batches_and_in_the_order_of_ties(
+    run, scan, stops_early
+):
+    """The last batch first if the newest few rows are wanted, else as they came."""
+    evaluator, rows = Batches(), 4 * BATCH_ROWS_FIRST_BY_LINE + 1
+    evaluator.by_line = True
+
+    run([at(0, rows)], evaluator, scan, stops_early=stops_early)
+
+    batches = evaluator.added[:: -1 if scan.newest_first and stops_early else 1]
+    assert len(batches) > 1
+    assert np.concatenate([b.timestamp_ns for b in batches]).tolist() == [*range(rows)]
+
+
+def test_a_finished_run_is_freed_without_the_garbage_collector():
+    """A server collects rarely, and an evaluator may hold gigabytes."""
+    evaluator = Newest()
+    is_alive = weakref.ref(evaluator)
+    gc.disable()
+    try:
+        run_leaf([at(0, kind=OfPeer), at(50)], NEWEST, evaluator)
+        del evaluator
+        assert is_alive() is None
+    finally:
+        gc.enable()

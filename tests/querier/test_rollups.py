@@ -1,0 +1,188 @@
+"""Rollups give the same results as the entries that they count."""
+
+import numpy as np
+import pyarrow as pa
+import pytest
+from fakes.buckets import Bucket
+from fakes.scans import run_leaf
+from fakes.sums import points_of
+
+from loki_py.chunks.sorting import sort_and_deduplicate
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.removals import NO_REMOVALS, Removal, Removals
+from loki_py.model.scan import Scan
+from loki_py.querier.metadata.volume import VolumeCounter
+from loki_py.querier.sources.packs import StoreReader
+from loki_py.runtime.clock import ManualClock
+
+S = 1_000_000_000
+HOUR = 3600 * S
+START = 472_220 * HOUR
+HISTOGRAM = '{app=~".+"} | drop __error__'
+LEVELS = ("info", "warn", None, "", "error")
+
+
+def entries(random, *, in_label):
+    """Three hours: streams with many entries a minute, with many an hour, with few."""
+    counts = [9000, 1500, 300, 40, 3]
+    streams = [LabelSet.of({"app": f"a{i % 2}", "pod": str(i)}) for i in range(5)]
+    if in_label:
+        streams[0] = LabelSet.of({"app": "a0", "detected_level": "info"})
+    total = sum(counts)
+    times = START + random.integers(0, 3 * 3600, total) * S
+    times[::3] += random.integers(0, S, len(times[::3]))
+    words = random.choice(["GET /", "ÄÖÜ", "a longer line"], total)
+    level = random.choice(len(LEVELS), total, p=(0.9, 0.04, 0.03, 0.02, 0.01))
+    batch = EntryBatch(
+        tuple(streams),
+        np.repeat(np.arange(5, dtype=np.uint32), counts),
+        times,
+        pa.array([f"{word} {i}" for i, word in enumerate(words)], pa.large_string()),
+        {
+            "detected_level": pa.array([LEVELS[i] for i in level], pa.large_string()),
+            "user": pa.array([str(i % 3) for i in range(total)], pa.large_string()),
+        },
+    )
+    return sort_and_deduplicate(batch)[0]
+
+
+@pytest.fixture(scope="module", params=[False, True])
+def reader(request):
+    """Packs of one hour each, and one of all."""
+    bucket = Bucket()
+    batch = entries(np.random.default_rng(7), in_label=request.param)
+    bucket.flush(batch)
+    made = StoreReader(bucket.store, ManualClock(START + 3 * HOUR))
+    yield made
+    made.close()
+
+
+async def answered(
+    reader, query, *, sums, start=0, end=3 * 3600, step=3600, removals=NO_REMOVALS
+):
+    """Return the points of a metric query, and how many entries rollups counted."""
+    plan = plan_of(
+        parse(query),
+        start_ns=START + start * S,
+        end_ns=START + end * S,
+        step_ns=step * S,
+    )
+    [leaf] = plan.leaves
+    packs = (await reader.select("t", leaf.scan)).fragments
+    leaf.evaluator.takes_rollups &= sums
+    stats = run_leaf(packs, leaf.scan, leaf.evaluator, tombstones=removals).stats
+    return points_of(plan.finish().data), stats.rows_summed
+
+
+@pytest.mark.parametrize(
+    ("query", "times"),
+    [
+        ('sum by (app) (count_over_time({app=~".+"}[1h]))', {}),
+        ('sum by (app) (count_over_time({app=~".+"}[2h]))', {"step": 1800}),
+        ('sum(rate({app=~".+"}[1h] offset 20m))', {"step": 1200}),
+        ('sum by (pod) (bytes_rate({app=~".+"}[1m]))', {"step": 60, "start": 90}),
+        ('sum(bytes_over_time({app=~".+"}[7m]))', {"step": 420, "end": 9001}),
+        (f"sum by (level, detected_level) (count_over_time({HISTOGRAM} [1h]))", {}),
+        ('sum by (app, user) (count_over_time({app=~".+"}[1h]))', {}),
+        ('sum by (detected_level_extracted) (count_over_time({app="a0"}[1h]))', {}),
+        ('sum without (app) (count_over_time({app=~".+"}[1h]))', {}),
+        ('sum by (app) (count_over_time({app=~".+"} |= "GET" [1h]))', {}),
+    ],
+)
+async def test_answers_are_those_of_the_entries(reader, query, times):
+    expected, _ = await answered(reader, query, sums=False, **times)
+
+    found, _ = await answered(reader, query, sums=True, **times)
+
+    assert found == expected
+    assert found
+
+
+async def test_most_entries_are_not_read(reader):
+    """Of whole hours all but those of the streams with few entries."""
+    query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
+
+    _, summed = await answered(reader, query, sums=True)
+
+    assert summed > 10_000
+
+
+async def test_deleted_entries_are_not_counted(reader):
+    """Only of streams that no deletion touches the sums are taken."""
+    query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
+    one = (Matcher("app", MatchType.EQUAL, "a1"),)
+    removals = Removals((Removal(one, START + 1800 * S, START + 5000 * S),))
+
+    everything, _ = await answered(reader, query, sums=True)
+    expected, _ = await answered(reader, query, sums=False, removals=removals)
+    found, summed = await answered(reader, query, sums=True, removals=removals)
+
+    assert found == expected != everything
+    assert summed > 0
+
+
+@pytest.mark.parametrize("edges", [(0,), (0, 3600, 7200), (0, 600, 4000)])
+@pytest.mark.parametrize("start", [0, 1800, 3601])
+async def test_volumes_are_those_of_the_entries(reader, edges, start):
+    scan = Scan((), START + start * S, START + 10_800 * S)
+    found = []
+    for sums in (False, True):
+        counter = VolumeCounter(START + np.array(edges) * S)
+        counter.takes_rollups = sums
+        stats = run_leaf(
+            (await reader.select("t", scan)).fragments, scan, counter
+        ).stats
+        volumes = counter.volumes()
+        found.append(
+            {
+                (volumes.streams[stream].text, bucket): (size, count)
+                for stream, bucket, size, count in zip(
+                    volumes.stream.tolist(),
+                    volumes.bucket.tolist(),
+                    volumes.size_bytes.tolist(),
+                    volumes.entries.tolist(),
+                    strict=True,
+                )
+            }
+        )
+        assert bool(stats.rows_summed) == sums
+
+    assert found[0] == found[1]
+
+
+async def test_entries_that_two_packs_have_count_once_and_few_others_are_read():
+    bucket = Bucket()
+    batch = entries(np.random.default_rng(7), in_label=False)
+    bucket.flush(batch.filter(batch.stream == 3))
+    bucket.flush(batch)
+    reader = StoreReader(bucket.store, ManualClock(START + 3 * HOUR))
+    scan = Scan((), START, START + 3 * HOUR)
+    counter = VolumeCounter(np.array([START]))
+
+    stats = run_leaf((await reader.select("t", scan)).fragments, scan, counter).stats
+    reader.close()
+
+    assert counter.volumes().entries.sum() == len(batch)
+    assert stats.rows_summed > 0.9 * len(batch)
+
+
+async def test_a_delete_predicate_runs_on_lines_although_the_query_needs_none(reader):
+    every = (Matcher("app", MatchType.REGEXP, ".+"),)
+    span = START + 1800 * S, START + 5000 * S
+
+    def has_get(batch):
+        return np.array(["GET" in line for line in batch.line.to_pylist()])
+
+    removals = Removals((Removal(every, *span, '|= "GET"', has_get),))
+    query = 'sum by (app) (count_over_time({app=~".+"}[1m]))'
+
+    everything, _ = await answered(reader, query, sums=True, step=60)
+    expected, _ = await answered(reader, query, sums=False, step=60, removals=removals)
+    found, summed = await answered(reader, query, sums=True, step=60, removals=removals)
+
+    assert found == expected != everything
+    assert summed > 0
