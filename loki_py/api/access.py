@@ -169,7 +169,7 @@ class Guard:
         if gate.has_tenant:
             return Caller(principal, self._tenant_of(principal, org_id, gate))
         if access is not Access.KNOWN and not principal.is_for_all:
-            raise AccessDenied(f"{principal.name} is not for all tenants")
+            raise AccessDenied(f"{principal.name} lacks access to all tenants")
         return Caller(principal)
 
     def _tenant_of(self, principal: Principal, org_id: str, gate: Gate) -> str:
@@ -178,7 +178,7 @@ class Guard:
         tenant = self.tenancy.tenant_of(org_id, several=gate.takes_several)
         for one in tenant.split(SEPARATOR):
             if one not in principal.tenants and not principal.is_for_all:
-                raise AccessDenied(f"{principal.name} is not for tenant '{one}'")
+                raise AccessDenied(f"{principal.name} has no access to tenant '{one}'")
         return tenant
 
 
@@ -193,6 +193,6 @@ def _token_of(authorization: str) -> str:
         try:
             pair = base64.b64decode(given, validate=True).decode()
         except ValueError:
-            raise AccessDenied("broken basic authentication", status=401) from None
+            raise AccessDenied("malformed basic authentication", status=401) from None
         return pair.partition(":")[2]
     raise AccessDenied("a bearer token or basic authentication is needed", status=401)

@@ -27,7 +27,7 @@ ThisProcess = Annotated[Process, component("process")]
 
 def parse_mode(text: str) -> str:
     if text not in get_args(Mode):
-        raise ValidationFailed(f'unknown mode "{text}"; it is diff or defaults')
+        raise ValidationFailed(f'unknown mode "{text}"; expected diff or defaults')
     return text
 
 

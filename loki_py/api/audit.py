@@ -23,7 +23,7 @@ CALLERS_MAX = 100
 QUERY_CHARS_MAX = 2_048
 """The most characters of parameters that are logged."""
 
-_REFUSED = "request without the right to it"
+_REFUSED = "access denied"
 _SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key")
 _TOKENS = re.compile(r"lpy_[\w-]+|eyJ[\w.-]+")
 """Ours, and those that identity providers sign."""
@@ -113,7 +113,7 @@ class AuditLog:
             with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
                 file.write(msgspec.json.encode(call) + b"\n")
         except OSError as error:
-            _log.error("audit file refuses", error=str(error), **told)
+            _log.error("cannot write the audit file", error=str(error), **told)
 
 
 def without_secrets(query: str) -> str:

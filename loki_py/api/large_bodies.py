@@ -98,7 +98,7 @@ class LargeBodies:
             return read(process.stdout)
         except (OSError, EOFError):
             self._end()
-            raise Overloaded("the process that decodes large pushes was lost") from None
+            raise Overloaded("the process that decodes large pushes exited") from None
 
     def _end(self) -> None:
         """End the process; called on the one thread."""

@@ -251,8 +251,8 @@ class OtlpGrpc:
 
     def _give_up(self, why: str) -> None:
         self._trouble = (
-            f"OTLP over gRPC can not listen on {self.address}:{self.port}: "
-            f"{why}; otlp.grpc_listen_port chooses another port, 0 none"
+            f"OTLP over gRPC cannot listen on {self.address}:{self.port}: "
+            f"{why}; set otlp.grpc_listen_port to another port, or to 0 for none"
         )
         tell = _log.error if self.settings.is_port_given else _log.warning
         tell(self._trouble)

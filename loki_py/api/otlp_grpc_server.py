@@ -103,7 +103,7 @@ class GrpcListener:
             count, most = self._at_work.taken + 1, self._at_work.total
             if count <= most:
                 raise Overloaded(
-                    f"too many calls of a tenant at once, of {most} in all"
+                    f"too many concurrent calls of this tenant; all share {most}"
                 )
             raise Overloaded(f"{count} calls at once, limit: {most}")
 
@@ -117,12 +117,14 @@ class GrpcListener:
             async with asyncio.timeout(READ_S_MAX), self._reads.slot(tenant):
                 message = await call.read()
         except TimeoutError:
-            raise Overloaded(f"no message came in {READ_S_MAX} s") from None
+            raise Overloaded(
+                f"timed out reading the message after {READ_S_MAX} s"
+            ) from None
         if message is not grpc.aio.EOF:
             return bytes(message)
         if call.done():
-            raise ClientGone("the call ended before its message came")
-        raise ValidationFailed("a call without a message")
+            raise ClientGone("the call ended before its message arrived")
+        raise ValidationFailed("the call has no message")
 
 
 def _address_of(peer: str) -> str:

@@ -132,7 +132,7 @@ def switch(name: str, *, default: bool) -> BeforeValidator:
 
     def parse(text: str) -> bool:
         if text not in {"", "true", "false"}:
-            raise ValidationFailed(f"{name} is {text!r}; it is true or false")
+            raise ValidationFailed(f"{name} is {text!r}; expected true or false")
         return text == "true" if text else default
 
     return BeforeValidator(parse)

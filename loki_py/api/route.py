@@ -38,17 +38,17 @@ ANSWERS_BYTES_MAX = 512 << 20
 """All answers that are being sent, together; one counts as half of it at most."""
 
 REFUSALS: dict[int | str, dict[str, Any]] = {
-    400: {"description": "The request is wrong; the text says how."},
+    400: {"description": "Invalid request; the body says why."},
     401: {"description": "No tenant, or no token."},
-    403: {"description": "A token, but not for this."},
-    404: {"description": "There is no such route here."},
+    403: {"description": "The token lacks the permission."},
+    404: {"description": "This listener has no such route."},
     413: {"description": "The body is too large."},
-    422: {"description": "There is nothing in the push."},
-    429: {"description": "A limit is reached; `Retry-After` says when to come again."},
-    499: {"description": "The client went away."},
-    500: {"description": "Our fault; the server's log says more."},
+    422: {"description": "The push has no entries."},
+    429: {"description": "A limit is reached; `Retry-After` says when to retry."},
+    499: {"description": "The client disconnected."},
+    500: {"description": "Internal error; see the server's log."},
     503: {"description": "Starting, stopping or too busy; try again."},
-    504: {"description": "The query ran out of its time."},
+    504: {"description": "The query timed out."},
 }
 """What the API's description says of every route."""
 

@@ -83,17 +83,17 @@ class Sites:
         # Browsers send this header only to https and to localhost.
         if site is None and self.checks_names and not self._is_ours(host):
             raise AccessDenied(
-                f"Host is '{host}', which is no name of this machine; "
-                f"{SETTING} names others"
+                f"Host is '{host}', which is not a name of this machine; "
+                f"allow it in {SETTING}"
             )
         if site in _OWN or (site is None and (not origin or _is_at(origin, host))):
             return
         if method in _READS and _is_link(headers) and may_be_linked():
             return
         raise AccessDenied(
-            f"a page of another site asks: Origin is '{origin}', Sec-Fetch-Site "
-            f"'{_text(headers, b'sec-fetch-site')}', Host '{host}'; {SETTING} names "
-            "pages that may"
+            f"cross-site request refused: Origin is '{origin}', Sec-Fetch-Site "
+            f"'{_text(headers, b'sec-fetch-site')}', Host '{host}'; allow the "
+            f"origin in {SETTING}"
         )
 
     def _is_ours(self, host: str) -> bool:

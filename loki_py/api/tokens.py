@@ -134,7 +134,7 @@ class JwtVerifier:
     def _claims_of(self, token: str) -> Mapping[str, Any]:
         import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
 
-        refused: Exception = AccessDenied("its key is unknown")
+        refused: Exception = AccessDenied("its signing key is unknown")
         try:
             for key in self._keys_for(jwt.get_unverified_header(token)):
                 try:
@@ -204,5 +204,5 @@ def _keys_of(document: object) -> Sequence[_Key]:
             if algorithms := suited.intersection(ALGORITHMS):
                 found.append(_Key(key.key_id or "", algorithms, key.key))
     if not found:
-        raise ValueError(f"none of its {len(given)} keys checks signatures")
+        raise ValueError(f"none of its {len(given)} keys can verify signatures")
     return found

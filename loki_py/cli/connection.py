@@ -86,7 +86,7 @@ class Connection:
     def client(self, *, retries_max: int = 0) -> Connections:
         """Return the client; `retries_max` is the default of `--retries`."""
         if self.stdin:
-            raise typer.BadParameter("--stdin goes with query and instant-query only")
+            raise typer.BadParameter("--stdin works only with query and instant-query")
         retries = retries_max if self.retries < 0 else self.retries
         return Connections(self._server(), retries)
 

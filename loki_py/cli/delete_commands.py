@@ -15,18 +15,18 @@ PATH = "/loki/api/v1/delete"
 
 
 def create(
-    query: Annotated[str, typer.Argument(help="What it returns is deleted.")],
+    query: Annotated[str, typer.Argument(help="A log query; its lines are deleted.")],
     *,
     since: Annotated[str, typer.Option("--since", help="How far back.")] = "",
     start: From = "",
     end: To = "",
-    max_interval: Annotated[str, option("Sent along; without effect here.")] = "",
+    max_interval: Annotated[str, option("Sent to the server, which ignores it.")] = "",
     timezone: Timezone = "Local",
     connection: Connection,
 ) -> None:
     """Delete the lines that a query returns."""
     if not since and not start:
-        raise typer.BadParameter("--from or --since says from when on")
+        raise typer.BadParameter("--from or --since is required")
     start_ns, end_ns = Span(since, start, timezone, end).bounds()
     asked = [("query", query), ("start", str(start_ns // 10**9))]
     if end:
@@ -58,7 +58,7 @@ def cancel(
     request_id: Annotated[str, typer.Argument(metavar="ID", help="As listed.")],
     *,
     force: Annotated[
-        bool, typer.Option("--force", help="Though lines may be gone for good.")
+        bool, typer.Option("--force", help="Cancel even if lines were destroyed.")
     ] = False,
     connection: Connection,
 ) -> None:

@@ -36,7 +36,9 @@ class Printer:
     def drop(self, dropped: list[DroppedEntry]) -> None:
         for entry in dropped:
             labels = print_labels(tuple(sorted(entry.labels.items())))
-            self.note(f"dropped by the server, we are slow: {entry.timestamp} {labels}")
+            self.note(
+                f"dropped by the server (slow client): {entry.timestamp} {labels}"
+            )
 
 
 def follow(

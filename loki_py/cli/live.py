@@ -67,7 +67,7 @@ class LiveScreen:
         self._live.stop()
         summary = f"{self._levels.total():,} entries"
         if self._dropped_count:
-            summary += f"; {self._dropped_count:,} dropped by the server, we are slow"
+            summary += f"; {self._dropped_count:,} dropped by the server (slow client)"
         print(summary, file=sys.stderr)
 
     def show(self, rows: list[Row]) -> None:

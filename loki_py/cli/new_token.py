@@ -27,7 +27,7 @@ def new_token(
     known = get_args(ScopeName)
     scopes = scopes or ["read"]
     if wrong := [scope for scope in scopes if scope not in known]:
-        raise ConfigInvalid(f"{wrong[0]!r} is no scope; there are {', '.join(known)}")
+        raise ConfigInvalid(f"{wrong[0]!r} is not a scope; use {', '.join(known)}")
     secret = f"lpy_{secrets.token_urlsafe(SECRET_BYTES)}"
     told: dict[str, Any] = {"name": name, "sha256": sha256(secret.encode()).hexdigest()}
     if tenants or set(scopes) != {"metrics"}:

@@ -71,10 +71,12 @@ class Span:
         if self.start:
             start_ns = moment_of(self.start, "--from", zone)
         else:
-            with usage_errors("--since: {}, as 5m, 1h30m or 2d"):
+            with usage_errors("--since: {}; write 5m, 1h30m or 2d"):
                 start_ns = end_ns - parse_duration_ns(self.since)
         if start_ns >= end_ns:
-            raise typer.BadParameter("--from is not before --to, or before now")
+            raise typer.BadParameter(
+                "--from must be before --to, which defaults to now"
+            )
         return start_ns, end_ns
 
     def params(self, query: str = "") -> list[tuple[str, str]]:

@@ -53,11 +53,11 @@ class InParts:
     keep: Annotated[bool, _part_option("Do not delete them.", "--keep-parts")] = False
 
     def part_ns(self) -> int:
-        with usage_errors("--parallel-duration: {}, as 15m or 1h"):
+        with usage_errors("--parallel-duration: {}; write 15m or 1h"):
             duration_ns = parse_duration_ns(self.parallel_duration)
         if duration_ns < NS_PER_S:
             # The names of their files have times in seconds.
-            raise typer.BadParameter("--parallel-duration is at least 1s")
+            raise typer.BadParameter("--parallel-duration must be at least 1s")
         return duration_ns
 
 
@@ -122,7 +122,7 @@ class Parts:
         span = f"{_stamp(ask.start_ns)}_{_stamp(ask.end_ns)}"
         path = Path(f"{self._parts.prefix}_{span}.part")
         if path.exists() and not self._parts.overwrite:
-            self._asker.note(f"{path} is there already")
+            self._asker.note(f"{path} already exists")
             return path
         written = path.with_name(f"{path.name}.tmp")
         try:

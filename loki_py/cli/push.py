@@ -203,8 +203,8 @@ class Pusher:
                 has_warned = True
                 say(
                     f"{name}: line {self.lines - first + invalid} is not "
-                    f"{self.encoding or 'UTF-8'}; what cannot be read is stored as "
-                    "\ufffd. --encoding says what a file is in, such as cp1252"
+                    f"{self.encoding or 'UTF-8'}; invalid bytes are stored as "
+                    "\ufffd. Set the encoding with --encoding, such as cp1252"
                 )
             try:
                 stamps = clock.stamp(texts, now_ns=time.time_ns())

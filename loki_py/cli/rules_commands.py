@@ -34,8 +34,8 @@ PATH = "/loki/api/v1/rules"
 TEST_PATH = "/loki/api/v1/test_rules"
 _YAML = {"Content-Type": "application/yaml"}
 
-Files = Annotated[list[Path], argument("Rules, as Prometheus has them.", "FILE…")]
-Namespaces = Annotated[str, option("Touch only these, separated by commas.")]
+Files = Annotated[list[Path], argument("Rule files in Prometheus's format.", "FILE…")]
+Namespaces = Annotated[str, option("Only these, separated by commas.")]
 Place: TypeAlias = tuple[str, str]
 """The names of a namespace and of a group in it."""
 Groups: TypeAlias = Mapping[Place, RuleGroup]
@@ -110,7 +110,7 @@ def lint(files: Files) -> None:
 
 
 def try_file(
-    file: Annotated[Path, typer.Argument(help="Rules, which are not stored.")],
+    file: Annotated[Path, typer.Argument(help="A rule file; it is not stored.")],
     *,
     since: Since = "6h",
     start: From = "",
@@ -165,7 +165,9 @@ def groups_in(files: Sequence[Path]) -> Groups:
             raise ConfigInvalid(f"{path}: {error}") from None
         for place, group in ((each.place, each.group) for each in read):
             if place in found:
-                raise ConfigInvalid(f"{path}: {'/'.join(place)} is in another file too")
+                raise ConfigInvalid(
+                    f"{path}: {'/'.join(place)} is also in another file"
+                )
             found[place] = group
     return found
 

@@ -62,7 +62,7 @@ def test_token_is_good_for_its_tenants_and_scopes(secret, access, org_id, tenant
         ("reader", Access.WRITE, "a", "reader may not write"),
         ("writer", Access.READ, "a", "writer may not read"),
         ("reader", Access.ADMIN, "a", "reader may not admin"),
-        ("reader", Access.READ, "b", "reader is not for tenant 'b'"),
+        ("reader", Access.READ, "b", "reader has no access to tenant 'b'"),
     ],
 )
 def test_token_is_good_for_nothing_else(secret, access, org_id, text):
@@ -100,15 +100,15 @@ def test_a_question_about_several_tenants_needs_a_token_for_each(
         admitted = guard.admit(*asked)
         assert (admitted[0].name, admitted[1]) == (secret, "a|b")
         return
-    with pytest.raises(AccessDenied, match=f"is not for tenant '{denied}'"):
+    with pytest.raises(AccessDenied, match=f"has no access to tenant '{denied}'"):
         guard.admit(*asked)
 
 
 def test_process_is_for_tokens_of_all_tenants():
     assert admit("root", Access.ADMIN, has_tenant=False) == ("root", "")
-    with pytest.raises(AccessDenied, match="half is not for all tenants"):
+    with pytest.raises(AccessDenied, match="half lacks access to all tenants"):
         admit("half", Access.ADMIN, has_tenant=False)
-    with pytest.raises(AccessDenied, match="reader is not for all tenants"):
+    with pytest.raises(AccessDenied, match="reader lacks access to all tenants"):
         admit("reader", Access.READ, has_tenant=False)
 
 
@@ -134,7 +134,7 @@ def test_without_tenancy_the_header_changes_nothing():
     guard = guard_of(tenancy=False)
 
     assert admit("root", Access.READ, org_id="b", guard=guard) == ("root", "fake")
-    with pytest.raises(AccessDenied, match="not for tenant 'fake'"):
+    with pytest.raises(AccessDenied, match="no access to tenant 'fake'"):
         admit("reader", Access.READ, guard=guard)
 
 
@@ -196,5 +196,5 @@ def test_who_changes_rules_needs_another_right_than_who_reads_them():
 
 
 def test_basic_authentication_that_is_not_ascii_is_refused():
-    with pytest.raises(AccessDenied, match="broken basic authentication"):
+    with pytest.raises(AccessDenied, match="malformed basic authentication"):
         Guard(Tenancy(enabled=True), lambda _: None).principal_of("Basic é")

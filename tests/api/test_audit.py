@@ -29,7 +29,7 @@ async def test_admin_call_and_refusal_are_told_apart():
     level = {"component": "audit", "log_level": "warning", "repeats": 0}
     assert events == [
         {"event": "admin call", **CALL, **level},
-        {"event": "request without the right to it", **CALL, "status": 403, **level},
+        {"event": "access denied", **CALL, "status": 403, **level},
     ]
 
 
@@ -90,5 +90,5 @@ def test_file_that_refuses_is_told_with_the_call(tmp_path):
         audit.note(AdminCall(**CALL))
 
     [event] = events
-    assert event["event"] == "audit file refuses"
+    assert event["event"] == "cannot write the audit file"
     assert event["who"] == "bob"

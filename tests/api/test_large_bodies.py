@@ -65,7 +65,7 @@ async def test_a_process_that_is_lost_is_replaced(bodies, monkeypatch):
     body = body_of(2 * SMALL_BYTES_MAX)
     with monkeypatch.context() as patched:
         patched.setattr(large_bodies, "COMMAND", ("false",))
-        with pytest.raises(Overloaded, match="was lost"):
+        with pytest.raises(Overloaded, match="exited"):
             await decoded(bodies, body)
 
     assert len((await decoded(bodies, body)).batch) == 4_194

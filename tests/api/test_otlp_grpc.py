@@ -366,7 +366,7 @@ async def test_taken_port_ends_the_start_only_where_it_was_asked_for(capsys):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         service = grpc_of(Pushes(), port=port)
-        with pytest.raises(NotReady, match=f"can not listen on 127.0.0.1:{port}"):
+        with pytest.raises(NotReady, match=f"cannot listen on 127.0.0.1:{port}"):
             await service.start()
         unasked = grpc_of(Pushes(), port=port, is_port_given=False)
         await unasked.start()
@@ -374,7 +374,7 @@ async def test_taken_port_ends_the_start_only_where_it_was_asked_for(capsys):
 
     assert unasked.reason_not_ready() is None
     await unasked.stop()
-    assert "otlp.grpc_listen_port chooses another port" in capsys.readouterr().out
+    assert "set otlp.grpc_listen_port to another port" in capsys.readouterr().out
 
 
 async def test_port_lost_after_the_look_makes_the_process_not_ready():
@@ -383,7 +383,7 @@ async def test_port_lost_after_the_look_makes_the_process_not_ready():
         service.port = taken.getsockname()[1]
         await service._listen()
 
-    assert "can not listen on" in service.reason_not_ready()
+    assert "cannot listen on" in service.reason_not_ready()
     await service.stop()
 
 

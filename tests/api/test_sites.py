@@ -112,9 +112,9 @@ def test_refusal_tells_what_was_compared():
         Sites().check("POST", raw, lambda: False)
 
     assert str(refused.value) == (
-        "a page of another site asks: Origin is 'https://evil.example', "
+        "cross-site request refused: Origin is 'https://evil.example', "
         "Sec-Fetch-Site 'cross-site', Host 'localhost:3100'; "
-        "server.http_allowed_origins names pages that may"
+        "allow the origin in server.http_allowed_origins"
     )
 
 

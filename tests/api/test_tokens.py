@@ -147,7 +147,7 @@ def test_new_keys_replace_old_ones_and_what_they_proved(provider):
     verifier.load()
 
     assert verifier.verify(provider.token()).name == "someone"
-    with pytest.raises(AccessDenied, match="its key is unknown"):
+    with pytest.raises(AccessDenied, match="its signing key is unknown"):
         verifier.verify(old)
 
 
@@ -213,7 +213,7 @@ def test_members_that_keys_may_lack_are_not_asked_for(provider, keys, token):
 def test_members_that_keys_have_are_heeded(provider, members, headers):
     provider.file.write_text(json.dumps({"keys": [jwk_of(RSA[0], **members)]}))
 
-    with pytest.raises(AccessDenied, match="its key is unknown"):
+    with pytest.raises(AccessDenied, match="its signing key is unknown"):
         provider.verifier().verify(signed(RSA[0], "RS256", **headers))
 
 
@@ -221,5 +221,5 @@ def test_members_that_keys_have_are_heeded(provider, members, headers):
 def test_a_key_for_something_else_checks_nothing(provider, members):
     provider.file.write_text(json.dumps({"keys": [jwk_of(RSA[0], **members)]}))
 
-    with pytest.raises(ConfigInvalid, match="none of its 1 keys checks signatures"):
+    with pytest.raises(ConfigInvalid, match="none of its 1 keys can verify signatures"):
         provider.verifier()

@@ -327,10 +327,10 @@ def test_server_that_is_down_is_told_with_where_it_is_looked_for(server, run):
     ("arguments", "told"),
     [
         (("--from=yesterday",), "write it as 2026-01-31T18:30:00Z"),
-        (("--since=5",), "as 5m, 1h30m or 2d"),
+        (("--since=5",), "write 5m, 1h30m or 2d"),
         (("--addr=localhost:3100",), "such as http://localhost:3100"),
         (("--timezone=Nowhere",), "Local, UTC or a name such as"),
-        (("--to=2026-01-01", "--from=2026-01-02"), "--from is not before --to"),
+        (("--to=2026-01-01", "--from=2026-01-02"), "--from must be before --to"),
     ],
 )
 def test_what_is_wrong_is_told_with_what_is_right(run, arguments, told):

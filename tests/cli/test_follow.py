@@ -222,7 +222,7 @@ def test_dropped_entries_are_told(server, run):
     _, out, err = run("tail", "x")
 
     assert out == ""
-    assert f'dropped by the server, we are slow: {T} {{app="a"}}' in err
+    assert f'dropped by the server (slow client): {T} {{app="a"}}' in err
 
 
 @pytest.mark.parametrize(

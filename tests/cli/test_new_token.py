@@ -31,4 +31,4 @@ def test_a_scope_that_there_is_not_is_refused(run):
     status, out, told = run("token", "grafana", "--scope=metric")
 
     assert (status, out) == (2, "")
-    assert "'metric' is no scope; there are read, write, metrics, admin" in told
+    assert "'metric' is not a scope; use read, write, metrics, admin" in told

@@ -98,7 +98,7 @@ def test_parts_that_are_there_are_not_asked_for_again(store, query, tmp_path):
     _, out, err = query(*CUT, "--part-path-prefix=x", "--merge-parts", "--forward")
 
     assert out == [*MINUTES[:20], "done", *MINUTES[40:]]
-    assert f"{NAMES[1]} is there already" in err
+    assert f"{NAMES[1]} already exists" in err
     assert (1200, 2400) not in store.asked
 
 
