@@ -5,16 +5,10 @@ from typing import NamedTuple
 
 import numpy as np
 import polars as pl
-import pyarrow as pa
-import pyarrow.compute as pc
 
 from loki_py.logql.ast import Grouping
-from loki_py.logql.exec.frame import (
-    ERROR,
-    ERROR_DETAILS,
-    Frame,
-    Rows,
-)
+from loki_py.logql.exec.codes import codes_of, combined
+from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, Frame, Rows
 from loki_py.logql.exec.label_keys import (
     Hashes,
     Key,
@@ -26,67 +20,6 @@ from loki_py.logql.exec.label_keys import (
 )
 from loki_py.model.label_cells import Cells
 from loki_py.model.results import Labels
-from loki_py.model.views import INLINE_BYTES
-from loki_py.model.words import Words
-
-_SLOTS_BITS = 12
-"""Few distinct values rarely share one of so many slots."""
-
-_SLOTTED_ROWS_MIN = 2_000
-"""For fewer rows, one call of Arrow costs less than the passes over slots."""
-
-_NULL_AS_VALUE = pc.DictionaryEncodeOptions("encode")
-_MULTIPLIERS = (np.uint64(0x9E3779B97F4A7C15), np.uint64(0xC2B2AE3D27D4EB4F))
-
-
-def codes_of(values: pl.Series) -> tuple[Rows, int]:
-    """Return a code per row, equal where values are equal, and the number of codes."""
-    if values.null_count() == len(values):
-        return np.zeros(len(values), dtype=np.int64), 1
-    if len(values) >= _SLOTTED_ROWS_MIN:
-        viewed = values.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
-        if found := _codes_of_short(viewed):
-            owner, code = found
-            return code, len(owner)
-    column = values.to_arrow(compat_level=pl.CompatLevel.oldest())
-    encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
-    return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
-
-
-def _codes_of_short(column: "pa.StringViewArray") -> tuple[Rows, Rows] | None:
-    """Return a row of each value, and each row's code; for few values up to 12 bytes.
-
-    Such a value lies in its view, which is length, bytes and zeros: two words
-    that are equal where the values are.
-    """
-    if column.type != pa.string_view():
-        return None
-    validity, views = column.buffers()[:2]
-    words: Words = np.frombuffer(views, "<u8")[2 * column.offset :]
-    low, high = words[: 2 * len(column) : 2], words[1 : 2 * len(column) : 2]
-    if validity is not None and column.null_count:
-        is_null = pc.is_null(column).to_numpy(zero_copy_only=False)
-        # No text has this length; so null is a value like any other.
-        low, high = np.where(is_null, ~np.uint64(0), low), np.where(is_null, 0, high)
-        longest = int((low[~is_null] & np.uint64(0xFFFFFFFF)).max())
-    else:
-        longest = int((low & np.uint64(0xFFFFFFFF)).max())
-    if longest > INLINE_BYTES:
-        return None
-    mixed = low * _MULTIPLIERS[0]
-    is_wide = bool(high.any())
-    if is_wide:
-        mixed ^= high * _MULTIPLIERS[1]
-    slot = (mixed >> np.uint64(64 - _SLOTS_BITS)).view(np.int64)
-    owner, code = _by_counting(slot, 1 << _SLOTS_BITS)
-    if (low[owner].take(code) != low).any():
-        return None
-    if is_wide and (high[owner].take(code) != high).any():
-        return None
-    return owner, code
-
-
-_KEY_MAX = 2**62
 
 _ROWS_PER_GROUP = 16
 """With this many rows per group, groups that do not occur may be listed."""
@@ -99,42 +32,6 @@ _CELLS_MAX = 500_000
 
 _KEY_ROWS_MAX = 8192
 """Rows whose keys are built at a time; each key repeats the labels of its stream."""
-
-
-def combined(codes: Sequence[tuple[Rows, int]], rows: int) -> tuple[Rows, Rows]:
-    """Return a row of each combination of codes, and each row's combination.
-
-    Codes of which there is one may have no rows.
-    """
-    key: Rows | None = None
-    size = 1
-    for code, count in codes:
-        if count == 1:
-            continue
-        if key is None:
-            key, size = code, count
-            continue
-        if size * count >= _KEY_MAX:
-            _, key = np.unique(key, return_inverse=True)
-            size = int(key.max()) + 1
-        key = key * count + code
-        size *= count
-    if key is None:
-        return np.zeros(min(rows, 1), np.int64), np.zeros(rows, np.int64)
-    if size <= 4 * rows + 1024:
-        return _by_counting(key, size)
-    _, first, index = np.unique(key, return_index=True, return_inverse=True)
-    return first, index
-
-
-def _by_counting(key: Rows, size: int) -> tuple[Rows, Rows]:
-    """Return any row of each key, and each row's key; np.unique would sort."""
-    row_of = np.full(size, -1, dtype=np.int64)
-    row_of[key] = np.arange(len(key))
-    used = (row_of >= 0).nonzero()[0]
-    position = np.empty(size, dtype=np.int64)
-    position[used] = np.arange(len(used))
-    return row_of[used], position.take(key)
 
 
 def series_names(
@@ -271,7 +168,7 @@ def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
         if 2 * codes[-1][1] > len(frame):
             return every, every  # coding the other columns would save few keys
     by_stream, count = frame.table.codes(labels.stream_names)
-    codes.append((by_stream[frame.stream] if count > 1 else by_stream, count))
+    codes.append((by_stream.take(frame.stream), count))
     return combined(codes, len(frame))
 
 

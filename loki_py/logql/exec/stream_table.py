@@ -1,27 +1,19 @@
 """The label sets of a source as columns."""
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from itertools import chain
-from typing import TypeAlias
 
 import numpy as np
-import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
+from loki_py.logql.exec.codes import Codes, combined
 from loki_py.logql.exec.label_keys import Hashes, hashes_of
 from loki_py.model import stream_list
-from loki_py.model.batch import StreamIndex
+from loki_py.model.batch import Rows, StreamIndex
 from loki_py.model.labels import LabelSet
-from loki_py.model.results import Labels
+from loki_py.model.results import Labels, Mask
 from loki_py.model.stream_list import MISSING, HeldStreams, StreamList
-
-Mask: TypeAlias = npt.NDArray[np.bool_]
-Rows: TypeAlias = npt.NDArray[np.int64]
-
-
-_CELLS_PER_STREAM = 4
-"""Codes that may be unused while those of several labels are put together."""
 
 
 class StreamTable:
@@ -35,58 +27,53 @@ class StreamTable:
             self._listed = streams
         elif self.count >= stream_list.LISTED_MIN:
             self._listed = HeldStreams(streams[: self.count])
-        self._columns: dict[str, pl.Series | None] = {}
         self._names: list[str] | None = None
+        self._coded: dict[str, tuple[Rows, Sequence[str] | pa.Array]] = {}
+        self._columns: dict[str, pl.Series | None] = {}
+        self._codes: dict[tuple[str, ...], tuple[Rows, Rows]] = {}
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
-        self._has: dict[str, Mask | None] = {}
-        self._codes: dict[tuple[str, ...], tuple[Rows, int]] = {}
+
+    def _label(self, name: str) -> "tuple[Rows, Sequence[str] | pa.Array]":
+        """Return by stream the position of its value or MISSING, and the values."""
+        if self._listed is not None:
+            return self._listed.coded(name)
+        if name not in self._coded:
+            streams = self.streams[: self.count] if name in self.names() else ()
+            values = [each.as_dict.get(name) for each in streams]
+            distinct = [value for value in dict.fromkeys(values) if value is not None]
+            code_of = {None: MISSING} | {value: i for i, value in enumerate(distinct)}
+            codes = np.full(self.count, MISSING, np.int64)
+            codes[: len(values)] = list(map(code_of.__getitem__, values))
+            self._coded[name] = codes, distinct
+        return self._coded[name]
 
     def column(self, name: str) -> pl.Series | None:
         """Return the label's value by stream, null where missing; None if nowhere."""
         if name not in self._columns:
-            self._columns[name] = None if self.has(name) is None else self._column(name)
+            codes, values = self._label(name)
+            column = None
+            if len(values):
+                at = pl.Series(pa.array(codes, mask=codes == MISSING))
+                column = pl.Series(name, values, pl.String)[at]
+            self._columns[name] = column
         return self._columns[name]
 
-    def _column(self, name: str) -> pl.Series:
-        if self._listed is not None:
-            codes, values = self._listed.coded(name)
-            taken = values.take(pa.array(codes, mask=codes == MISSING))
-            return pl.Series(name, pl.from_arrow(taken), pl.String)
-        return pl.Series(name, self._values(name), pl.String)
-
-    def _values(self, name: str) -> list[str | None]:
-        return [each.as_dict.get(name) for each in self.streams[: self.count]]
-
     def has(self, name: str) -> Mask | None:
-        """Return bool by stream, true where it has the label; None if nowhere."""
-        if self._listed is None and name not in self.names():
-            return None
-        if name not in self._has:
-            if self._listed is not None:
-                has = self._listed.coded(name)[0] != MISSING
-            else:
-                has = np.array([value is not None for value in self._values(name)])
-            self._has[name] = has if has.any() else None
-        return self._has[name]
+        """Return by stream whether it has the label; None if none has."""
+        codes, values = self._label(name)
+        return codes != MISSING if len(values) else None
 
-    def codes(self, names: tuple[str, ...]) -> tuple[Rows, int]:
+    def codes(self, names: tuple[str, ...]) -> Codes:
         """Return a code for each stream; equal codes mean equal named labels."""
-        if names not in self._codes and self._listed is not None:
-            self._codes[names] = _codes_of(self._listed, names)
-        if names not in self._codes:
-            keys = self._keys(names)
-            ids = {key: i for i, key in enumerate(dict.fromkeys(keys))}
-            codes = np.fromiter(map(ids.__getitem__, keys), np.int64, self.count)
-            self._codes[names] = codes, max(len(ids), 1)
-        return self._codes[names]
+        first, codes = self._combined(names)
+        return codes, len(first)
 
-    def _keys(self, names: tuple[str, ...]) -> Sequence[Hashable]:
-        """Return a key for each stream; equal keys mean equal named labels."""
-        if len(names) == 1:
-            return self._values(names[0])
-        if not set(self.names()).difference(names):
-            return self.streams[: self.count]
-        return list(zip(*map(self._values, names), strict=True)) or [()] * self.count
+    def _combined(self, names: tuple[str, ...]) -> tuple[Rows, Rows]:
+        if names not in self._codes:
+            labels = map(self._label, names)
+            each = ((codes - MISSING, len(values) + 1) for codes, values in labels)
+            self._codes[names] = combined(each, self.count)
+        return self._codes[names]
 
     def groups(
         self, names: tuple[str, ...], stream: StreamIndex
@@ -99,13 +86,9 @@ class StreamTable:
     ) -> tuple[list[Labels], StreamIndex]:
         """Return the distinct combinations of the named labels, and each stream's."""
         if names not in self._groups:
-            codes, count = self.codes(names)
-            labels: list[Labels] = [()] * count
-            stream_of = np.zeros(count, np.int64)
-            stream_of[codes] = np.arange(self.count)
-            for code, i in enumerate(stream_of.tolist() if self.count else ()):
-                pairs = self.streams[i].as_dict
-                labels[code] = tuple(sorted((n, pairs[n]) for n in names if n in pairs))
+            (first, codes), ordered = self._combined(names), sorted(names)
+            dicts = (self.streams[i].as_dict for i in first.tolist())
+            labels = [tuple((n, d[n]) for n in ordered if n in d) for d in dicts]
             self._groups[names] = labels, codes.astype(np.uint32)
         return self._groups[names]
 
@@ -133,22 +116,6 @@ class StreamTable:
             each = [labels.as_dict for labels in self.streams[: self.count]]
             self._names = list(dict.fromkeys(chain.from_iterable(each)))
         return self._names
-
-
-def _codes_of(streams: StreamList, names: tuple[str, ...]) -> tuple[Rows, int]:
-    """Return what `StreamTable.codes` does."""
-    whole = np.zeros(len(streams), np.int64)
-    count = 1
-    for name in names:
-        codes, values = streams.coded(name)
-        whole = whole * (len(values) + 1) + (codes - MISSING)
-        count *= len(values) + 1
-        if count > _CELLS_PER_STREAM * len(streams):
-            used, whole = np.unique(whole, return_inverse=True)
-            count = len(used)
-    is_used = np.zeros(count, np.bool_)
-    is_used[whole] = True
-    return (np.cumsum(is_used) - 1)[whole], max(int(is_used.sum()), 1)
 
 
 class StreamTables:

@@ -12,9 +12,9 @@ from functools import lru_cache
 import polars as pl
 
 from loki_py.logql import ast
+from loki_py.logql.exec.codes import codes_of, combined
 from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, NULL, Frame, Mask, constant
 from loki_py.logql.exec.frame import LINE as MADE_LINE
-from loki_py.logql.exec.series import codes_of, combined
 from loki_py.logql.stages.stage import Apply, Names, Wants, union
 from loki_py.logql.template import bounds, nodes
 from loki_py.logql.template.bounds import TEXT_BYTES_MAX, Held

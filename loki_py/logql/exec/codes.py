@@ -1,0 +1,44 @@
+"""Number the distinct values of columns, and the distinct combinations of those."""
+
+from collections.abc import Iterable
+from typing import TypeAlias
+
+import numpy as np
+import polars as pl
+import pyarrow.compute as pc
+
+from loki_py.model.results import Indices
+
+Codes: TypeAlias = tuple[Indices, int]
+"""A code for each row, equal where the values are equal, and a bound on the codes."""
+
+_KEY_MAX = 2**62
+_NULL_AS_VALUE = pc.DictionaryEncodeOptions("encode")
+
+
+def codes_of(values: pl.Series) -> Codes:
+    """Return the codes of strings; null is a value like any other."""
+    if values.null_count() == len(values):
+        return np.zeros(len(values), dtype=np.int64), 1
+    column = values.to_arrow(compat_level=pl.CompatLevel.oldest())
+    encoded = pc.call_function("dictionary_encode", [column], _NULL_AS_VALUE)
+    return encoded.indices.to_numpy().astype(np.int64), len(encoded.dictionary)
+
+
+def combined(codes: Iterable[Codes], rows: int) -> tuple[Indices, Indices]:
+    """Return one row of each combination of codes, and each row's combination."""
+    key, size = np.zeros(rows, np.int64), 1
+    for code, count in codes:
+        if size * count >= _KEY_MAX:
+            distinct, key = np.unique(key, return_inverse=True)
+            size = len(distinct)
+        if count > 1:
+            key, size = (key * count + code if size > 1 else code), size * count
+    if size > 4 * rows + 1024:
+        _, first, index = np.unique(key, return_index=True, return_inverse=True)
+        return first, index
+    # Few possible keys need no sort.
+    row_of = np.full(size, -1, dtype=np.int64)
+    row_of[key] = np.arange(rows)
+    is_used = row_of >= 0
+    return row_of[is_used], (is_used.cumsum() - 1).take(key)
