@@ -157,7 +157,10 @@ class ReplicatedSource:
     ) -> Sequence[HeldPatterns]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
         found = await self._asked(
-            lambda one: one.patterns(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+            lambda one: one.patterns(
+                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            ),
+            all_of=True,  # each has counted only a part of a busy stream
         )
         return tuple(found.values())
 
