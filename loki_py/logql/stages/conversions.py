@@ -126,17 +126,25 @@ def _converted(
     left = ~plain & present_in(texts)
     if not left.any():
         return Converted(values, bad, None)
-    rest = texts.filter(pl.Series(left))
-    known: dict[str, float | str] = {}
-    for text in rest.unique().to_list():
-        try:
-            known[text] = float(parse(text))
-        except TextInvalid as error:
-            known[text] = str(error)
-    found = [known[text] for text in rest.to_list()]
+    rest = texts.filter(pl.Series(left)).to_arrow().dictionary_encode()
+    code = rest.indices.to_numpy()
+    numbers, messages = zip(
+        *(_parsed(text, parse) for text in rest.dictionary.to_pylist()), strict=True
+    )
     values = values.copy()
-    values[left] = [np.nan if isinstance(one, str) else one for one in found]
-    bad[left] = [isinstance(one, str) for one in found]
-    details = np.full(len(texts), None, dtype=object)
-    details[left] = [one if isinstance(one, str) else None for one in found]
-    return Converted(values, bad, pl.Series(details.tolist(), dtype=pl.String))
+    values[left] = np.array(numbers)[code]
+    bad[left] = np.array([message is not None for message in messages])[code]
+    if not bad.any():
+        return Converted(values, bad, None)
+    which = np.zeros(len(texts), np.uint32)
+    which[left] = code + 1
+    details = pl.Series([None, *messages], dtype=pl.String).gather(pl.Series(which))
+    return Converted(values, bad, details)
+
+
+def _parsed(text: str, parse: Callable[[str], float]) -> tuple[float, str | None]:
+    """Return the number, or NaN and why the text is none."""
+    try:
+        return float(parse(text)), None
+    except TextInvalid as error:
+        return np.nan, str(error)
