@@ -1,4 +1,4 @@
-/* The columns that both decoders of pushes write (wire/push_columns.py).
+/* The columns that the decoders of pushes write (wire/push_columns.py).
  *
  * Streams, rows and pairs beyond the room for them are counted, and all written to one
  * spare place; the caller then tries again with more room. */
@@ -7,7 +7,16 @@
 
 #include "bytes.h"
 
-enum outcome { DECODED, MALFORMED, TIME_OUT_OF_RANGE };
+enum outcome {
+    DECODED,
+    MALFORMED,
+    TIME_OUT_OF_RANGE,
+    /* OTLP only */
+    WRONG_WIRE_TYPE,
+    NOT_A_RECORD,
+    WRONG_ID_SIZE,
+    TOO_MANY_FIELDS,
+};
 
 /* Texts, one behind the other, and their offsets. */
 struct texts {

@@ -1,16 +1,16 @@
 """Decode OTLP log bodies in protobuf (ExportLogsServiceRequest) into columns.
 
-The protobuf runtime finds the records, as bytes. `proto_fields` reads their fields and
-attributes, all at once. Values other than texts and integers are rare; the runtime
-reads those one by one.
+The kernel `push_otlp.c` reads the records. The protobuf runtime reads what is not a
+column: resources, scopes, and values that are lists, maps or bytes.
 """
 
-import binascii
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1 import common_pb2
@@ -18,7 +18,9 @@ from opentelemetry.proto.resource.v1 import resource_pb2
 
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
-from loki_py.model.batch import Rows
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import Rows, bytes_of, value_bytes_of
+from loki_py.model.words import words_of
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
     SEVERITY_TEXT,
@@ -32,48 +34,34 @@ from loki_py.wire.otlp_batch import (
     scope_metadata_of,
 )
 from loki_py.wire.otlp_values import text_of
-from loki_py.wire.proto_fields import (
-    BYTES,
-    FIXED32,
-    FIXED64,
-    PADDING,
-    VARINT,
-    FieldReader,
-    Mask,
-    message_class,
-)
-from loki_py.wire.text import texts_of_spans
+from loki_py.wire.push_columns import copied_texts
 
-RECORDS_MAX = 2_000_000
-"""Records in a body; an empty one has two bytes there, but needs far more memory."""
-RESOURCES_KEPT_MAX = 10_000
-"""Resources whose labels are remembered."""
-
-_TIME, _SEVERITY, _SEVERITY_TEXT, _BODY, _ATTRIBUTES = 1, 2, 3, 5, 6
-_DROPPED, _FLAGS, _TRACE, _SPAN, _OBSERVED, _EVENT = 7, 8, 9, 10, 11, 12
-_WIRE_TYPES = {
-    _TIME: FIXED64,
-    _SEVERITY: VARINT,
-    _SEVERITY_TEXT: BYTES,
-    _BODY: BYTES,
-    _ATTRIBUTES: BYTES,
-    _DROPPED: VARINT,
-    _FLAGS: FIXED32,
-    _TRACE: BYTES,
-    _SPAN: BYTES,
-    _OBSERVED: FIXED64,
-    _EVENT: BYTES,
+COUNTS_MAX = {
+    "resources": 2_000_000,
+    "scopes": 2_000_000,
+    "records": 2_000_000,
+    "attributes": 5_000_000,
 }
-_STRING, _INT = 1, 3
-_OTHER_VALUES = {2: VARINT, 4: FIXED64, 5: BYTES, 6: BYTES, 7: BYTES}
-"""The fields of AnyValue for bool, double, list, map and bytes, with wire types."""
+"""Limits of a body; an empty one of these has two bytes, but needs far more memory."""
+RECORD_FIELDS_MAX = 2_000
+BODY_BYTES_MAX = 600 << 20
+"""A kernel's memory of 4 GiB must hold five times the body, and the other columns."""
+RESOURCES_CACHED_MAX = 10_000
+
+_ITEM_BYTES = (256, 256, 48, 16)
+"""The first try has room for each of COUNTS_MAX per so many bytes."""
+_GROWTH_BYTES = 24
+"""How much longer a number, or the ids of a record, can be as strings."""
+
+_MALFORMED, _WRONG_WIRE_TYPE, _NOT_A_RECORD, _WRONG_ID_SIZE, _TOO_MANY = 1, 3, 4, 5, 6
+_NUMBERS = ("severity_number", "dropped_attributes_count", "flags")
+_STRINGS = (SEVERITY_TEXT, "trace_id", "span_id", "event_name")
+"""A record's fields besides its times, body and attributes, in the kernel's order."""
+_TRACE_ID_FIELD = 9
+_DOUBLE_TAG, _DOUBLE_BYTES = 4 << 3 | 1, 9
 _TEXT = pa.large_string()
 
-_SCHEMA = {
-    "Logs": (("Group", True),),
-    "Group": (("resource", False), ("Scope", True)),
-    "Scope": (("scope", False), ("records", True)),
-}
+_Spans: TypeAlias = npt.NDArray[np.uint32]
 
 
 def _with_bytes_for_texts(*classes: Any) -> Iterator[Any]:
@@ -100,10 +88,9 @@ _AnyValue, _ScopeMessage, _ResourceMessage = _with_bytes_for_texts(
 
 
 class OtlpProtoDecoder:
-    """Turns protobuf bodies into records; remembers the resources it has seen."""
+    """Turns protobuf bodies into records; caches the resources it has seen."""
 
     def __init__(self) -> None:
-        self._request = message_class("Logs", _SCHEMA)
         self._rules = OtlpRules()
         self._resources: dict[bytes, Resource] = {}
 
@@ -112,43 +99,37 @@ class OtlpProtoDecoder:
 
         Raises: ValidationFailed, BodyTooLarge.
         """
+        columns = _columns_of(body)
+        if body and not columns.resources:
+            raise ValidationFailed("proto: no field of the body is one of OTLP logs")
         try:
-            groups = self._request.FromString(body).Group
-            if body and not groups:
-                raise ValidationFailed(
-                    "proto: no field of the body is one of OTLP logs"
-                )
-            return self._records(groups, rules)
+            return self._records(body, columns, rules)
         except DecodeError as error:
             raise ValidationFailed(f"proto: {error}") from None
 
-    def _records(self, groups: Any, rules: OtlpRules) -> Records:
-        resources = [self._resource(group.resource, rules) for group in groups]
+    def _records(self, body: bytes, columns: "_Columns", rules: OtlpRules) -> Records:
+        resources = [self._resource(body[a:b], rules) for a, b in columns.resources]
+        messages = [body[start:end] for start, end, _, _ in columns.scopes]
+        metadata = {each: _scope_metadata(each, rules) for each in set(messages)}
         scopes = [
-            Scope(position, _scope_metadata(scope.scope, rules), scope.records)
-            for position, group in enumerate(groups)
-            for scope in group.Scope
+            Scope(resource, metadata[message], range(rows))
+            for message, (_, _, resource, rows) in zip(
+                messages, columns.scopes, strict=True
+            )
         ]
-        count = sum(len(scope.records) for scope in scopes)
-        check_count(count, what="records", count_max=RECORDS_MAX)
-        read = _RecordReader([record for scope in scopes for record in scope.records])
-        numbers = {
-            "severity_number": read.numbers(_SEVERITY),
-            "dropped_attributes_count": read.numbers(_DROPPED),
-            "flags": read.numbers(_FLAGS),
-        }
-        attributes, body = read.attributes(), read.body()
-        texts = {
-            SEVERITY_TEXT: read.texts(_SEVERITY_TEXT),
-            "trace_id": read.ids(_TRACE, size=16, name="TraceID"),
-            "span_id": read.ids(_SPAN, size=8, name="SpanID"),
-            "event_name": read.texts(_EVENT),
-        }
-        times = read.numbers(_TIME), read.numbers(_OBSERVED)
-        return Records(resources, scopes, *times, body, numbers, texts, attributes)
+        lines, maps = _completed(columns.bodies, columns.other_bodies, body)
+        lines = _replaced(lines, [*maps], [text_of(each) for each in maps.values()])
+        values = _completed(columns.values, columns.other_values, body)
+        time_ns, observed_ns, *numbers = columns.numbers
+        return Records(
+            *(resources, scopes, time_ns, observed_ns, lines),
+            dict(zip(_NUMBERS, numbers, strict=True)),
+            dict(zip(_STRINGS, _split(columns.strings), strict=True)),
+            Attributes(columns.pair_row, columns.names, *values),
+        )
 
     def _resource(self, message: bytes, rules: OtlpRules) -> Resource:
-        if rules is not self._rules or len(self._resources) >= RESOURCES_KEPT_MAX:
+        if rules is not self._rules or len(self._resources) >= RESOURCES_CACHED_MAX:
             self._rules, self._resources = rules, {}
         known = self._resources.get(message)
         if known is None:
@@ -189,123 +170,119 @@ def _value_of(message: Any) -> Any:
             return getattr(message, kind)
 
 
-class _RecordReader:
-    """The records of one body, field by field."""
+class _Columns(NamedTuple):
+    """What the kernel found in n records; see `struct otlp`."""
 
-    def __init__(self, messages: Sequence[bytes]) -> None:
-        self._data = b"".join([*messages, PADDING])
-        self._reader = FieldReader(self._data)
-        self._count = len(messages)
-        sizes = np.fromiter(map(len, messages), np.int64, len(messages))
-        end = np.cumsum(sizes)
-        self._fields = self._reader.read(end - sizes, end)
-        self._check_fields(sizes > 0)
-
-    def _check_fields(self, is_filled: Mask) -> None:
-        """Raise ValidationFailed if the records are something else, such as spans.
-
-        Unknown fields are ignored if a record also has known ones.
-        """
-        is_known = ~is_filled
-        for number, wire_type in (divmod(tag, 8) for tag in self._fields.tags()):
-            wanted = _WIRE_TYPES.get(number)
-            if wire_type == wanted:
-                is_known[self._fields.of(number, wire_type).rows] = True
-            elif wanted is not None:
-                raise ValidationFailed(
-                    f"proto: field {number} of a log record has wire type {wire_type}, "
-                    f"not {wanted}"
-                )
-        if not is_known.all():
-            raise ValidationFailed("proto: no field of a log record is known")
-
-    def numbers(self, number: int) -> Rows:
-        """Return a numeric field of each record, 0 if it is not set."""
-        kind = _WIRE_TYPES[number]
-        found = self._fields.of(number, kind)
-        if kind == VARINT:
-            return found.numbers(self._count)
-        values = np.zeros(self._count, np.int64)
-        words = self._reader.numbers_at(found.start, size=8 if kind == FIXED64 else 4)
-        values[found.rows] = np.minimum(words, np.uint64(2**63 - 1))
-        return values
-
-    def body(self) -> Texts:
-        """Return the body of each record as text, "" if it has none."""
-        found = self._fields.of(_BODY, BYTES).last()
-        texts, maps = self._values(found.start, found.end)
-        texts = _replaced(texts, list(maps), [text_of(each) for each in maps.values()])
-        texts = self._scattered(found.rows, texts)
-        return texts.fill_null("") if texts.null_count else texts
-
-    def attributes(self) -> Attributes:
-        found = self._fields.of(_ATTRIBUTES, BYTES)
-        order = np.argsort(found.start, kind="stable")
-        start, end = found.start[order], found.end[order]
-        parts = self._reader.read(start, end)
-        names = texts_of_spans(self._data, *parts.of(1, BYTES).spans(start))
-        texts, maps = self._values(*parts.of(2, BYTES).spans(start))
-        return Attributes(found.rows[order], names, texts, maps)
-
-    def _values(self, start: Rows, end: Rows) -> tuple[Texts, dict[int, Any]]:
-        """Return the text of each AnyValue, and the maps, by position."""
-        fields = self._reader.read(start, end)
-        strings = fields.of(_STRING, BYTES)
-        texts = texts_of_spans(self._data, *strings.spans(start))
-        if len(strings.rows) == len(start):
-            return texts, {}
-        integers = fields.of(_INT, VARINT)
-        texts = _replaced(texts, integers.rows, integers.number)
-        others = {
-            row: _value_of(_AnyValue.FromString(self._data[start[row] : end[row]]))
-            for field in _OTHER_VALUES.items()
-            for row in fields.of(*field).rows.tolist()
-        }
-        maps = {row: value for row, value in others.items() if isinstance(value, dict)}
-        rows = [row for row in others if row not in maps]
-        return _replaced(texts, rows, [text_of(others[row]) for row in rows]), maps
-
-    def texts(self, number: int) -> Texts | None:
-        found = self._fields.of(number, BYTES).last()
-        filled = found.end > found.start
-        if not filled.any():
-            return None
-        rows, start, end = found.rows[filled], found.start[filled], found.end[filled]
-        return self._scattered(rows, texts_of_spans(self._data, start, end))
-
-    def ids(self, number: int, *, size: int, name: str) -> Texts | None:
-        """Return ids as hexadecimal digits; null if they are all zero."""
-        found = self._fields.of(number, BYTES).last()
-        lengths = found.end - found.start
-        if not np.isin(lengths, (0, size)).all():
-            raise ValidationFailed(f"proto: invalid length for {name}")
-        start, rows = found.start[lengths > 0], found.rows[lengths > 0]
-        buffer = np.frombuffer(self._data, np.uint8)
-        ids = buffer[start[:, None] + np.arange(size)]
-        is_set = ids.any(axis=1)
-        if not is_set.any():
-            return None
-        ids, rows = ids[is_set], rows[is_set]
-        digits = binascii.hexlify(ids.tobytes())
-        offsets = np.arange(len(ids) + 1, dtype=np.int64) * (2 * size)
-        texts = pa.LargeStringArray.from_buffers(
-            len(ids), pa.py_buffer(offsets), pa.py_buffer(digits)
-        )
-        return self._scattered(rows, texts)
-
-    def _scattered(self, rows: Rows, texts: Texts) -> Texts:
-        """Return a value per record, null if `rows` does not name it."""
-        if len(rows) == self._count:
-            return texts
-        position = np.full(self._count, -1, np.int64)
-        position[rows] = np.arange(len(rows))
-        return texts.take(pa.array(position, mask=position < 0))
+    resources: list[list[int]]
+    scopes: list[list[int]]
+    numbers: Rows
+    pair_row: Rows
+    other_bodies: _Spans
+    other_values: _Spans
+    bodies: Texts
+    strings: Texts
+    names: Texts
+    values: Texts
 
 
-def _replaced(texts: Texts, rows: Rows | list[int], values: Rows | list[str]) -> Texts:
-    if not len(rows):
+def _columns_of(body: bytes, room: Sequence[int] = ()) -> _Columns:
+    """Run the kernel; `room` has the numbers of COUNTS_MAX if they are known."""
+    size = len(body)
+    check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
+    limits = zip(_ITEM_BYTES, COUNTS_MAX.values(), strict=True)
+    room = room or [min(size // item + 1, most) for item, most in limits]
+    resources, scopes, rows, pairs = room
+    strings = len(_STRINGS) * rows
+    state, *found = run(
+        "decode_otlp",
+        *(body, size, RECORD_FIELDS_MAX, *room, Output(np.uint32, 9)),
+        *(Output(np.uint32, 2 * resources), Output(np.uint32, 4 * scopes)),
+        *(Output(np.int64, 5 * rows), Output(np.int64, pairs)),
+        *(Output(np.uint32, 3 * rows), Output(np.uint32, 3 * pairs)),
+        *(Output(np.uint8, size + _GROWTH_BYTES * rows), Output(np.int64, rows + 1)),
+        *(Output(np.uint8, size + _GROWTH_BYTES * rows), Output(np.int64, strings + 1)),
+        *(Output(np.uint8, size), Output(np.int64, pairs + 1)),
+        *(Output(np.uint8, size + _GROWTH_BYTES * pairs), Output(np.int64, pairs + 1)),
+    )
+    outcome, tag, wire_type, other_bodies, other_values, *counts = state.tolist()
+    _check_outcome(outcome, tag, wire_type)
+    if any(count > most for count, most in zip(counts, room, strict=True)):
+        for count, (what, most) in zip(counts, COUNTS_MAX.items(), strict=True):
+            check_count(count, what=what, count_max=most)
+        return _columns_of(body, counts)
+    resources, scopes, rows, pairs = counts
+    lengths = rows, len(_STRINGS) * rows, pairs, pairs
+    return _Columns(
+        found[0].reshape(-1, 2)[:resources].tolist(),
+        found[1].reshape(-1, 4)[:scopes].tolist(),
+        found[2].reshape(-1, 5)[:rows].T.copy(),
+        found[3][:pairs].copy(),
+        found[4].reshape(-1, 3)[:other_bodies].copy(),
+        found[5].reshape(-1, 3)[:other_values].copy(),
+        *map(copied_texts, found[6::2], found[7::2], lengths),
+    )
+
+
+def _check_outcome(outcome: int, tag: int, wire_type: int) -> None:
+    """Raise the kernel's error, which is about the field `tag` of a record."""
+    if outcome == _TOO_MANY:
+        most = RECORD_FIELDS_MAX
+        check_count(most + 1, what="fields in a message", count_max=most)
+    number = tag >> 3
+    messages = {
+        _MALFORMED: "illegal or truncated field",
+        _WRONG_WIRE_TYPE: f"field {number} of a log record has wire type {tag & 7}, "
+        f"not {wire_type}",
+        _NOT_A_RECORD: "no field of a log record is known",
+        _WRONG_ID_SIZE: "invalid length for "
+        + ("TraceID" if number == _TRACE_ID_FIELD else "SpanID"),
+    }
+    if outcome:
+        raise ValidationFailed(f"proto: {messages[outcome]}")
+
+
+def _split(strings: Texts) -> Iterator[Texts | None]:
+    """Yield the column of each of _STRINGS, with null for ""; None if all are."""
+    is_empty, step = value_bytes_of(strings) == 0, len(_STRINGS)
+    for first in range(step):
+        missing = is_empty[first::step]
+        positions = np.arange(first, len(strings), step)
+        yield None if missing.all() else strings.take(pa.array(positions, mask=missing))
+
+
+def _completed(
+    texts: Texts, others: _Spans, body: bytes
+) -> tuple[Texts, dict[int, Any]]:
+    """Fill in the values that the kernel left empty; return maps by their position."""
+    if not len(others):
+        return texts, {}
+    position, start, end = others.T
+    is_double = end - start == _DOUBLE_BYTES
+    is_double &= np.frombuffer(body, np.uint8)[start] == _DOUBLE_TAG
+    if is_double.any():
+        doubles = words_of(body)[start[is_double] + 1].view(np.float64)
+        texts = _replaced(texts, position[is_double], _texts_of_doubles(doubles))
+    values = {
+        at: _value_of(_AnyValue.FromString(body[a:b]))
+        for at, a, b in others[~is_double].tolist()
+    }
+    maps = {at: value for at, value in values.items() if isinstance(value, dict)}
+    rest = [at for at in values if at not in maps]
+    return _replaced(texts, rest, [text_of(values[at]) for at in rest]), maps
+
+
+def _texts_of_doubles(doubles: npt.NDArray[np.float64]) -> Texts:
+    """Return `text_of` each; Arrow prints the same unless it writes letters."""
+    texts = pa.array(doubles).cast(_TEXT)
+    if bytes_of(texts).max() <= ord("9"):
         return texts
-    position = np.arange(len(texts))
-    position[rows] = len(texts) + np.arange(len(rows))
-    new = pa.array(values, _TEXT if isinstance(values, list) else None).cast(_TEXT)
-    return pa.concat_arrays([texts, new]).take(pa.array(position))
+    unusual = np.flatnonzero(pc.match_substring_regex(texts, "[a-z]"))
+    return _replaced(texts, unusual, [*map(text_of, doubles[unusual].tolist())])
+
+
+def _replaced(texts: Texts, positions: npt.ArrayLike, new: Texts | list[str]) -> Texts:
+    if not len(new):
+        return texts
+    source = np.arange(len(texts))
+    source[np.asarray(positions)] = len(texts) + np.arange(len(new))
+    return pa.concat_arrays([texts, pa.array(new, _TEXT)]).take(pa.array(source))

@@ -79,7 +79,7 @@ def columns_of(
             check_count(count, what=what, count_max=most)
         return columns_of(body, form, found)
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
-    line, name, value = map(_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
+    line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
     return Columns(
         [body[a:b] for a, b in zip(start.tolist(), end.tolist(), strict=True)],
         np.arange(streams, dtype=np.uint32).repeat(stream_rows),
@@ -89,7 +89,7 @@ def columns_of(
     )
 
 
-def _texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
+def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
     """Return copies of the first texts, with U+FFFD for what is not UTF-8."""
     if not count:
         return _NO_TEXTS

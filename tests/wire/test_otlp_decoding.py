@@ -3,6 +3,7 @@
 import base64
 import gzip
 import json
+import random
 import zlib
 
 import lz4_frames
@@ -455,3 +456,68 @@ def test_record_of_endless_fields_is_refused():
 
     with pytest.raises(BodyTooLarge, match="fields in a message"):
         decode(body, PROTO)
+
+
+def random_value(rng, depth=0):
+    scale = 10.0 ** rng.choice([-9, -7, -6, -1, 0, 3, 10, 15, 20, 21, 22])
+    values = [
+        {"stringValue": rng.choice(["", "é", "a text of more than sixteen bytes"])},
+        {"boolValue": rng.random() < 0.5},
+        {"intValue": str(rng.choice([0, 9, 10, -1, 2**63 - 1, -(2**63)]))},
+        {"doubleValue": rng.choice([scale, rng.uniform(-9, 9) * scale, 0.0, -0.0])},
+        {"doubleValue": rng.choice(["NaN", "Infinity", "-Infinity", 12.5])},
+        {"bytesValue": "AP8AAAAAAA=="},
+        {},
+    ]
+    if depth < 2:
+        values += [
+            {"arrayValue": {"values": [random_value(rng, depth + 1)]}},
+            {"kvlistValue": {"values": random_attributes(rng, depth + 1)}},
+        ]
+    return rng.choice(values)
+
+
+def random_attributes(rng, depth=0):
+    keys = rng.sample("abcde", rng.randrange(4))
+    return [{"key": key, "value": random_value(rng, depth)} for key in keys]
+
+
+def random_record(rng):
+    fields = {
+        "timeUnixNano": str(rng.randrange(2**63)),
+        "observedTimeUnixNano": str(rng.randrange(3)),
+        "severityNumber": rng.randrange(25),
+        "severityText": rng.choice(["", "WARN"]),
+        "body": random_value(rng),
+        "attributes": random_attributes(rng),
+        "droppedAttributesCount": rng.choice([0, 300]),
+        "flags": rng.choice([0, 1, 2**32 - 1]),
+        "traceId": rng.choice([TRACE, "0" * 32, ""]),
+        "spanId": rng.choice([SPAN, "0" * 16]),
+        "eventName": rng.choice(["", "login"]),
+    }
+    return dict(rng.sample([*fields.items()], rng.choice([0, 1, 4, len(fields)])))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_random_records_are_the_same_in_both_encodings(seed):
+    """Small records and scopes also exceed the room of the kernel's first try."""
+    rng = random.Random(seed)
+    scopes = [
+        [
+            {
+                "scope": {"name": rng.choice(["", "s"])},
+                "logRecords": [random_record(rng) for _ in range(rng.randrange(1, 6))],
+            }
+            for _ in range(rng.randrange(1, 3))
+        ]
+        for _ in range(3)
+    ]
+    groups = [
+        {"resource": {"attributes": random_attributes(rng)}, "scopeLogs": logs}
+        for logs in scopes
+    ]
+
+    found = entries({"resourceLogs": groups})
+
+    assert len(found) == sum(len(s["logRecords"]) for logs in scopes for s in logs)

@@ -37,7 +37,9 @@ def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
         for name, matching in targets:
             where = matching(frame)
             kept[name] = kept[name] | where if name in kept else where
-        frame.sparse = [cells.without({*cells.names} - {*kept}) for cells in frame.sparse]
+        frame.sparse = [
+            cells.without({*cells.names} - {*kept}) for cells in frame.sparse
+        ]
         for name in frame.names():
             frame.remove(name, ~kept[name] if name in kept else None)
 
