@@ -108,7 +108,7 @@ common:
       http_config:
         dial_timeout: 5s
         response_header_timeout: 15s  # silence after which a request is tried again
-        max_connections: 32
+        max_connections: 64
         insecure_skip_verify: false
         ca_file: ""
       backoff_config:

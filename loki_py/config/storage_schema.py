@@ -39,7 +39,7 @@ class S3HttpConfig(Section):
 
     connect_ns_max: PositiveNs = Field(5 * NS_PER_S, alias="dial_timeout")
     silence_ns_max: PositiveNs = Field(15 * NS_PER_S, alias="response_header_timeout")
-    connections_max: Count = Field(32, alias="max_connections")
+    connections_max: Count = Field(64, alias="max_connections")
     insecure_skip_verify: bool = False
     ca_file: str = ""
 

@@ -21,9 +21,9 @@ from loki_py.storage.cache import (
     decode_value,
     encode_value,
 )
-from loki_py.storage.ranges import READ_BYTES_MIN, RangeInput
+from loki_py.storage.ranges import RangeInput
 
-PAGE_BYTES = READ_BYTES_MIN
+PAGE_BYTES = 128 << 10
 """Bytes in one value of the cache. Opening an object fetches as much of its end, so
 the last page needs no further request."""
 
@@ -74,9 +74,8 @@ class CachingStore:
         if size is None:
             size = opened().size()
             self._keep_size(key, size)
-        # No reading ahead: pages are read whole anyway.
         fetch = partial(self._fetch, key, opened, size)
-        return RangeInput(fetch, size=size, read_bytes_min=0)
+        return RangeInput(fetch, size=size)
 
     def list(self, prefix: str) -> Iterator[str]:
         return self._store.list(prefix)

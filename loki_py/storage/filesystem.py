@@ -80,7 +80,7 @@ class FilesystemStore:
         fetch = partial(_read_range, self._root / key, key)
         start = max(size - TAIL_BYTES, 0)
         tail = start, fetch(start, size - start)
-        return RangeInput(fetch, size=size, held=tail, read_bytes_min=0)
+        return RangeInput(fetch, size=size, held=tail)
 
     def list(self, prefix: str) -> Iterator[str]:
         """Yield keys folder by folder; memory is that of the largest folder."""

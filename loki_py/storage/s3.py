@@ -35,7 +35,7 @@ from loki_py.runtime.logs import logger_of
 from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import backoff_s
 from loki_py.storage.abc import StoreRefused, check_key, check_prefix, is_key
-from loki_py.storage.ranges import READ_BYTES_MIN, RangeInput
+from loki_py.storage.ranges import RangeInput
 
 PART_BYTES = 8 * 1024 * 1024
 """One part of a large object; S3 wants 5 MiB at least."""
@@ -46,7 +46,7 @@ WHOLE_PARTS_MAX = 2
 PART_THREADS = 4
 """Parts of one object that are uploaded at once; their bytes are in memory."""
 
-TAIL_BYTES = READ_BYTES_MIN
+TAIL_BYTES = 128 << 10
 """Fetched when an object is opened: a pack's footer is at its end."""
 
 LIST_KEYS_MAX = 1_000

@@ -14,7 +14,7 @@ from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ConfigInvalid
-from loki_py.querier.store_index import INDEX_REFRESH_NS
+from loki_py.querier.sources.index import INDEX_REFRESH_NS
 from loki_py.runtime.logs import LogLevel
 
 CLUSTER = (

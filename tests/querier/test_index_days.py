@@ -5,9 +5,9 @@ from fakes.memory_store import MemoryStore
 from test_store_reader import NOW, STREAMS, Bucket, S, entries, lines_of, scan
 
 from loki_py.model.object_keys import index_key, ulid_of
-from loki_py.querier import store_index as reader_module
+from loki_py.querier.sources import index as reader_module
+from loki_py.querier.sources.index import DAY_NS
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.querier.store_index import DAY_NS
 from loki_py.runtime.clock import ManualClock
 
 DAYS = 60
@@ -104,11 +104,11 @@ async def test_damage_in_a_recent_file_is_made_up_for_by_its_own_pack(bucket, re
 async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
     monkeypatch.setattr(reader_module, "INDEX_FILES_SPARE_MAX", DAYS // 2)
     await reader.select("t", scan(start=-DAYS * DAY_S))
-    assert len(reader.index._tenants["t"].table.keys) == DAYS
+    assert len(reader.index._tenants.get("t").table.keys) == DAYS
     reader.index._clock.advance(reader_module.INDEX_ASKED_NS + 1)
 
     await reader.select("t", scan())
     found = await reader.select("t", scan())
 
     assert len(found.fragments) == 1
-    assert len(reader.index._tenants["t"].table.keys) == 2
+    assert len(reader.index._tenants.get("t").table.keys) == 2

@@ -20,9 +20,9 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.needles import Needles
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.querier import store_index
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan import planner
+from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
@@ -266,13 +266,15 @@ async def test_a_pack_of_another_length_is_damaged(bucket, reader):
         lines_of(found.fragments)
 
 
-async def test_chunk_tables_are_bounded(bucket, reader, monkeypatch):
-    monkeypatch.setattr("loki_py.querier.store_index.INDEX_BYTES_MAX", 1)
+async def test_chunk_tables_are_bounded(bucket, clock, monkeypatch):
+    monkeypatch.setattr("loki_py.querier.sources.index.INDEX_BYTES_MAX", 1)
+    reader = StoreReader(bucket.store, clock)
     bucket.flush(entries(1))
+    bucket.flush(entries(1), tenant="u")
     await reader.select("t", scan())
     await reader.select("u", scan())
 
-    assert list(reader.index._tenants) == ["u"]
+    assert [reader.index.is_prepared(name, NOW) for name in "tu"] == [False, True]
     assert len((await reader.select("t", scan())).fragments) == 1
 
 
@@ -343,7 +345,7 @@ async def test_entries_in_two_packs_come_out_once(bucket, reader):
     assert stats.duplicates == 200
 
 
-@pytest.mark.parametrize(("bytes_max", "fetched"), [(1 << 30, 2), (400 << 10, 4)])
+@pytest.mark.parametrize(("bytes_max", "fetched"), [(1 << 30, 2), (250 << 10, 4)])
 async def test_footers_are_cached_up_to_a_size(
     bucket, clock, monkeypatch, bytes_max, fetched
 ):

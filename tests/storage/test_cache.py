@@ -145,7 +145,7 @@ class CountingStore(MemoryStore):
             self.reads.append((offset, length))
             return data[offset : offset + length]
 
-        return RangeInput(fetch, size=len(data), read_bytes_min=0)
+        return RangeInput(fetch, size=len(data))
 
 
 DATA = bytes(range(251)) * 10
@@ -271,22 +271,18 @@ def test_waits_double_up_to_the_longest_and_retries_are_bounded():
     assert retries.pause_s("S3.GetObject", 1) is None
 
 
-def test_short_reads_of_neighbours_are_one_fetch():
+def test_only_what_is_read_and_not_held_is_fetched():
     fetched = []
 
     def fetch(offset, length):
         fetched.append((offset, length))
         return DATA[offset : offset + length]
 
-    file = RangeInput(
-        fetch, size=len(DATA), held=(2500, DATA[2500:]), read_bytes_min=50
-    )
+    file = RangeInput(fetch, size=len(DATA), held=(2500, DATA[2500:]))
 
     assert file.read_at(10, 2500) == DATA[2500:]
     assert file.read_at(10, 0) + file.read_at(40, 10) == DATA[:50]
-    assert fetched == [(0, 50)]
-    assert file.read_at(100, 0) == DATA[:100]
-    assert fetched == [(0, 50), (0, 100)]
+    assert fetched == [(0, 10), (10, 40)]
     assert file.read_at(100, 2505) == DATA[-5:]
     assert file.read_at(1, 2510) == b""
 
@@ -306,7 +302,7 @@ def test_ranges_are_read_by_several_threads_at_once():
         both.wait()
         return DATA[offset : offset + length]
 
-    file = RangeInput(fetch, size=len(DATA), read_bytes_min=0)
+    file = RangeInput(fetch, size=len(DATA))
     found = {}
     threads = [
         threading.Thread(target=lambda at=at: found.update({at: file.read_at(9, at)}))

@@ -22,7 +22,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
-from loki_py.querier.store_index import INDEX_REFRESH_NS, StoreIndex
+from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
 from loki_py.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
@@ -38,7 +38,7 @@ FOOTERS_BYTES_MAX = 512 << 20
 FOOTER_IDLE_S_MAX = 900
 """Most packs are merged within minutes, and then their footers are of no use."""
 
-OPEN_PACK_BYTES = 256 << 10
+OPEN_PACK_BYTES = 128 << 10
 """What an open object may hold besides its footer: the bytes at its end."""
 
 SPARSE_GAP_BYTES_MAX = 16 << 10

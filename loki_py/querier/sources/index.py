@@ -7,7 +7,6 @@ files from the day of its start on. A file counts unless a listed file replaces 
 
 import asyncio
 import threading
-from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
@@ -21,6 +20,7 @@ from loki_py.index.files import IndexFile, decode_index_file, encode_index_file
 from loki_py.model.object_keys import day_prefix
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 
@@ -158,7 +158,7 @@ class StoreIndex:
         self._pool = pool
         self._refresh_ns = refresh_ns
         self._ahead_ns = ahead_ns
-        self._tenants: OrderedDict[str, TenantIndex] = OrderedDict()
+        self._tenants: Lru[TenantIndex] = Lru(INDEX_BYTES_MAX)
 
     def is_prepared(self, tenant: str, start_ns: int = _FIRST_NS) -> bool:
         """Return whether a read from `start_ns` can use the index as it is."""
@@ -190,8 +190,10 @@ class StoreIndex:
         """
         # Known before it is listed: what is flushed from here on is either in
         # the listing or comes through `index_added`.
-        index = self._tenants.setdefault(tenant, TenantIndex())
-        self._tenants.move_to_end(tenant)
+        index = self._tenants.get(tenant)
+        if index is None:
+            index = TenantIndex()
+            self._cache(tenant, index)
         first_day = self._first_day(tenant, index, start_ns)
         if not self._is_fresh(index, first_day):
             async with index.refreshing:
@@ -201,7 +203,8 @@ class StoreIndex:
                     if changes == index.changes:
                         index.note_listed(first_day, now_ns)
                         self._forget_spare(tenant, index)
-            self._forget_oldest()
+            if self._tenants.get(tenant) is index:
+                self._cache(tenant, index)
         return index
 
     def _first_day(self, tenant: str, index: TenantIndex, start_ns: int) -> int:
@@ -292,15 +295,12 @@ class StoreIndex:
         first_key = _first_key(tenant, min(index.listed_ns))
         spare = sum(key < first_key for key in index.table.keys)
         if spare > INDEX_FILES_SPARE_MAX and self._tenants.get(tenant) is index:
-            del self._tenants[tenant]
+            self._tenants.drop(tenant)
 
-    def _forget_oldest(self) -> None:
-        total = sum(index.size_bytes for index in self._tenants.values())
-        while len(self._tenants) > 1 and (
-            total > INDEX_BYTES_MAX or len(self._tenants) > TENANTS_MAX
-        ):
-            _, oldest = self._tenants.popitem(last=False)
-            total -= oldest.size_bytes
+    def _cache(self, tenant: str, index: TenantIndex) -> None:
+        """Cache a table under its present size; one that is too large stays alone."""
+        size_bytes = max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
+        self._tenants.put(tenant, index, min(size_bytes, INDEX_BYTES_MAX))
 
     async def _call(self, function: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._pool, function)
