@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.logql_engine import engine_answer
-from fakes.logql_scripts import cases_of, question_of, shown
+from fakes.logql_scripts import cases_of, leaf_spec_of, shown
 from fakes.templates import made_by
 from naive.evaluate import Question
 
@@ -63,7 +63,7 @@ def test_example_has_the_answer_on_the_page(entries, numbers, query, expected):
     """What the page says is what the engine answers."""
     batch = batch_of([(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries])
     try:
-        got = shown(engine_answer(question_of(numbers, query, Question), [batch]))
+        got = shown(engine_answer(leaf_spec_of(numbers, query, Question), [batch]))
     except RequestRejected as error:
         got = [f"error: {error}".split("\n")[0]]
 

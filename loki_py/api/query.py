@@ -27,7 +27,7 @@ from loki_py.api.stats import QUERY_ANSWER, stats_of
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
-from loki_py.querier.requests import InstantRequest, QueryAnswer, RangeRequest
+from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
 
 router = APIRouter(route_class=LokiRoute)
 
@@ -165,7 +165,7 @@ async def format_query(
     return json_answer({"status": "success", "data": pretty})
 
 
-async def _answer_of(found: QueryAnswer) -> Answer:
+async def _answer_of(found: QueryResponse) -> Answer:
     warnings = tuple(dict.fromkeys((*found.result.warnings, *found.warnings)))
     stats, data = stats_of(found.cost), found.result.data
     read = found.cost.read

@@ -33,7 +33,7 @@ from loki_py.cli.printing import Look, print_labels
 from loki_py.cli.push import push
 from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
 from loki_py.client.connection import API, QUERY, Params, path_of
-from loki_py.querier.texts import decimal_size_text
+from loki_py.querier.sizes import decimal_size_text
 
 Selector = Annotated[str, argument("A stream selector.", "QUERY")]
 Step = Annotated[str, option("Length of an interval, such as 1m.")]

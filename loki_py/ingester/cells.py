@@ -1,7 +1,7 @@
-"""Compute and cache the cells of heads and block files.
+"""Compute and cache the range digests of heads and block files.
 
-Queries compare replicas by cells (`model.cells`). They are computed when they are first
-requested: once for a file, and for a head whenever it has new entries.
+Queries compare replicas by them (`model/range_digests.py`). They are computed on first
+use: once for a file, and for a head whenever it has new entries.
 
 Blocking, for several worker threads at once. The cache is bounded.
 """
@@ -18,36 +18,43 @@ from loki_py.ingester.head_rows import HeadRows
 from loki_py.ingester.selection import FIRST_NS, LAST_NS, Wanted
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.cells import SHIFT_MIN, Cells, added, at_most, cells_of, shift_of
+from loki_py.model.range_digests import (
+    SHIFT_MIN,
+    RangeDigests,
+    added,
+    at_most,
+    range_digests_of,
+    shift_of,
+)
 from loki_py.model.scan import Columns
 from loki_py.runtime.lru import Lru
 
-KEPT_CELLS_MAX = 2_000_000
-"""Cells in the cache, 28 bytes each."""
+CACHED_DIGESTS_MAX = 2_000_000
+"""Digests in the cache, 28 bytes each."""
 
-SELECTED_CELLS_MAX = 200_000
-"""The same for the cells of selections, which dashboards and paging ask for again."""
+SELECTED_DIGESTS_MAX = 200_000
+"""The same for the digests of selections, which dashboards and paging request again."""
 
-ENTRY_CELLS = 40
-"""Each cached head or file counts as this many cells more, for its own memory."""
+ENTRY_DIGESTS = 40
+"""Each cached head or file counts as this many digests more, for its own memory."""
 
-ROWS_PER_CELL = 16
-"""If a file's cells have fewer entries on average, longer time slices are used."""
+ROWS_PER_DIGEST = 16
+"""If a file's digests have fewer entries on average, longer time slices are used."""
 
 BATCH_ROWS_MIN = 4_096
-"""Smaller pieces of a head are joined before their cells are computed."""
+"""Smaller batches of a head are joined before their digests are computed."""
 
-CELLS_AT_ONCE_MAX = 100_000
-"""Up to this many cells are searched on the event loop: a thread costs more."""
+INLINE_DIGESTS_MAX = 100_000
+"""Up to this many digests are searched on the event loop: a thread costs more."""
 
 FEW_STREAMS_MAX = 64
-"""Up to this many streams are looked up one by one; for more, all cells are read."""
+"""Up to this many streams are looked up one by one; for more, all digests are read."""
 
 _Key = tuple[str, str, int | tuple[int, ...]]
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class Snapshot:
     """A snapshot of what a selection found.
 
     Attributes:
@@ -61,171 +68,179 @@ class Held:
     files: Sequence[tuple[LocalFile, TenantPart]]
 
 
-class CellBook:
-    """The cells of one ingester."""
+class DigestCache:
+    """The digests of one ingester."""
 
     def __init__(self) -> None:
-        self._kept = Lru[tuple[int, Cells]](KEPT_CELLS_MAX)
-        self._selected = Lru[Cells](SELECTED_CELLS_MAX)
+        self._cached = Lru[tuple[int, RangeDigests]](CACHED_DIGESTS_MAX)
+        self._selected = Lru[RangeDigests](SELECTED_DIGESTS_MAX)
         self._joined: dict[str, _Key] = {}
 
-    def cells_of(self, held: Held, cells_max: int) -> Cells | None:
-        """Return the cells of what was found; streams are positions in `wanted`.
+    def range_digests_of(
+        self, snapshot: Snapshot, count_max: int
+    ) -> RangeDigests | None:
+        """Return the digests of what was found; streams are positions in `wanted`.
 
         Slices at the edges of the scan are counted whole. Slices are made longer until
-        there are at most `cells_max` cells, if possible. Returns None if a block is
+        there are at most `count_max` digests, if possible. Returns None if a block is
         damaged; the query reports that when it reads the block.
         """
         try:
-            found = [self._of_files(held)]
+            found = [self._of_files(snapshot)]
         except CorruptData:
             return None
-        for number, head in held.heads:
-            found.append(self._of_head(("head", held.tenant, number), head))
-        wanted = held.wanted
-        shift = _shift_of(found, wanted, cells_max)
-        key = _files_key(held), shift, wanted.refs.tobytes()
+        for number, head in snapshot.heads:
+            found.append(self._of_head(("head", snapshot.tenant, number), head))
+        wanted = snapshot.wanted
+        shift = _shift_of(found, wanted, count_max)
+        key = _files_key(snapshot), shift, wanted.refs.tobytes()
         if (stored := self._selected.get(key)) is None:
             stored = _of_streams(found[0], wanted, shift)
             self._selected.put(
-                key, stored, len(stored) + len(wanted.refs) + ENTRY_CELLS
+                key, stored, len(stored) + len(wanted.refs) + ENTRY_DIGESTS
             )
-        recent = [_of_streams(cells, wanted, shift) for cells in found[1:]]
-        return added([_in_time(cells, wanted) for cells in (stored, *recent)])
+        recent = [_of_streams(digests, wanted, shift) for digests in found[1:]]
+        return added([_in_time(digests, wanted) for digests in (stored, *recent)])
 
-    def has_counted(self, held: Held) -> bool:
-        """Return whether the cells are in the cache already, and few."""
-        sought: list[tuple[_Key, int | None]] = [(_files_key(held), None)]
-        for number, head in held.heads:
+    def has_cached(self, snapshot: Snapshot) -> bool:
+        """Return whether the digests are in the cache already, and few."""
+        needed: list[tuple[_Key, int | None]] = [(_files_key(snapshot), None)]
+        for number, head in snapshot.heads:
             if len(head):
-                sought.append((("head", held.tenant, number), len(head)))
-        cells_count = 0
-        for key, rows in sought:
-            kept = self._kept.get(key)
-            if kept is None or rows not in {None, kept[0]}:
+                needed.append((("head", snapshot.tenant, number), len(head)))
+        digests_count = 0
+        for key, rows in needed:
+            cached = self._cached.get(key)
+            if cached is None or rows not in {None, cached[0]}:
                 return False
-            cells_count += len(kept[1])
-        return cells_count <= CELLS_AT_ONCE_MAX
+            digests_count += len(cached[1])
+        return digests_count <= INLINE_DIGESTS_MAX
 
-    def _of_files(self, held: Held) -> Cells:
-        """Return the cells of all files together, by ref; the last ones are kept."""
-        key = _files_key(held)
-        kept = self._kept.get(key)
-        if kept is not None:
-            return kept[1]
+    def _of_files(self, snapshot: Snapshot) -> RangeDigests:
+        """Return the digests of all files together, by ref; caches the last."""
+        key = _files_key(snapshot)
+        cached = self._cached.get(key)
+        if cached is not None:
+            return cached[1]
         parts = []
-        for local, part in held.files:
-            cells = self._of_file(held.tenant, local)
-            parts.append(replace(cells, stream=part.refs[cells.stream]))
-        cells = _by_stream(added(parts))
-        self._kept.drop(self._joined.get(held.tenant))
-        self._joined[held.tenant] = key
-        self._keep(key, len(cells), cells)
-        return cells
+        for local, part in snapshot.files:
+            digests = self._of_file(snapshot.tenant, local)
+            parts.append(replace(digests, stream=part.refs[digests.stream]))
+        digests = _by_stream(added(parts))
+        self._cached.drop(self._joined.get(snapshot.tenant))
+        self._joined[snapshot.tenant] = key
+        self._store(key, len(digests), digests)
+        return digests
 
-    def _of_file(self, tenant: str, local: LocalFile) -> Cells:
-        """Return the cells of a tenant's part of a file, by position there."""
+    def _of_file(self, tenant: str, local: LocalFile) -> RangeDigests:
+        """Return the digests of a tenant's part of a file, by position there."""
         key = ("file", tenant, local.generation)
-        kept = self._kept.get(key)
-        if kept is not None:
-            return kept[1]
+        cached = self._cached.get(key)
+        if cached is not None:
+            return cached[1]
         parts = local.file.select(tenant, None, start_ns=FIRST_NS, end_ns=LAST_NS)
         rows = sum(part.rows_max for part in parts)
-        cells = added([cells_of(local.file.read(part, Columns())) for part in parts])
+        digests = added(
+            [range_digests_of(local.file.read(part, Columns())) for part in parts]
+        )
         streams = local.file.streams_count(tenant)
-        cells = at_most(cells, max(rows // ROWS_PER_CELL, streams))
-        self._keep(key, rows, cells)
-        return cells
+        digests = at_most(digests, max(rows // ROWS_PER_DIGEST, streams))
+        self._store(key, rows, digests)
+        return digests
 
-    def _of_head(self, key: _Key, held: HeadRows) -> Cells:
-        """Return the cells of a head's first rows, by ref.
+    def _of_head(self, key: _Key, head: HeadRows) -> RangeDigests:
+        """Return the digests of a head's first rows, by ref.
 
-        A head only grows at its end, so its cached cells stay valid.
+        A head only grows at its end, so its cached digests stay valid.
         """
-        rows = len(held)
-        kept = self._kept.get(key)
-        if kept is not None and kept[0] > rows:
+        rows = len(head)
+        cached = self._cached.get(key)
+        if cached is not None and cached[0] > rows:
             # Another query came later and was faster; its count is too high.
-            return added([cells_of(batch) for batch in _behind(held, 0)])
-        counted, cells = kept or (0, added([]))
+            return added([range_digests_of(batch) for batch in _after(head, 0)])
+        counted, digests = cached or (0, added([]))
         if counted == rows:
-            return cells
-        news = [cells_of(batch) for batch in _behind(held, counted)]
-        cells = added([cells, *news])
-        self._keep(key, rows, cells)
-        return cells
+            return digests
+        added_since = [range_digests_of(batch) for batch in _after(head, counted)]
+        digests = added([digests, *added_since])
+        self._store(key, rows, digests)
+        return digests
 
-    def _keep(self, key: _Key, rows: int, cells: Cells) -> None:
-        self._kept.put(key, (rows, cells), len(cells) + ENTRY_CELLS)
-
-
-def _files_key(held: Held) -> _Key:
-    return "files", held.tenant, tuple(local.generation for local, _ in held.files)
+    def _store(self, key: _Key, rows: int, digests: RangeDigests) -> None:
+        self._cached.put(key, (rows, digests), len(digests) + ENTRY_DIGESTS)
 
 
-def _shift_of(found: Sequence[Cells], wanted: Wanted, cells_max: int) -> int:
-    """Return how long slices must be so that the scan has few cells."""
-    held = [cells for cells in found if len(cells)]
-    if not held:
-        return SHIFT_MIN
-    first = min(int(cells.slice.min()) << cells.shift for cells in held)
-    last = max(int(cells.slice.max()) << cells.shift for cells in held)
-    return shift_of(
-        max(first, wanted.start_ns),
-        min(last, wanted.end_ns),
-        slices_max=cells_max // max(len(wanted.streams), 1),
+def _files_key(snapshot: Snapshot) -> _Key:
+    return (
+        "files",
+        snapshot.tenant,
+        tuple(local.generation for local, _ in snapshot.files),
     )
 
 
-def _of_streams(cells: Cells, wanted: Wanted, shift: int) -> Cells:
-    """Return the cells of wanted streams, by position in `wanted`.
+def _shift_of(found: Sequence[RangeDigests], wanted: Wanted, count_max: int) -> int:
+    """Return how long slices must be so that the scan has few digests."""
+    some = [digests for digests in found if len(digests)]
+    if not some:
+        return SHIFT_MIN
+    first = min(int(digests.slice.min()) << digests.shift for digests in some)
+    last = max(int(digests.slice.max()) << digests.shift for digests in some)
+    return shift_of(
+        max(first, wanted.start_ns),
+        min(last, wanted.end_ns),
+        slices_max=count_max // max(len(wanted.streams), 1),
+    )
+
+
+def _of_streams(digests: RangeDigests, wanted: Wanted, shift: int) -> RangeDigests:
+    """Return the digests of wanted streams, by position in `wanted`.
 
     Args:
-        cells: by ref, in its order.
+        digests: by ref, in its order.
         shift: slices are at least so long.
     """
     if len(wanted.refs) <= FEW_STREAMS_MAX:
-        rows = _rows_of(wanted.refs, cells)
-        cells, local = cells.take(rows), wanted.local_of_ref[cells.stream[rows]]
+        rows = _rows_of(wanted.refs, digests)
+        digests, local = digests.take(rows), wanted.local_of_ref[digests.stream[rows]]
     else:
-        local = wanted.local_of_ref[cells.stream]
+        local = wanted.local_of_ref[digests.stream]
         chosen = local >= 0
         if not chosen.all():
-            cells, local = cells.take(chosen), local[chosen]
-    cells = replace(cells, stream=local.astype(np.uint32))
-    return cells.coarser(max(shift, cells.shift))
+            digests, local = digests.take(chosen), local[chosen]
+    digests = replace(digests, stream=local.astype(np.uint32))
+    return digests.coarser(max(shift, digests.shift))
 
 
-def _in_time(cells: Cells, wanted: Wanted) -> Cells:
-    first = wanted.start_ns >> cells.shift
-    last = (wanted.end_ns - 1) >> cells.shift
-    inside = (cells.slice >= first) & (cells.slice <= last)
-    return cells if inside.all() else cells.take(inside)
+def _in_time(digests: RangeDigests, wanted: Wanted) -> RangeDigests:
+    first = wanted.start_ns >> digests.shift
+    last = (wanted.end_ns - 1) >> digests.shift
+    inside = (digests.slice >= first) & (digests.slice <= last)
+    return digests if inside.all() else digests.take(inside)
 
 
-def _by_stream(cells: Cells) -> Cells:
-    """Return the cells in the order of their streams."""
-    stream = cells.stream
+def _by_stream(digests: RangeDigests) -> RangeDigests:
+    """Return the digests in the order of their streams."""
+    stream = digests.stream
     if (stream[1:] >= stream[:-1]).all():
-        return cells
-    return cells.take(np.argsort(stream, kind="stable"))
+        return digests
+    return digests.take(np.argsort(stream, kind="stable"))
 
 
-def _rows_of(refs: Refs, cells: Cells) -> npt.NDArray[np.intp]:
-    """Return where cells of some streams are, in order of the refs."""
-    first = np.searchsorted(cells.stream, refs, "left")
-    counts = np.searchsorted(cells.stream, refs, "right") - first
+def _rows_of(refs: Refs, digests: RangeDigests) -> npt.NDArray[np.intp]:
+    """Return where digests of some streams are, in order of the refs."""
+    first = np.searchsorted(digests.stream, refs, "left")
+    counts = np.searchsorted(digests.stream, refs, "right") - first
     skipped = first - (np.cumsum(counts) - counts)
     rows: npt.NDArray[np.intp] = np.arange(counts.sum()) + np.repeat(skipped, counts)
     return rows
 
 
-def _behind(held: HeadRows, rows: int) -> list[EntryBatch]:
-    """Return the rows behind the first `rows`, in few pieces."""
+def _after(head: HeadRows, rows: int) -> list[EntryBatch]:
+    """Return the rows after the first `rows`, in few batches."""
     found: list[EntryBatch] = []
     group: list[EntryBatch] = []
-    for piece in held.behind(rows):
-        group.append(piece)
+    for batch in head.behind(rows):
+        group.append(batch)
         if sum(map(len, group)) >= BATCH_ROWS_MIN:
             found.append(concat(group))
             group = []

@@ -24,7 +24,7 @@ from loki_py.errors import NotReady, Overloaded
 from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
-from loki_py.ingester.cells import CellBook, Held
+from loki_py.ingester.cells import DigestCache, Snapshot
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.eviction import Eviction
@@ -117,7 +117,7 @@ class Ingester:
         self._state = IngesterState()
         self._tails = Tails()
         self._blocks = BlockStore(settings.block_folder)
-        self._cells = CellBook()
+        self._digests = DigestCache()
         sync = config.wal.sync, config.wal.sync_interval_ns
         wal = LogSettings(settings.instance_id, *sync)
         self._wal = Log(settings.wal_folder, wal, disk=disk)
@@ -255,7 +255,7 @@ class Ingester:
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what is held for a scan; see `IngesterClient.select`."""
-        return select(tenant, scan, self._state, self._blocks, self._cells)
+        return select(tenant, scan, self._state, self._blocks, self._digests)
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
@@ -491,7 +491,7 @@ def select(
     scan: Scan,
     state: IngesterState,
     blocks: BlockStore,
-    cells: CellBook,
+    digests: DigestCache,
 ) -> Selection:
     """Return what matches the scan; see `IngesterClient.select`."""
     table = state.tables.get(tenant)
@@ -500,24 +500,24 @@ def select(
     wanted = wanted_of(table, scan)
     files = list(blocks.parts_of(tenant))
     size = fragment_size_of(scan)
-    units, chunks, others = fragments_of_files(blocks, files, tenant, wanted, size)
+    fragments, chunks, others = fragments_of_files(blocks, files, tenant, wanted, size)
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
         mine = fragments_of_head(head, wanted, f"head/{number}")
         skipped.append(skipped_of_head(head, wanted, mine))
-        units += mine
+        fragments += mine
         chunks += len(mine[0].runs.stream) if mine else 0  # they share their runs
-    held = Held(tenant, wanted, [(n, head.held()) for n, head in heads], files)
+    held = Snapshot(tenant, wanted, [(n, head.held()) for n, head in heads], files)
     if scan.newest_first:
-        units.reverse()
+        fragments.reverse()
     return Selection(
-        units,
+        fragments,
         blocks.packs_covered(tenant),
         chunks,
         blocks.missing,
         streams=wanted.streams,
-        cells=partial(cells.cells_of, held),
-        cells_counted=cells.has_counted(held),
+        range_digests=partial(digests.range_digests_of, held),
+        are_digests_cached=digests.has_cached(held),
         skipped=Skipped.total_of(skipped),
     )

@@ -1,7 +1,7 @@
 """The query language: text to syntax tree, tree to text, tree to results.
 
-Reading order: `ast`; `literals`, `lexer`, `cursor`, `parser` with its
-parts `parser_metric` and `parser_log`; `regexps`, `patterns` (what else
-stands in strings), `checks`, `needles`; `printer`; `template`;
-then `plan`, `question`, `row_test`, `stages` and `exec`.
+Reading order: `ast`; `literals`, `lexer`, `cursor`, `parser` with its parts
+`parser_metric` and `parser_log`; `regexps`, `patterns` (what else stands in strings),
+`checks`, `needles`; `printer`; `template`; then `plan`, `query_spec`, `row_test`,
+`stages` and `exec`.
 """

@@ -26,7 +26,6 @@ from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.exec.tree import data_of, result_range_of
 from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
-from loki_py.logql.stages.pipeline import plain_label_needles
 from loki_py.model.batch import EntryBatch
 from loki_py.model.fragments import Fragment
 from loki_py.model.results import Data, Result
@@ -213,7 +212,6 @@ def _log_plan(
         newest_first=not forward,
         literals=literals_of(query.stages),
         needles=needles_of(query.stages),
-        label_needles=plain_label_needles(query.stages),
         rows_wanted=limit if evaluator.keeps_all else 0,
     )
     return LogPlan(Leaf(scan, evaluator), evaluator)

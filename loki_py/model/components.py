@@ -10,11 +10,11 @@ from typing import Protocol
 
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.cells import Cells
 from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
+from loki_py.model.range_digests import RangeDigests
 from loki_py.model.scan import NOTHING_SKIPPED, Scan, Skipped
 
 
@@ -56,29 +56,29 @@ class PushAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """The readable pieces that an ingester holds for a scan.
+    """The fragments that an ingester holds for a scan.
 
     Attributes:
-        units: in the scan's order.
-        packs_covered: keys of packs all of whose entries the units hold, so
+        fragments: in the scan's order.
+        packs_covered: keys of packs all of whose entries the fragments hold, so
             that the reader must not read those packs too.
         chunks_matched: chunks that matched streams and time.
         missing: warnings about data that the ingester can no longer read.
-        streams: the label sets that cells refer to.
-        cells: given a limit, returns the cells by which replicas are compared. None if
-            entries must be compared instead. Blocking.
-        cells_counted: whether `cells` is cheap enough to call on the event loop.
+        streams: the label sets that range digests refer to.
+        range_digests: given their largest number, returns what replicas are compared
+            by; None if entries must be compared instead. Blocking.
+        are_digests_cached: whether that is cheap enough for the event loop.
         ingesters_count: how many answered.
-        skipped: chunks that are held and in no unit.
+        skipped: chunks that are held and in no fragment.
     """
 
-    units: Sequence[Fragment]
+    fragments: Sequence[Fragment]
     packs_covered: frozenset[str] = frozenset()
     chunks_matched: int = 0
     missing: tuple[str, ...] = ()
     streams: Sequence[LabelSet] = ()
-    cells: Callable[[int], Cells | None] | None = None
-    cells_counted: bool = False
+    range_digests: Callable[[int], RangeDigests | None] | None = None
+    are_digests_cached: bool = False
     ingesters_count: int = 1
     skipped: Skipped = NOTHING_SKIPPED
 

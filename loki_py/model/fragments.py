@@ -117,7 +117,7 @@ class PeerFragment(Fragment):
     def evaluate(
         self, fragments: "Sequence[Any]", query: Any, stats: ReadStats
     ) -> Sequence[Any]:
-        """Return a `LeafQuestion`'s partial results over fragments of this call key.
+        """Return a `LeafSpec`'s partial results over fragments of this call key.
 
         Raises: Unavailable.
         """

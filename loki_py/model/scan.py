@@ -1,4 +1,4 @@
-"""Scans: what a reader is asked for, and what reading it cost."""
+"""Scans: what a query needs from a reader, and what reading it cost."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
@@ -11,7 +11,7 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.needles import Needles
 
 LabelNeedles: TypeAlias = tuple[tuple[str, str], ...]
-"""Pairs of a label and a text."""
+"""Pairs of a label and a string."""
 
 ALL_METADATA = None
 """Stands for "every structured-metadata name" in `Columns.metadata`."""
@@ -48,7 +48,7 @@ TIMES_ONLY = Columns(line=False, metadata=frozenset())
 
 @dataclass(frozen=True, slots=True)
 class Scan:
-    """One selection of entries, as the plan of a query asks for it.
+    """One selection of entries, as the logical plan needs it.
 
     Attributes:
         matchers: what streams must match, all of them.
@@ -57,12 +57,8 @@ class Scan:
         newest_first: in which order the fragments are wanted.
         literals: byte strings that every line of interest contains; a reader
             may use them to skip rows, and may ignore them.
-        needles: the same and more, for readers that know which texts there are.
-        label_needles: (label, text) pairs: every line of interest contains the text,
-            unless its stream or its structured metadata has the label.
+        needles: the same and more, for readers that have Bloom filters.
         fields: what readers that have it may return in place of lines.
-        tallied: whether tallies may have all that is asked, so that mostly nothing is
-            read and few units, however large, are best.
         rows_wanted: the limit of a log query that every row passes; else 0.
     """
 
@@ -73,9 +69,7 @@ class Scan:
     newest_first: bool = True
     literals: tuple[str, ...] = ()
     needles: Needles = field(default_factory=Needles)
-    label_needles: LabelNeedles = ()
     fields: FieldsAsked | None = None
-    tallied: bool = False
     rows_wanted: int = 0
 
 
@@ -158,8 +152,8 @@ class Skipped:
     Attributes:
         outside_time: of another time; their stream may match or not.
         other_streams: of streams that do not match; their time may match or not.
-        held_locally: of packs all of whose entries an ingester answers with.
-        other_replicas: of replicas for which an equal one answers.
+        held_locally: of packs all of whose entries an ingester holds.
+        other_replicas: of replicas that equal another, which is read.
     """
 
     outside_time: int = 0

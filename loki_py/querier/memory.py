@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from loki_py.errors import LimitExceeded
-from loki_py.querier.texts import size_text
+from loki_py.querier.sizes import size_text
 from loki_py.runtime.scheduler import HELD_PER_FREE, Quota
 
 T = TypeVar("T")

@@ -134,7 +134,7 @@ class QueryCost:
 
 
 @dataclass(frozen=True, slots=True)
-class QueryAnswer:
+class QueryResponse:
     """The result of a query, with its cost.
 
     Attributes:

@@ -26,7 +26,7 @@ from loki_py.logql.exec.grid import Windows, range_grid
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.exec.range_plan import ranges_of, windows_of, with_pushed_groupings
 from loki_py.logql.exec.summaries import Block, SampleSummary, summary_of
-from loki_py.logql.question import Question
+from loki_py.logql.query_spec import QuerySpec
 from loki_py.model.fragments import Fragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.tasks import ScanTask
@@ -40,7 +40,7 @@ from loki_py.storage.cache import (
     decode_value,
     encode_value,
 )
-from loki_py.wire.messages import MapAnswered, SamplesTold
+from loki_py.wire.messages import MapResponse, SamplesHeader
 
 RESULTS_BYTES_MAX = 64 << 20
 """Memory for the results of all tenants; those used longest ago go first."""
@@ -62,7 +62,7 @@ class _Header(msgspec.Struct, array_like=True):
 
     start_ns: int
     end_ns: int
-    samples: SamplesTold
+    samples: SamplesHeader
 
 
 class ResultCache:
@@ -85,16 +85,16 @@ class ResultCache:
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
     def of_leaf(
-        self, question: Question, expr: LogQuery | MetricExpr, leaf: int
+        self, query: QuerySpec, expr: LogQuery | MetricExpr, leaf: int
     ) -> "LeafResults | None":
         """Return the results of one leaf; None if there are none to use or to store.
 
         Log queries are not cached, nor are single points, which are rarely repeated.
         """
-        if question.afresh or question.instant or isinstance(expr, LogQuery):
+        if query.afresh or query.instant or isinstance(expr, LogQuery):
             return None
         aggregation = ranges_of(with_pushed_groupings(expr))[leaf]
-        grid = range_grid(question.start_ns, question.end_ns, question.step_ns)
+        grid = range_grid(query.start_ns, query.end_ns, query.step_ns)
         windows = windows_of(aggregation, grid)
         if grid.count == 1:
             return None
@@ -104,7 +104,7 @@ class ResultCache:
             edges_ns = np.array([windows.start_ns, windows.end_ns - 1])
             first, last = windows.bucket_of(edges_ns).tolist()
             shift, end = windows.first_bucket, last + 1
-        plan = f"{RESULTS_VERSION} {question.step_ns} {aggregation!r}"
+        plan = f"{RESULTS_VERSION} {query.step_ns} {aggregation!r}"
         now_s = self._clock.now_ns() // NS_PER_S
         inside = first, end
         caches = self._near, self._all
@@ -194,7 +194,7 @@ class LeafResults:
 
 def _encoded(start_ns: int, end_ns: int, partial: RangePartial) -> bytes:
     ((samples, columns),) = encode_partial((partial,))
-    assert isinstance(samples, SamplesTold)
+    assert isinstance(samples, SamplesHeader)
     head = msgspec.msgpack.encode(_Header(start_ns, end_ns, samples))
     return b"".join((_LENGTH.pack(len(head)), head, *columns))
 
@@ -207,7 +207,7 @@ def _decoded(payload: bytes) -> tuple[_Header, RangePartial]:
     (length,) = _LENGTH.unpack_from(payload)
     head, columns = payload[_LENGTH.size :][:length], payload[_LENGTH.size + length :]
     header = msgspec.msgpack.decode(head, type=_Header)
-    answer = MapAnswered([header.samples])
+    answer = MapResponse([header.samples])
     (partials,) = decode_partials(answer, memoryview(columns), ())
     assert isinstance(partials, tuple)
     (partial,) = partials

@@ -14,7 +14,7 @@ from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, MetricPlan
-from loki_py.logql.question import LeafQuestion, Question
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.scan import ReadStats, Skipped
@@ -29,8 +29,8 @@ from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.requests import (
     InstantRequest,
     MetadataRequest,
-    QueryAnswer,
     QueryCost,
+    QueryResponse,
     RangeRequest,
     matcher_groups,
 )
@@ -85,7 +85,7 @@ class Querier:
         self._memory = memory or QueryMemory()
         self._shards = shards
 
-    async def query_range(self, tenant: str, request: RangeRequest) -> QueryAnswer:
+    async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:
         """Return the entries, or the points, of an interval.
 
         Raises: RequestRejected, Unavailable.
@@ -108,7 +108,7 @@ class Querier:
         if is_log and start_ns == end_ns:
             # An interval of no length holds its start, as in Loki.
             end_ns += 1
-        question = Question(
+        spec = QuerySpec(
             request.query,
             start_ns,
             end_ns,
@@ -119,10 +119,10 @@ class Querier:
             categorize=request.categorized,
             afresh=request.afresh,
         )
-        query = _Query(question, expr, is_too_old=span is None)
+        query = _Query(spec, expr, is_too_old=span is None)
         return await self._response(tenant, query, explain=request.explain)
 
-    async def query(self, tenant: str, request: InstantRequest) -> QueryAnswer:
+    async def query(self, tenant: str, request: InstantRequest) -> QueryResponse:
         """Return the value of a metric query at one time.
 
         Raises: RequestRejected, Unavailable.
@@ -130,7 +130,7 @@ class Querier:
         limits = self._overrides.limits_of(tenant)
         expr = parse(request.query)
         rules.check_query(limits, request.query, expr, tags=request.tags)
-        question = Question(
+        spec = QuerySpec(
             request.query,
             request.time_ns,
             request.time_ns,
@@ -146,7 +146,7 @@ class Querier:
             end_ns=request.time_ns,
             now_ns=self._clock.now_ns(),
         )
-        query = _Query(question, expr, is_too_old=span is None, shared=request.shared)
+        query = _Query(spec, expr, is_too_old=span is None, shared=request.shared)
         return await self._response(tenant, query, explain=request.explain)
 
     async def labels(self, tenant: str, request: MetadataRequest) -> Sequence[str]:
@@ -241,14 +241,12 @@ class Querier:
         context.expect(
             chunks_count=selected.chunks_matched, line_bytes=selected.line_bytes
         )
-        if leaf.query and any(each.live_from_ns for each in selected.tenants):
+        if leaf.spec and any(each.live_from_ns for each in selected.tenants):
             # Entries expire in the middle of fragments, which ingesters do not know.
-            afresh = replace(leaf.query.question, afresh=True)
-            leaf = replace(leaf, query=replace(leaf.query, question=afresh))
+            afresh = replace(leaf.spec.query, afresh=True)
+            leaf = replace(leaf, spec=replace(leaf.spec, query=afresh))
         run = LeafRun(leaf, context, self._executor.threads_of(context.tenant))
-        is_shardable = (
-            leaf.query and not leaf.stops_early and len(selected.tenants) == 1
-        )
+        is_shardable = leaf.spec and not leaf.stops_early and len(selected.tenants) == 1
         sharded = self._shards.scanner() if self._shards and is_shardable else None
 
         def plan_and_execute() -> None:
@@ -270,21 +268,21 @@ class Querier:
 
     async def _response(
         self, tenant: str, query: "_Query", *, explain: bool
-    ) -> QueryAnswer:
+    ) -> QueryResponse:
         attempt = partial(self._evaluate, query)
         result, cost, warnings = await self.run(tenant, attempt, explain=explain)
         cost = replace(
             cost, rows_kept=result.rows_kept, rows_returned=_rows_of(result.data)
         )
-        return QueryAnswer(result, cost, warnings)
+        return QueryResponse(result, cost, warnings)
 
     async def _evaluate(
         self, query: "_Query", context: QueryContext
     ) -> tuple[Result, Sequence[LeafOutcome]]:
         """Scan the leaves of the logical plan concurrently, and compute the result."""
-        question, expr, shared = query.question, query.expr, query.shared
+        spec, expr, shared = query.spec, query.expr, query.shared
         series_max = self._overrides.limits_of(context.tenant).query_series_max
-        plan = question.plan(expr, series_max=series_max)
+        plan = spec.plan(expr, series_max=series_max)
         if shared and not isinstance(expr, ast.LogQuery):
             assert isinstance(plan, MetricPlan)
             plan = shared.put_in(plan, expr)
@@ -293,14 +291,14 @@ class Querier:
                 leaf.scan,
                 leaf.evaluator,
                 stops_early=isinstance(plan, LogPlan),
-                query=LeafQuestion(question, number),
-                cache=self._results.of_leaf(question, expr, number),
+                spec=LeafSpec(spec, number),
+                cache=self._results.of_leaf(spec, expr, number),
             )
             for number, leaf in enumerate(() if query.is_too_old else plan.leaves)
             if not isinstance(leaf.evaluator, KnownRange)
         ]
         outcomes = await self._scan_all(context, leaves)
-        is_small = question.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
+        is_small = spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
         is_complete = not (query.is_too_old or any(o.selected.gone for o in outcomes))
         if shared and is_small and is_complete and not isinstance(expr, ast.LogQuery):
             assert isinstance(plan, MetricPlan)
@@ -331,7 +329,7 @@ class _Query:
         shared: see `InstantRequest`.
     """
 
-    question: Question
+    spec: QuerySpec
     expr: ast.Expr
     is_too_old: bool
     shared: SharedRanges | None = None

@@ -8,11 +8,16 @@ from typing import Any, TypeAlias
 
 from loki_py.errors import Unavailable
 from loki_py.model.scan import ReadStats
-from loki_py.replicas.partials import Partial, Told, counts_told, encode_partial
+from loki_py.replicas.partials import (
+    Partial,
+    PartialHeader,
+    encode_counts,
+    encode_partial,
+)
 from loki_py.runtime.scheduler import FairSemaphore, Job
-from loki_py.wire.messages import MapAnswered, encode_message
+from loki_py.wire.messages import MapResponse, encode_message
 
-ANSWER_BYTES = 1 << 20
+MESSAGE_BYTES = 1 << 20
 """Partial results are sent as soon as they have this size."""
 
 WAITING_BYTES_MAX = 16 << 20
@@ -21,7 +26,7 @@ WAITING_BYTES_MAX = 16 << 20
 STALLED_S = 5.0
 """How long these threads wait if no message can be sent, before they give up."""
 
-SIGN_S = 0.5
+HEARTBEAT_S = 0.5
 """After this long without a message, an empty one shows that work goes on."""
 
 Take: TypeAlias = Callable[[Partial], None]
@@ -33,19 +38,19 @@ class ReaderStalled(Unavailable):
 
 @dataclass(slots=True)
 class Outbox:
-    """The messages that answer one call. Made on the loop that sends them.
+    """The messages of the response to one call. Made on the loop that sends them.
 
     A thread that produces results faster than they are sent has to wait. The loop's own
     thread never waits, so results added there must be small.
     """
 
     loop: asyncio.AbstractEventLoop
-    sign_s: float = SIGN_S
-    answer_bytes: int = ANSWER_BYTES
+    heartbeat_s: float = HEARTBEAT_S
+    message_bytes: int = MESSAGE_BYTES
     waiting_bytes_max: int = WAITING_BYTES_MAX
     stalled_s: float = STALLED_S
     _loop_thread: int = field(default_factory=threading.get_ident)
-    _partials: list[Told] = field(default_factory=list)
+    _partials: list[PartialHeader] = field(default_factory=list)
     _payload: list[Any] = field(default_factory=list)
     _payload_bytes: int = 0
     _messages: asyncio.Queue[bytes | None] = field(default_factory=asyncio.Queue)
@@ -58,16 +63,16 @@ class Outbox:
 
         Raises: ReaderStalled.
         """
-        for header, pieces in encode_partial(partial):
+        for header, buffers in encode_partial(partial):
             self._partials.append(header)
-            self._payload += pieces
-            self._payload_bytes += sum(map(len, pieces))
-            if self._payload_bytes > self.answer_bytes:
+            self._payload += buffers
+            self._payload_bytes += sum(map(len, buffers))
+            if self._payload_bytes > self.message_bytes:
                 self._put(self.cut({}))
 
     def cut(self, stats: dict[str, int]) -> bytes:
         """Return a message with everything added since the last one."""
-        message = encode_message(MapAnswered(self._partials, stats), self._payload)
+        message = encode_message(MapResponse(self._partials, stats), self._payload)
         self._partials, self._payload, self._payload_bytes = [], [], 0
         return message
 
@@ -84,9 +89,9 @@ class Outbox:
     async def next(self) -> bytes | None:
         """Return the next message, None at the end; an empty one if work takes long."""
         try:
-            message = await asyncio.wait_for(self._messages.get(), self.sign_s)
+            message = await asyncio.wait_for(self._messages.get(), self.heartbeat_s)
         except TimeoutError:
-            return encode_message(MapAnswered([]))
+            return encode_message(MapResponse([]))
         with self._changed:
             self._waiting_bytes -= len(message or b"")
             self._changed.notify_all()
@@ -100,8 +105,8 @@ class Outbox:
             while may_wait and not self._closed and self._waiting_bytes > others_max:
                 if not self._changed.wait(self.stalled_s):
                     raise ReaderStalled(
-                        f"{self._waiting_bytes} bytes of an answer wait, and the caller"
-                        f" read none for {self.stalled_s} s"
+                        f"{self._waiting_bytes} bytes of a response wait, and the"
+                        f" caller read none for {self.stalled_s} s"
                     )
             if self._closed:
                 return
@@ -109,23 +114,23 @@ class Outbox:
         self.loop.call_soon_threadsafe(self._messages.put_nowait, message)
 
 
-async def answers(
-    tenant: str, turns: FairSemaphore, work: Callable[[Take], Awaitable[ReadStats]]
+async def responses(
+    tenant: str, slots: FairSemaphore, work: Callable[[Take], Awaitable[ReadStats]]
 ) -> AsyncIterator[bytes]:
-    """Run `work` in the tenant's turn, and yield its partial results as messages."""
+    """Run `work` once it is admitted, and yield its partial results as messages."""
     outbox = Outbox(asyncio.get_running_loop())
 
     async def run() -> ReadStats:
         with Job(tenant):  # so that it runs on the tenant's threads
             return await work(outbox.take)
 
-    async with turns.slot(tenant):
+    async with slots.slot(tenant):
         task = asyncio.create_task(run())
         task.add_done_callback(outbox.end)
         try:
             while (message := await outbox.next()) is not None:
                 yield message
-            yield outbox.cut(counts_told(await task))
+            yield outbox.cut(encode_counts(await task))
         finally:
             outbox.close()
             task.cancel()

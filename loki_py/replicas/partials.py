@@ -21,22 +21,22 @@ from loki_py.errors import (
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import Block
-from loki_py.logql.question import LeafQuestion, Question
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.json_types import converted
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import ReadStats, Skipped
 from loki_py.wire.messages import (
-    ColumnTold,
-    MapAnswered,
-    QuestionAsked,
-    RowsTold,
-    SamplesTold,
+    ColumnDesc,
+    LeafDesc,
+    MapResponse,
+    RowsHeader,
+    SamplesHeader,
     decode_message,
 )
 from loki_py.wire.payloads import decode_batch, encode_batch, pieces_of
 
 Partial: TypeAlias = LogPartial | tuple[RangePartial, ...]
-Told: TypeAlias = RowsTold | SamplesTold
+PartialHeader: TypeAlias = RowsHeader | SamplesHeader
 _Column = npt.NDArray[Any]
 
 Counts = TypeVar("Counts", ReadStats, Skipped)
@@ -46,27 +46,27 @@ _NARROW = (("u1", 1 << 8), ("u2", 1 << 16), ("u4", 1 << 32))
 _COLUMNS_MAX = 8
 
 
-def encode_partial(partial: Partial) -> Iterator[tuple[Told, Sequence[Any]]]:
-    """Yield header and payload of each piece of a partial result."""
+def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[Any]]]:
+    """Yield header and payload of each part of a partial result."""
     if isinstance(partial, LogPartial):
         kept = partial.kept
         for rows in pieces_of(partial.rows):
             shape, batch = encode_batch(rows, rows.stream)
-            yield RowsTold(shape, len(batch), kept), [batch]
+            yield RowsHeader(shape, len(batch), kept), [batch]
             kept = 0
         return
     for each in partial:
         columns = (each.block.series, each.block.when, *each.block.fields)
-        told, payload = zip(*map(_encoded, columns), strict=True)
+        desc, payload = zip(*map(_encoded, columns), strict=True)
         failure = "" if each.failure is None else str(each.failure)
         labels = [list(pairs) for pairs in each.labels]
         rows_count = len(each.block.series)
-        header = SamplesTold(labels, rows_count, list(told), each.kept, failure)
+        header = SamplesHeader(labels, rows_count, list(desc), each.kept, failure)
         yield header, payload
 
 
 def decode_partials(
-    answer: MapAnswered, payload: memoryview, streams: Sequence[LabelSet]
+    response: MapResponse, payload: memoryview, streams: Sequence[LabelSet]
 ) -> list[Partial]:
     """Return the partial results of a message.
 
@@ -75,61 +75,61 @@ def decode_partials(
     source = Decbuf(payload)
     return [
         LogPartial(
-            decode_batch(source.view(told.batch_bytes), told.batch, streams), told.kept
+            decode_batch(source.view(desc.batch_bytes), desc.batch, streams), desc.kept
         )
-        if isinstance(told, RowsTold)
-        else (_samples(told, source),)
-        for told in answer.partials
+        if isinstance(desc, RowsHeader)
+        else (_samples(desc, source),)
+        for desc in response.partials
     ]
 
 
 def decoded_partials(
     fetched: Sequence[bytes], streams: Sequence[LabelSet], stats: ReadStats
 ) -> list[Any]:
-    """Return the partial results of an answer; adds what reading them cost."""
+    """Return the partial results of a response; adds what reading them cost."""
     partials: list[Any] = []
     for data in fetched:
-        answer, payload = decode_message(data, MapAnswered)
-        partials += decode_partials(answer, payload, streams)
-        stats.add(counts_of(ReadStats, answer.stats))
+        response, payload = decode_message(data, MapResponse)
+        partials += decode_partials(response, payload, streams)
+        stats.add(counts_of(ReadStats, response.stats))
     return partials
 
 
-def counts_of(kind: type[Counts], told: dict[str, int]) -> Counts:
+def counts_of(kind: type[Counts], desc: dict[str, int]) -> Counts:
     """Return the counts of a message, ignoring names not known here."""
-    known = {n: v for n, v in told.items() if n in kind.__slots__}
+    known = {n: v for n, v in desc.items() if n in kind.__slots__}
     return kind(**known)
 
 
-def counts_told(counts: ReadStats | Skipped) -> dict[str, int]:
+def encode_counts(counts: ReadStats | Skipped) -> dict[str, int]:
     """Return the counts as a message has them."""
     values = {name: getattr(counts, name) for name in counts.__slots__}
     return {name: value for name, value in values.items() if value}
 
 
-def question_asked(question: LeafQuestion) -> QuestionAsked:
-    return QuestionAsked(leaf=question.leaf, **msgspec.to_builtins(question.question))
+def leaf_desc_of(spec: LeafSpec) -> LeafDesc:
+    return LeafDesc(leaf=spec.leaf, **msgspec.to_builtins(spec.query))
 
 
-def question_of(asked: QuestionAsked) -> LeafQuestion:
-    return LeafQuestion(converted(asked, Question), asked.leaf)
+def leaf_spec_of(desc: LeafDesc) -> LeafSpec:
+    return LeafSpec(converted(desc, QuerySpec), desc.leaf)
 
 
-def _samples(told: SamplesTold, source: Decbuf) -> RangePartial:
-    if not 2 <= len(told.columns) <= _COLUMNS_MAX:
-        raise CorruptData(f"samples have {len(told.columns)} columns")
-    columns = [_decoded(c, source.view(c.bytes), told.rows) for c in told.columns]
+def _samples(desc: SamplesHeader, source: Decbuf) -> RangePartial:
+    if not 2 <= len(desc.columns) <= _COLUMNS_MAX:
+        raise CorruptData(f"samples have {len(desc.columns)} columns")
+    columns = [_decoded(c, source.view(c.bytes), desc.rows) for c in desc.columns]
     series, when = (column.astype(np.int64) for column in columns[:2])
-    if len(series) and int(series.max()) >= len(told.labels):
+    if len(series) and int(series.max()) >= len(desc.labels):
         raise CorruptData(f"sample refers to series {series.max()}")
     fields = tuple(_floats(column) for column in columns[2:])
     block = Block(series, when, fields)
-    labels = [tuple(pairs) for pairs in told.labels]
-    failure = QueryInvalid(told.failure) if told.failure else None
-    return RangePartial(labels, block, told.kept, failure)
+    labels = [tuple(pairs) for pairs in desc.labels]
+    failure = QueryInvalid(desc.failure) if desc.failure else None
+    return RangePartial(labels, block, desc.kept, failure)
 
 
-def _encoded(column: _Column) -> tuple[ColumnTold, bytes]:
+def _encoded(column: _Column) -> tuple[ColumnDesc, bytes]:
     kind, is_constant = "i8" if column.dtype.kind in "iu" else "f8", False
     if len(column):
         is_constant = bool((column == column[0]).all())
@@ -137,7 +137,7 @@ def _encoded(column: _Column) -> tuple[ColumnTold, bytes]:
             column = column[:1]
         kind = _narrowest(column, kind)
     data = np.ascontiguousarray(column, kind).tobytes()
-    return ColumnTold(kind, len(data), is_constant), data
+    return ColumnDesc(kind, len(data), is_constant), data
 
 
 def _narrowest(column: _Column, kind: str) -> str:
@@ -150,14 +150,14 @@ def _narrowest(column: _Column, kind: str) -> str:
     return next(name for name, end in _NARROW if high < end)
 
 
-def _decoded(told: ColumnTold, data: memoryview, rows: int) -> _Column:
-    if (kind := told.type) not in _TYPES:
-        raise CorruptData(f"column of numbers has type {told.type!r}")
-    count = min(rows, 1) if told.is_constant else rows
+def _decoded(desc: ColumnDesc, data: memoryview, rows: int) -> _Column:
+    if (kind := desc.type) not in _TYPES:
+        raise CorruptData(f"column of numbers has type {desc.type!r}")
+    count = min(rows, 1) if desc.is_constant else rows
     if len(data) != count * np.dtype(kind).itemsize:
         raise CorruptData(f"column of {count} numbers has {len(data)} bytes")
     values = np.frombuffer(data, kind, count)
-    return np.broadcast_to(values, rows) if told.is_constant else values
+    return np.broadcast_to(values, rows) if desc.is_constant else values
 
 
 def _floats(column: _Column) -> _Column:

@@ -17,7 +17,7 @@ import msgspec
 import numpy as np
 
 from loki_py.errors import CorruptData, LokiError, RequestRejected
-from loki_py.logql.question import LeafQuestion
+from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.components import InstanceLost, Selection
 from loki_py.model.digests import KIND, Digests
@@ -29,7 +29,7 @@ from loki_py.model.scopes import Scope
 from loki_py.replicas.partials import (
     counts_of,
     decoded_partials,
-    question_asked,
+    leaf_desc_of,
 )
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
@@ -47,7 +47,9 @@ class Peer(Protocol):
 
     instance_id: str
 
-    async def fetch(self, method: str, asked: Any, payload: bytes = b"") -> list[bytes]:
+    async def fetch(
+        self, method: str, request: Any, payload: bytes = b""
+    ) -> list[bytes]:
         """Make a call; return all messages of its response."""
         ...
 
@@ -63,7 +65,7 @@ class RemoteSelection:
 
     peer: Peer
     tenant: str
-    header: wire.SelectAnswered
+    header: wire.SelectResponse
     wait_s_max: float
     loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.get_running_loop)
 
@@ -73,7 +75,7 @@ class RemoteSelection:
         Raises: CorruptData.
         """
         header = self.header
-        tables, runs, cells = decode_selection(header, payload, labels)
+        tables, runs, digests = decode_selection(header, payload, labels)
         fragments = [
             RemoteFragment(self, number, desc, tables[desc.table], runs[number])
             for number, desc in enumerate(header.units)
@@ -84,7 +86,7 @@ class RemoteSelection:
             header.chunks_matched,
             tuple(header.missing),
             streams=tables[0] if tables else (),
-            cells=(lambda _: cells) if header.digests == KIND else None,
+            range_digests=(lambda _: digests) if header.digests == KIND else None,
             skipped=counts_of(Skipped, header.skipped),
         )
 
@@ -98,12 +100,12 @@ class RemoteSelection:
         """
         bits = b""
         if scope is not None:
-            fields["share"] = wire.ShareAsked(scope.spans)
+            fields["share"] = wire.ScopeDesc(scope.spans)
             bits = np.packbits(scope.streams).tobytes()
-        asked = wire.REQUESTS[method](self.tenant, self.header.session, **fields)
+        request = wire.REQUESTS[method](self.tenant, self.header.session, **fields)
         wait_s = self.wait_s_max + (MAP_S_MAX if method == "Map" else 0)
         try:
-            call = self.peer.fetch(method, asked, bits)
+            call = self.peer.fetch(method, request, bits)
             yield asyncio.run_coroutine_threadsafe(call, self.loop).result(wait_s)
         except (InstanceLost, RequestRejected):
             raise
@@ -118,7 +120,7 @@ class RemoteFragment(PeerFragment):
 
     selection: RemoteSelection
     number: int
-    desc: wire.UnitTold
+    desc: wire.FragmentDesc
     streams: Sequence[LabelSet] = field()
     runs: StreamRuns = field()
     scope: Scope | None = None
@@ -162,13 +164,13 @@ class RemoteFragment(PeerFragment):
         )
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        fields = {"unit": self.number, "columns": wire.ColumnsAsked.of(columns)}
+        fields = {"unit": self.number, "columns": wire.ColumnsDesc.of(columns)}
         batches = []
         with self.selection.fetched("Read", self.scope, **fields) as messages:
             if not messages:
                 raise CorruptData("the response for a fragment has no message")
             for data in messages:
-                header, payload = decode_message(data, wire.ReadAnswered)
+                header, payload = decode_message(data, wire.ReadResponse)
                 batches.append(decode_batch(payload, header.batch, self.streams))
                 stats.add(counts_of(ReadStats, header.stats))
         return concat(batches)
@@ -181,7 +183,7 @@ class RemoteFragment(PeerFragment):
         if self.selection.header.digests != KIND:
             return None
         with self.selection.fetched("Digests", self.scope, unit=self.number) as (data,):
-            header, payload = decode_message(data, wire.DigestsAnswered)
+            header, payload = decode_message(data, wire.DigestsResponse)
             if len(payload) != 16 * header.rows:
                 raise CorruptData(f"{header.rows} digests have {len(payload)} bytes")
         keys, times = np.frombuffer(payload, np.uint64).reshape(2, header.rows)
@@ -190,10 +192,10 @@ class RemoteFragment(PeerFragment):
     def evaluate(
         self,
         fragments: "Sequence[RemoteFragment]",
-        query: LeafQuestion,
+        query: LeafSpec,
         stats: ReadStats,
     ) -> Sequence[Any]:
         numbers = [fragment.number for fragment in fragments]
-        fields = {"units": numbers, "question": question_asked(query)}
+        fields = {"units": numbers, "question": leaf_desc_of(query)}
         with self.selection.fetched("Map", self.scope, **fields) as messages:
             return decoded_partials(messages, self.streams, stats)

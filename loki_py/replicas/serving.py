@@ -8,7 +8,6 @@ when there are too many. Reading it then fails, and the reader selects again.
 import asyncio
 import secrets
 import threading
-from collections import OrderedDict
 from collections.abc import (
     AsyncIterator,
     Awaitable,
@@ -25,20 +24,20 @@ import numpy as np
 import polars as pl
 
 from loki_py.errors import CorruptData, TenantInvalid, Unavailable
-from loki_py.logql.question import LeafQuestion
+from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.batch import EntryBatch
-from loki_py.model.cells import CELLS_MAX, Cells
 from loki_py.model.components import Selection, ServedIngester
 from loki_py.model.digests import KIND, digests_of
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import Fragment, projected
 from loki_py.model.labels import LabelSet
 from loki_py.model.overlaps import Overlaps
+from loki_py.model.range_digests import DIGESTS_MAX, RangeDigests
 from loki_py.model.scan import Columns, ReadStats, Scan
 from loki_py.model.scopes import Scope
-from loki_py.replicas.outbox import Take, answers
-from loki_py.replicas.partials import counts_told, question_of
-from loki_py.replicas.sharing import are_few
+from loki_py.replicas.assignment import are_few
+from loki_py.replicas.outbox import Take, responses
+from loki_py.replicas.partials import encode_counts, leaf_spec_of
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
 from loki_py.runtime.scheduler import (
@@ -47,7 +46,7 @@ from loki_py.runtime.scheduler import (
     FairThreadPool,
 )
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import ShareAsked, encode_message
+from loki_py.wire.messages import ScopeDesc, encode_message
 from loki_py.wire.payloads import (
     encode_batch,
     encode_selection,
@@ -55,7 +54,7 @@ from loki_py.wire.payloads import (
 )
 
 SESSIONS_MAX = 4_096
-IDLE_NS_MAX = 120_000_000_000
+IDLE_S_MAX = 120
 
 SCOPES_MAX = 4
 """Scopes that a session keeps; a reader needs two."""
@@ -89,15 +88,14 @@ class Session:
     scan: Scan
     fragments: Sequence[Fragment]
     streams: Sequence[LabelSet]
-    used_ns: int = 0
     _scopes: Lru[Scoped] = field(default_factory=lambda: Lru(SCOPES_MAX))
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def scoped(self, asked: ShareAsked | None, bits: memoryview) -> Scoped:
+    def scoped(self, request: ScopeDesc | None, bits: memoryview) -> Scoped:
         """Return what the session has in a scope; computed once. Blocking."""
-        if asked is None:
+        if request is None:
             return Scoped(dict(enumerate(self.fragments)))
-        scope = scope_of(asked, bits, self.streams)
+        scope = scope_of(request, bits, self.streams)
         key = scope.spans, bytes(bits)
         with self._lock:
             found = self._scopes.get(key)
@@ -136,9 +134,7 @@ class Session:
 class LeafRunner(Protocol):
     """Evaluates leaves of plans for queriers in other processes."""
 
-    async def run(
-        self, scoped: Scoped, question: LeafQuestion, take: Take
-    ) -> ReadStats:
+    async def run(self, scoped: Scoped, leaf: LeafSpec, take: Take) -> ReadStats:
         """Evaluate the fragments; return what reading cost.
 
         Args:
@@ -155,24 +151,26 @@ class LeafRunner(Protocol):
         ...
 
 
-def scope_of(asked: ShareAsked, bits: memoryview, streams: Sequence[LabelSet]) -> Scope:
+def scope_of(
+    request: ScopeDesc, bits: memoryview, streams: Sequence[LabelSet]
+) -> Scope:
     """Return the scope in a header.
 
     Raises: CorruptData if it has too few bits for the label sets, or no time span.
     """
-    if not asked.spans:
+    if not request.spans:
         raise CorruptData("scope has no time span")
     if len(bits) != -(-len(streams) // 8):
         raise CorruptData(f"scope of {len(streams)} streams has {len(bits)} bytes")
     flags = np.unpackbits(np.frombuffer(bits, np.uint8), count=len(streams))
-    return Scope(flags.astype(np.bool_), tuple(asked.spans))
+    return Scope(flags.astype(np.bool_), tuple(request.spans))
 
 
 class ReadCalls:
     """The calls that read; each takes header and payload. Used on one event loop.
 
     Attributes:
-        sessions: by name, the least recently used first.
+        sessions: by name.
     """
 
     def __init__(
@@ -182,7 +180,7 @@ class ReadCalls:
         clock: Clock,
         leaves: LeafRunner,
     ) -> None:
-        self.sessions: OrderedDict[str, Session] = OrderedDict()
+        self.sessions: Lru[Session] = Lru(SESSIONS_MAX, idle_s_max=IDLE_S_MAX)
         self._ingester = ingester
         self._clock = clock
         self._leaves = leaves
@@ -195,81 +193,85 @@ class ReadCalls:
         self._threads.close()
         self._leaves.close()
 
-    async def select(self, asked: wire.SelectAsked, _: memoryview) -> bytes:
+    async def select(self, request: wire.SelectRequest, _: memoryview) -> bytes:
         """Open a session with the fragments that match a scan, and describe them."""
-        scan = asked.scan()
-        found = await self._ingester.select(asked.tenant, scan)
-        told = wire.SelectAnswered(
+        scan = request.scan()
+        found = await self._ingester.select(request.tenant, scan)
+        header = wire.SelectResponse(
             "", found.chunks_matched, sorted(found.packs_covered)
         )
-        told.missing, told.skipped = list(found.missing), counts_told(found.skipped)
-        if not (fragments := found.units):
-            return encode_message(told)
-        cells = await self._cells_of(asked.tenant, found) if asked.cells else None
-        told.digests, told.evaluates = KIND, wire.PLANS
-        told.session = self.open(
-            Session(asked.tenant, scan, fragments, fragments[0].streams)
+        header.missing, header.skipped = (
+            list(found.missing),
+            encode_counts(found.skipped),
         )
-        return encode_selection(told, fragments, cells)
+        if not (fragments := found.fragments):
+            return encode_message(header)
+        digests = (
+            await self._range_digests_of(request.tenant, found)
+            if request.cells
+            else None
+        )
+        header.digests, header.evaluates = KIND, wire.PLANS
+        header.session = self.open(
+            Session(request.tenant, scan, fragments, fragments[0].streams)
+        )
+        return encode_selection(header, fragments, digests)
 
     async def read(
-        self, asked: wire.ReadAsked, bits: memoryview
+        self, request: wire.ReadRequest, bits: memoryview
     ) -> AsyncIterator[bytes]:
-        session = self._session_of(asked.tenant, asked.session)
-        scoped = await self._scoped(session, asked.share, bits)
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
 
         def encoded() -> Iterator[bytes]:
             stats = ReadStats()
-            batch = session.read(scoped, asked.unit, asked.columns.columns(), stats)
+            batch = session.read(scoped, request.unit, request.columns.columns(), stats)
             for part in pieces_of(batch):
                 shape, rows = encode_batch(part, part.stream)
                 yield encode_message(
-                    wire.ReadAnswered(shape, counts_told(stats)), [rows]
+                    wire.ReadResponse(shape, encode_counts(stats)), [rows]
                 )
                 stats = ReadStats()
 
         messages = encoded()
-        async with self._reads.slot(asked.tenant):
-            while message := await self._run(asked.tenant, lambda: next(messages, b"")):
+        async with self._reads.slot(request.tenant):
+            while message := await self._run(
+                request.tenant, lambda: next(messages, b"")
+            ):
                 yield message
 
-    async def digests(self, asked: wire.DigestsAsked, bits: memoryview) -> bytes:
+    async def digests(self, request: wire.DigestsRequest, bits: memoryview) -> bytes:
         """Return digests of the rows that `read` sends if it reads lines."""
-        session = self._session_of(asked.tenant, asked.session)
-        scoped = await self._scoped(session, asked.share, bits)
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
         # The cost is not counted, because the entries are only compared.
-        read = partial(session.read, scoped, asked.unit, Columns(), ReadStats())
-        async with self._reads.slot(asked.tenant):
-            found = await self._run(asked.tenant, lambda: digests_of(read()))
+        read = partial(session.read, scoped, request.unit, Columns(), ReadStats())
+        async with self._reads.slot(request.tenant):
+            found = await self._run(request.tenant, lambda: digests_of(read()))
         columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
-        return encode_message(wire.DigestsAnswered(len(found)), columns)
+        return encode_message(wire.DigestsResponse(len(found)), columns)
 
-    async def map(self, asked: wire.MapAsked, bits: memoryview) -> AsyncIterator[bytes]:
+    async def map(
+        self, request: wire.MapRequest, bits: memoryview
+    ) -> AsyncIterator[bytes]:
         """Send the partial results of some fragments, in order."""
-        session = self._session_of(asked.tenant, asked.session)
-        scoped = await self._scoped(session, asked.share, bits)
-        some = {n: scoped.fragments[n] for n in asked.units if n in scoped.fragments}
-        question = question_of(asked.question)
-        work = partial(self._leaves.run, replace(scoped, fragments=some), question)
-        async for message in answers(asked.tenant, self._reads, work):
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
+        some = {n: scoped.fragments[n] for n in request.units if n in scoped.fragments}
+        leaf = leaf_spec_of(request.question)
+        work = partial(self._leaves.run, replace(scoped, fragments=some), leaf)
+        async for message in responses(request.tenant, self._reads, work):
             yield message
 
-    async def release(self, asked: wire.ReleaseAsked, _: memoryview) -> bytes:
-        for name in (asked.session, *asked.more):
-            self.sessions.pop(name, None)
+    async def release(self, request: wire.ReleaseRequest, _: memoryview) -> bytes:
+        for name in (request.session, *request.more):
+            self.sessions.drop(name)
         return encode_message(wire.Done())
 
     def open(self, session: Session) -> str:
-        """Keep a session and return its name; ends idle and surplus sessions."""
-        session.used_ns = self._clock.monotonic_ns()
+        """Store a session and return its name; ends idle and surplus sessions."""
         name = secrets.token_hex(8)
-        self.sessions[name] = session
-        while (
-            len(self.sessions) > SESSIONS_MAX
-            or next(iter(self.sessions.values())).used_ns
-            < session.used_ns - IDLE_NS_MAX
-        ):
-            self.sessions.popitem(last=False)
+        self.sessions.put(name, session)
         return name
 
     def _session_of(self, tenant: str, name: str) -> Session:
@@ -278,23 +280,25 @@ class ReadCalls:
             raise Unavailable(f"no session {name}; select again")
         if session.tenant != tenant:
             raise TenantInvalid(f"session {name} does not belong to tenant {tenant}")
-        session.used_ns = self._clock.monotonic_ns()
-        self.sessions.move_to_end(name)
         return session
 
     async def _scoped(
-        self, session: Session, asked: ShareAsked | None, bits: memoryview
+        self, session: Session, request: ScopeDesc | None, bits: memoryview
     ) -> Scoped:
-        scope = partial(session.scoped, asked, bits)
-        is_quick = asked is None or are_few(session.fragments)
+        scope = partial(session.scoped, request, bits)
+        is_quick = request is None or are_few(session.fragments)
         return scope() if is_quick else await self._run(session.tenant, scope)
 
-    async def _cells_of(self, tenant: str, found: Selection) -> Cells | None:
-        """Return the cells of a selection, if all its fragments use one table."""
-        if not found.cells or any(u.streams is not found.streams for u in found.units):
+    async def _range_digests_of(
+        self, tenant: str, found: Selection
+    ) -> RangeDigests | None:
+        """Return the digests of a selection, if all its fragments use one table."""
+        if not found.range_digests or any(
+            u.streams is not found.streams for u in found.fragments
+        ):
             return None
-        count = partial(found.cells, CELLS_MAX)
-        return count() if found.cells_counted else await self._run(tenant, count)
+        count = partial(found.range_digests, DIGESTS_MAX)
+        return count() if found.are_digests_cached else await self._run(tenant, count)
 
     def _run(self, tenant: str, work: Callable[[], T]) -> Awaitable[T]:
         return asyncio.wrap_future(self._threads.of(tenant).submit(work))

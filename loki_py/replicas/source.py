@@ -1,9 +1,9 @@
-"""Ask the ingesters of a ring, and answer if no acknowledged entry can be missing.
+"""Read the ingesters of a ring, and fail if an acknowledged entry could be missing.
 
-An `EntrySource` over the ring. It first asks as many ingesters as a complete answer
+An `EntrySource` over the ring. It first calls as many ingesters as a complete result
 needs, and the others if one of these fails or is slow. It stops waiting when the
 missing ones cannot be the only holders of an acknowledged entry. If more are missing,
-the query fails and the error names them; a partial answer is never returned as a
+the query fails and the error names them; a partial result is never returned as a
 complete one.
 
 An instance that was lost during a query is left out for a while, if reads are complete
@@ -22,7 +22,7 @@ from loki_py.model.components import HeldPatterns, InstanceLost, ReadSource, Sel
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
-from loki_py.replicas.sharing import are_few, shared_units
+from loki_py.replicas.assignment import are_few, assigned_fragments
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
 from loki_py.runtime.clock import Clock
@@ -82,20 +82,22 @@ class ReplicatedSource:
         self._zone_aware = zone_aware
         self._suspects = Suspects()
         self._flushed = Lru[bool](TENANTS_MAX)
-        self._turn = 0
+        self._rotation = 0
 
     def suspect(self, instance_id: str) -> None:
         """Leave an instance out for a while, if reads are complete without it."""
         self._suspects.add(instance_id, self._clock.monotonic_ns())
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what the ingesters hold; units of different replicas differ in origin.
+        """Return what the ingesters hold; each replica has origins of its own.
 
         Raises: QuorumNotReached.
         """
         all_of = bool(self._flushed.get(tenant))
-        answers = await self._asked(lambda one: one.select(tenant, scan), all_of=all_of)
-        found = [answers[name] for name in sorted(answers)]
+        responses = await self._responses(
+            lambda one: one.select(tenant, scan), all_of=all_of
+        )
+        found = [responses[name] for name in sorted(responses)]
         covered = frozenset[str]().union(*(each.packs_covered for each in found))
         if not covered:
             self._flushed.drop(tenant)
@@ -103,12 +105,15 @@ class ReplicatedSource:
             # Ask all ingesters which packs they still hold, or we read those twice.
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
-        holding = [each for each in found if each.units]
-        units, left_out = [unit for each in holding for unit in each.units], 0
-        if len(holding) > 1 and all(each.cells for each in holding):
-            share = partial(shared_units, holding)
-            units, left_out = (
-                share() if are_few(units) else await asyncio.to_thread(share)
+        holding = [each for each in found if each.fragments]
+        fragments, left_out = (
+            [fragment for each in holding for fragment in each.fragments],
+            0,
+        )
+        if len(holding) > 1 and all(each.range_digests for each in holding):
+            assign = partial(assigned_fragments, holding)
+            fragments, left_out = (
+                assign() if are_few(fragments) else await asyncio.to_thread(assign)
             )
 
         def once(count: int) -> int:
@@ -118,11 +123,13 @@ class ReplicatedSource:
         total = Skipped.total_of(each.skipped for each in found)
         skipped = total.outside_time, total.other_streams, total.held_locally
         return Selection(
-            units,
+            fragments,
             covered,
             once(sum(each.chunks_matched for each in found)),
             tuple(
-                f"ingester {n}: {text}" for n in answers for text in answers[n].missing
+                f"ingester {n}: {warning}"
+                for n in responses
+                for warning in responses[n].missing
             ),
             ingesters_count=len(found),
             skipped=Skipped(*[*map(once, skipped), left_out]),
@@ -132,7 +139,7 @@ class ReplicatedSource:
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[LabelSet]:
         """Return the label sets that any ingester has."""
-        found = await self._asked(
+        found = await self._responses(
             lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
         )
         return tuple({labels for each in found.values() for labels in each})
@@ -156,7 +163,7 @@ class ReplicatedSource:
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[HeldPatterns]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
-        found = await self._asked(
+        found = await self._responses(
             lambda one: one.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             ),
@@ -164,13 +171,13 @@ class ReplicatedSource:
         )
         return tuple(found.values())
 
-    async def _asked(
+    async def _responses(
         self, call: Callable[[ReadSource], Awaitable[T]], *, all_of: bool = False
     ) -> dict[str, T]:
-        """Return the answers of a complete read, by instance.
+        """Return the responses of a complete read, by instance.
 
         Args:
-            all_of: whether to wait a moment for more answers than that.
+            all_of: whether to wait a moment for more responses than that.
 
         Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
         """
@@ -182,19 +189,19 @@ class ReplicatedSource:
             for name in left_out:
                 tracker.fail(name, InstanceLost(name, "was lost a moment ago"))
             if tracker.outcome is ReadOutcome.PENDING:
-                found = await self._ask(tracker, call, all_of=all_of)
+                found = await self._collect(tracker, call, all_of=all_of)
                 if found is not None:
                     return found
         raise QuorumNotReached(tracker.reason_lost())
 
-    async def _ask(
+    async def _collect(
         self,
         tracker: ReadTracker,
         call: Callable[[ReadSource], Awaitable[T]],
         *,
         all_of: bool,
     ) -> dict[str, T] | None:
-        """Collect answers until the read is complete; None if it cannot be."""
+        """Collect responses until the read is complete; None if it cannot be."""
         running: dict[asyncio.Future[T], str] = {}
         found: dict[str, T] = {}
 
@@ -240,8 +247,8 @@ class ReplicatedSource:
         These are taken in turn: one instance, or one zone.
         """
         domains = sorted(set(map(tracker.domain_of, asked)))
-        self._turn += 1
-        spared = domains[self._turn % len(domains)]
+        self._rotation += 1
+        spared = domains[self._rotation % len(domains)]
         others = {i.instance_id for i in asked if tracker.domain_of(i) != spared}
         if replace(tracker, answered=others).outcome is not ReadOutcome.WHOLE:
             return []

@@ -73,7 +73,7 @@ class PushEncoder:
         last = self._last
         if last is not None and last[0] is batch and last[1] == tenant:
             return last[2], last[3]
-        data, positions = encode_entries(wire.PushAsked, batch, tenant=tenant)
+        data, positions = encode_entries(wire.PushRequest, batch, tenant=tenant)
         self._last = (batch, tenant, data, positions)
         asyncio.get_running_loop().call_soon(self._forget)
         return data, positions
@@ -120,7 +120,7 @@ class GrpcIngester:
         Raises: InstanceLost if it is not known whether the batch was stored.
         """
         data, positions = self._encoder.encode(tenant, batch)
-        answer = await self._store("Push", data, wire.PushAnswered)
+        answer = await self._store("Push", data, wire.PushResponse)
         rejected = {positions[told.stream]: error_of(told) for told in answer.rejected}
         discards = []
         for told in answer.discards:
@@ -129,8 +129,8 @@ class GrpcIngester:
         return PushAnswer(rejected, discards)
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
-        data, positions = encode_entries(wire.TransferAsked, batch, tenant=tenant)
-        answer = await self._store("Transfer", data, wire.TransferAnswered)
+        data, positions = encode_entries(wire.TransferRequest, batch, tenant=tenant)
+        answer = await self._store("Transfer", data, wire.TransferResponse)
         return PushAnswer({positions[r.stream]: error_of(r) for r in answer.refused})
 
     async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
@@ -145,9 +145,9 @@ class GrpcIngester:
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what the instance holds; its units are read later, when needed."""
-        asked = wire.SelectAsked.of(tenant, scan, cells=self._compares)
+        asked = wire.SelectRequest.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
-            told, payload = await self._ask("Select", asked, wire.SelectAnswered)
+            told, payload = await self._ask("Select", asked, wire.SelectResponse)
             found = RemoteSelection(self, tenant, told, self._deadline_s + 1)
             if told.session:
                 release = partial(self._forgotten, found.loop, told.session)
@@ -157,28 +157,28 @@ class GrpcIngester:
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[LabelSet]:
-        asked = wire.SeriesAsked(tenant, tuple(matchers), start_ns, end_ns)
+        asked = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            _, payload = await self._ask("Series", asked, wire.SeriesAnswered)
+            _, payload = await self._ask("Series", asked, wire.SeriesResponse)
             return decode_labels(payload, self._labels)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> HeldPatterns:
-        asked = wire.SeriesAsked(tenant, tuple(matchers), start_ns, end_ns)
+        asked = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            told, payload = await self._ask("Patterns", asked, wire.PatternsAnswered)
+            told, payload = await self._ask("Patterns", asked, wire.PatternsResponse)
             rows = await asyncio.to_thread(decode_patterns, payload)
         return HeldPatterns(told.writer, rows, tuple(told.covered))
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        asked = wire.TailAsked(tenant, tuple(matchers))
+        asked = wire.TailRequest(tenant, tuple(matchers))
         with failures_of(self.instance_id):
             call = self._methods["Tail"](encode_message(asked))
         return RemoteFollowing(self.instance_id, call, self._labels)
 
     async def flush(self) -> None:
-        await self.fetch("Flush", wire.FlushAsked())
+        await self.fetch("Flush", wire.FlushRequest())
 
     async def evict(
         self, tenant: str, *, start_ns: int, end_ns: int, token: str
@@ -237,7 +237,7 @@ class GrpcIngester:
     async def _release(self) -> None:
         (first, *more), self._ended = self._ended, []
         with suppress(LokiError):  # the instance ends unused sessions by itself
-            await self.fetch("Release", wire.ReleaseAsked(first, more))
+            await self.fetch("Release", wire.ReleaseRequest(first, more))
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +258,7 @@ class RemoteFollowing:
             data = await self._call.read()
             if data is grpc.aio.EOF:
                 raise InstanceLost(self._instance_id, "the tail ended")
-            told, payload = decode_message(data, wire.TailTold)
+            told, payload = decode_message(data, wire.TailUpdate)
             batch = decode_entries(told, payload, self._labels)
         batches = (batch,) if len(batch) else ()
         if told.is_dropped:

@@ -66,21 +66,21 @@ class IngesterCalls(ReadCalls):
             "DropReplaced": self.drop_replaced,
         }
 
-    async def push(self, asked: wire.PushAsked, payload: memoryview) -> bytes:
+    async def push(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
         answer = await self._stored(asked, payload, self._ingester.push)
         discards = [
             wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
             for d in answer.discards
         ]
-        return encode_message(wire.PushAnswered(_rejections(answer), discards))
+        return encode_message(wire.PushResponse(_rejections(answer), discards))
 
-    async def transfer(self, asked: wire.PushAsked, payload: memoryview) -> bytes:
+    async def transfer(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
         """Store chunks of a leaving ingester."""
         answer = await self._stored(asked, payload, self._ingester.take_over)
-        return encode_message(wire.TransferAnswered(_rejections(answer)))
+        return encode_message(wire.TransferResponse(_rejections(answer)))
 
     async def _stored(
-        self, asked: wire.PushAsked, data: memoryview, store: Store
+        self, asked: wire.PushRequest, data: memoryview, store: Store
     ) -> PushAnswer:
         if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
             raise Overloaded(
@@ -93,21 +93,23 @@ class IngesterCalls(ReadCalls):
         finally:
             self._pushes_bytes -= len(data)
 
-    async def series(self, asked: wire.SeriesAsked, _: memoryview) -> bytes:
+    async def series(self, asked: wire.SeriesRequest, _: memoryview) -> bytes:
         found = await self._ingester.series(
             asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
         )
-        return encode_message(wire.SeriesAnswered(len(found)), [encode_labels(found)])
+        return encode_message(wire.SeriesResponse(len(found)), [encode_labels(found)])
 
-    async def patterns(self, asked: wire.SeriesAsked, _: memoryview) -> bytes:
+    async def patterns(self, asked: wire.SeriesRequest, _: memoryview) -> bytes:
         held = await self._ingester.patterns(
             asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
         )
-        told = wire.PatternsAnswered(held.writer, list(held.covered))
+        told = wire.PatternsResponse(held.writer, list(held.covered))
         rows = await asyncio.to_thread(encode_patterns, held.rows)
         return encode_message(told, [rows])
 
-    async def tail(self, asked: wire.TailAsked, _: memoryview) -> AsyncIterator[bytes]:
+    async def tail(
+        self, asked: wire.TailRequest, _: memoryview
+    ) -> AsyncIterator[bytes]:
         """Send new entries until the caller ends the call.
 
         A slow reader slows this down, and the ingester's bounded queue drops entries.
@@ -124,7 +126,7 @@ class IngesterCalls(ReadCalls):
                 for batch in new.dropped:
                     yield _tailed(batch, is_dropped=True)
 
-    async def flush(self, _asked: wire.FlushAsked, _: memoryview) -> bytes:
+    async def flush(self, _asked: wire.FlushRequest, _: memoryview) -> bytes:
         await self._ingester.flush()
         return encode_message(wire.Done())
 
@@ -152,7 +154,7 @@ class IngesterCalls(ReadCalls):
 
 
 def _tailed(batch: EntryBatch, **fields: int) -> bytes:
-    return encode_entries(wire.TailTold, batch, **fields)[0]
+    return encode_entries(wire.TailUpdate, batch, **fields)[0]
 
 
 def _rejections(answer: PushAnswer) -> list[wire.Rejection]:

@@ -52,7 +52,7 @@ class BatchShape(msgspec.Struct):
     has_rest: bool = False
 
 
-class PushAsked(msgspec.Struct):
+class PushRequest(msgspec.Struct):
     """A push. Payload: the batch, then the label texts that its rows refer to."""
 
     tenant: str
@@ -78,21 +78,21 @@ class Discarded(msgspec.Struct):
     stream: int = -1
 
 
-class PushAnswered(msgspec.Struct):
+class PushResponse(msgspec.Struct):
     """What an ingester did with a push; nothing is behind it."""
 
     rejected: list[Rejection] = []
     discards: list[Discarded] = []
 
 
-class ColumnsAsked(msgspec.Struct):
+class ColumnsDesc(msgspec.Struct):
     """Which columns are wanted; metadata null means every name."""
 
     line: bool
     metadata: list[str] | None
 
     @classmethod
-    def of(cls, columns: Columns) -> "ColumnsAsked":
+    def of(cls, columns: Columns) -> "ColumnsDesc":
         names = columns.metadata
         return cls(columns.line, None if names is None else sorted(names))
 
@@ -101,7 +101,7 @@ class ColumnsAsked(msgspec.Struct):
         return Columns(self.line, None if names is None else frozenset(names))
 
 
-class QuestionAsked(msgspec.Struct):
+class LeafDesc(msgspec.Struct):
     """One leaf of a query's plan."""
 
     text: str
@@ -117,22 +117,22 @@ class QuestionAsked(msgspec.Struct):
     afresh: bool = False
 
 
-class SelectAsked(msgspec.Struct):
+class SelectRequest(msgspec.Struct):
     """A scan; `cells` asks for the cells of what is found, too."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
     start_ns: int
     end_ns: int
-    columns: ColumnsAsked
+    columns: ColumnsDesc
     newest_first: bool
     literals: tuple[str, ...] = ()
     cells: bool = False
 
     @classmethod
-    def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectAsked":
+    def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
         rows = scan.matchers, scan.start_ns, scan.end_ns
-        columns = ColumnsAsked.of(scan.columns)
+        columns = ColumnsDesc.of(scan.columns)
         return cls(tenant, *rows, columns, scan.newest_first, scan.literals, cells)
 
     def scan(self) -> Scan:
@@ -140,7 +140,7 @@ class SelectAsked(msgspec.Struct):
         return Scan(*rows, self.columns.columns(), self.newest_first, self.literals)
 
 
-class UnitTold(msgspec.Struct):
+class FragmentDesc(msgspec.Struct):
     """One readable unit of a selection.
 
     Attributes:
@@ -156,7 +156,7 @@ class UnitTold(msgspec.Struct):
     runs: int
 
 
-class SelectAnswered(msgspec.Struct):
+class SelectResponse(msgspec.Struct):
     """A selection, to be read unit by unit while the session lasts.
 
     Attributes:
@@ -174,7 +174,7 @@ class SelectAnswered(msgspec.Struct):
     chunks_matched: int = 0
     packs_covered: list[str] = []
     tables: list[int] = []
-    units: list[UnitTold] = []
+    units: list[FragmentDesc] = []
     digests: str = ""
     evaluates: str = ""
     cells: int = -1
@@ -183,7 +183,7 @@ class SelectAnswered(msgspec.Struct):
     skipped: dict[str, int] = {}
 
 
-class ShareAsked(msgspec.Struct):
+class ScopeDesc(msgspec.Struct):
     """A `Share` of a session's rows.
 
     Its streams are the payload of the message: a bit for each label set of table 0,
@@ -193,57 +193,57 @@ class ShareAsked(msgspec.Struct):
     spans: Spans
 
 
-class ReadAsked(msgspec.Struct):
+class ReadRequest(msgspec.Struct):
     """Ask for the rows of one unit of a session: those of `share`, or all."""
 
     tenant: str
     session: str
     unit: int
-    columns: ColumnsAsked
-    share: ShareAsked | None = None
+    columns: ColumnsDesc
+    share: ScopeDesc | None = None
 
 
-class ReadAnswered(msgspec.Struct):
+class ReadResponse(msgspec.Struct):
     """Some rows of a unit. Payload: a batch. Only the first message has `stats`."""
 
     batch: BatchShape
     stats: dict[str, int] = {}
 
 
-class DigestsAsked(msgspec.Struct):
+class DigestsRequest(msgspec.Struct):
     """Ask for the digests of a unit's entries, in the order of its rows."""
 
     tenant: str
     session: str
     unit: int
-    share: ShareAsked | None = None
+    share: ScopeDesc | None = None
 
 
-class DigestsAnswered(msgspec.Struct):
+class DigestsResponse(msgspec.Struct):
     """Payload: keys u64[rows], times i64[rows]."""
 
     rows: int
 
 
-class MapAsked(msgspec.Struct):
+class MapRequest(msgspec.Struct):
     """Ask to evaluate a leaf over some units of a session."""
 
     tenant: str
     session: str
     units: list[int]
-    share: ShareAsked
-    question: QuestionAsked
+    share: ScopeDesc
+    question: LeafDesc
 
 
-class PacksAsked(msgspec.Struct):
+class PacksRequest(msgspec.Struct):
     """Ask to evaluate a leaf over some packs."""
 
     tenant: str
     packs: list[str]
-    question: QuestionAsked
+    question: LeafDesc
 
 
-class ColumnTold(msgspec.Struct):
+class ColumnDesc(msgspec.Struct):
     """A column of numbers.
 
     Attributes:
@@ -257,7 +257,7 @@ class ColumnTold(msgspec.Struct):
     is_constant: bool = False
 
 
-class RowsTold(msgspec.Struct, tag="rows"):
+class RowsHeader(msgspec.Struct, tag="rows"):
     """Entries that survive the pipeline of a log query."""
 
     batch: BatchShape
@@ -265,7 +265,7 @@ class RowsTold(msgspec.Struct, tag="rows"):
     kept: int
 
 
-class SamplesTold(msgspec.Struct, tag="samples"):
+class SamplesHeader(msgspec.Struct, tag="samples"):
     """Samples or states of a range aggregation.
 
     Attributes:
@@ -277,26 +277,26 @@ class SamplesTold(msgspec.Struct, tag="samples"):
 
     labels: list[list[tuple[str, str]]]
     rows: int
-    columns: list[ColumnTold]
+    columns: list[ColumnDesc]
     kept: int
     failure: str = ""
 
 
-class MapAnswered(msgspec.Struct):
+class MapResponse(msgspec.Struct):
     """Partial results, in order. Payload: their columns. The last one has `stats`."""
 
-    partials: list[RowsTold | SamplesTold]
+    partials: list[RowsHeader | SamplesHeader]
     stats: dict[str, int] = {}
 
 
-class ReleaseAsked(msgspec.Struct, omit_defaults=True):
+class ReleaseRequest(msgspec.Struct, omit_defaults=True):
     """End one or more sessions."""
 
     session: str
     more: list[str] = []
 
 
-class SeriesAsked(msgspec.Struct):
+class SeriesRequest(msgspec.Struct):
     """Ask for label sets."""
 
     tenant: str
@@ -305,20 +305,20 @@ class SeriesAsked(msgspec.Struct):
     end_ns: int
 
 
-class SeriesAnswered(msgspec.Struct):
+class SeriesResponse(msgspec.Struct):
     """Label texts are behind it."""
 
     streams: int
 
 
-class TailAsked(msgspec.Struct):
+class TailRequest(msgspec.Struct):
     """Subscribe to new entries."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
 
 
-class TailTold(msgspec.Struct):
+class TailUpdate(msgspec.Struct):
     """New entries. Payload: the batch, then its label texts.
 
     The first message of an answer has no rows: it says that following began.
@@ -334,7 +334,7 @@ class TailTold(msgspec.Struct):
     is_dropped: bool = False
 
 
-class FlushAsked(msgspec.Struct):
+class FlushRequest(msgspec.Struct):
     """Ask to write everything held to object storage."""
 
 
@@ -402,19 +402,19 @@ def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]
     return header, view[header_bytes:]
 
 
-class TransferAsked(PushAsked):
+class TransferRequest(PushRequest):
     """Chunks of a leaving ingester, as a push; older receivers need `sender`."""
 
     sender: str = ""
 
 
-class TransferAnswered(msgspec.Struct):
+class TransferResponse(msgspec.Struct):
     """What was taken over: every chunk that is not refused is on disk."""
 
     refused: list[Rejection] = []
 
 
-class PatternsAnswered(msgspec.Struct):
+class PatternsResponse(msgspec.Struct):
     """A `HeldPatterns`. Payload: its rows, as an Arrow stream."""
 
     writer: str
@@ -422,18 +422,18 @@ class PatternsAnswered(msgspec.Struct):
 
 
 REQUESTS: Mapping[str, type[Any]] = {
-    "Push": PushAsked,
-    "Transfer": TransferAsked,
-    "Select": SelectAsked,
-    "Read": ReadAsked,
-    "Digests": DigestsAsked,
-    "Map": MapAsked,
-    "MapPacks": PacksAsked,
-    "Release": ReleaseAsked,
-    "Series": SeriesAsked,
-    "Patterns": SeriesAsked,
-    "Tail": TailAsked,
-    "Flush": FlushAsked,
+    "Push": PushRequest,
+    "Transfer": TransferRequest,
+    "Select": SelectRequest,
+    "Read": ReadRequest,
+    "Digests": DigestsRequest,
+    "Map": MapRequest,
+    "MapPacks": PacksRequest,
+    "Release": ReleaseRequest,
+    "Series": SeriesRequest,
+    "Patterns": SeriesRequest,
+    "Tail": TailRequest,
+    "Flush": FlushRequest,
     "Evict": EvictRequest,
     "DropCopies": DropCopiesRequest,
     "DropReplaced": DropReplacedRequest,

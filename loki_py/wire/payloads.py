@@ -5,9 +5,9 @@
     batch     := one Arrow IPC record batch message without its schema: `stream`
                  u32, `timestamp` i64, `line` large_string, `md:<name>` nullable
                  large_string each, `metadata_rest` map; its shape is in the header
-    selection := runs  labels*  cells
-    runs      := min_ns:i64*  max_ns:i64*  stream:u32*            of all units
-    cells     := slice:i64*  count:i64*  total:u64*  stream:u32*
+    selection := runs  labels*  digests
+    runs      := min_ns:i64*  max_ns:i64*  stream:u32*            of all fragments
+    digests     := slice:i64*  count:i64*  total:u64*  stream:u32*
     patterns  := an Arrow IPC stream
 
 Pure. Decoders raise CorruptData, and their columns share the payload's memory.
@@ -25,19 +25,19 @@ import pyarrow as pa
 from loki_py.encoding.decbuf import Decbuf
 from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch, array_of
-from loki_py.model.cells import Cells
 from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
+from loki_py.model.range_digests import RangeDigests
 from loki_py.model.runs import StreamRuns
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (
     BatchShape,
-    PushAsked,
-    SelectAnswered,
-    TailTold,
-    UnitTold,
+    FragmentDesc,
+    PushRequest,
+    SelectResponse,
+    TailUpdate,
     encode_message,
 )
 
@@ -46,7 +46,7 @@ PIECE_BYTES = 2 << 20
 
 _SCHEMAS_CACHED_MAX = 256
 _RUN_COLUMNS = {"min_ns": "i8", "max_ns": "i8", "stream": "u4"}
-_CELL_COLUMNS = {"slice": "i8", "count": "i8", "total": "u8", "stream": "u4"}
+_DIGEST_COLUMNS = {"slice": "i8", "count": "i8", "total": "u8", "stream": "u4"}
 
 
 def encode_labels(streams: Sequence[LabelSet]) -> bytes:
@@ -94,7 +94,7 @@ def pieces_of(batch: EntryBatch) -> Iterator[EntryBatch]:
 
 
 def encode_entries(
-    kind: type[PushAsked | TailTold], batch: EntryBatch, **fields: Any
+    kind: type[PushRequest | TailUpdate], batch: EntryBatch, **fields: Any
 ) -> tuple[bytes, list[int]]:
     """Return a message with a batch and the label sets that its rows use.
 
@@ -113,7 +113,7 @@ def encode_entries(
 
 
 def decode_entries(
-    header: PushAsked | TailTold, payload: memoryview, cache: LabelCache
+    header: PushRequest | TailUpdate, payload: memoryview, cache: LabelCache
 ) -> EntryBatch:
     streams = decode_labels(payload[header.batch_bytes :], cache)
     return decode_batch(payload[: header.batch_bytes], header.batch, streams)
@@ -159,50 +159,57 @@ def _schema_of(*names: str, line: bool, rest: bool) -> "pa.Schema":
 
 
 def encode_selection(
-    header: SelectAnswered, units: Sequence[Fragment], cells: Cells | None
+    header: SelectResponse, fragments: Sequence[Fragment], digests: RangeDigests | None
 ) -> bytes:
-    """Return a message that describes the units; completes the header for that."""
-    tables = {id(unit.streams): unit.streams for unit in units}
+    """Return a message that describes the fragments; completes the header for that."""
+    tables = {id(fragment.streams): fragment.streams for fragment in fragments}
     number_of = {key: number for number, key in enumerate(tables)}
     texts = [encode_labels(streams) for streams in tables.values()]
     header.tables = [len(text) for text in texts]
-    runs = [unit.runs for unit in units]
-    for unit, own in zip(units, runs, strict=True):
-        table, bounds = number_of[id(unit.streams)], (unit.min_ns, unit.max_ns)
+    runs = [fragment.runs for fragment in fragments]
+    for fragment, own in zip(fragments, runs, strict=True):
+        table, bounds = (
+            number_of[id(fragment.streams)],
+            (fragment.min_ns, fragment.max_ns),
+        )
         header.units.append(
-            UnitTold(table, *bounds, unit.rows_max, unit.origin, len(own.stream))
+            FragmentDesc(
+                table, *bounds, fragment.rows_max, fragment.origin, len(own.stream)
+            )
         )
     payload = [*_encode_columns(runs, _RUN_COLUMNS), *texts]
-    if cells is not None:
-        header.cells, header.shift = len(cells), cells.shift
-        payload += _encode_columns([cells], _CELL_COLUMNS)
+    if digests is not None:
+        header.cells, header.shift = len(digests), digests.shift
+        payload += _encode_columns([digests], _DIGEST_COLUMNS)
     return encode_message(header, payload)
 
 
 def decode_selection(
-    header: SelectAnswered, payload: memoryview, cache: LabelCache
-) -> tuple[list[list[LabelSet]], list[StreamRuns], Cells | None]:
-    """Return the tables of label sets, the runs of each unit, and the cells."""
+    header: SelectResponse, payload: memoryview, cache: LabelCache
+) -> tuple[list[list[LabelSet]], list[StreamRuns], RangeDigests | None]:
+    """Return the tables of label sets, the runs of each fragment, and the digests."""
     source = Decbuf(payload)
-    edges = [0, *accumulate(unit.runs for unit in header.units)]
+    edges = [0, *accumulate(fragment.runs for fragment in header.units)]
     low, high, stream = _decode_columns(source, _RUN_COLUMNS, edges[-1]).values()
     runs = [StreamRuns(stream[a:b], low[a:b], high[a:b]) for a, b in pairwise(edges)]
     tables = [decode_labels(source.view(size), cache) for size in header.tables]
     highest = int(stream.max(initial=0))
-    for unit, own in zip(header.units, runs, strict=True):
-        if unit.table >= len(tables) or not unit.runs:
-            raise CorruptData(f"unit of {unit.runs} runs refers to table {unit.table}")
-        if highest >= len(tables[unit.table]):
-            _check_streams("run", own.stream, tables[unit.table])
-    cells = None
+    for fragment, own in zip(header.units, runs, strict=True):
+        if fragment.table >= len(tables) or not fragment.runs:
+            raise CorruptData(
+                f"unit of {fragment.runs} runs refers to table {fragment.table}"
+            )
+        if highest >= len(tables[fragment.table]):
+            _check_streams("run", own.stream, tables[fragment.table])
+    digests = None
     if header.cells >= 0:
-        cells = Cells(
-            header.shift, **_decode_columns(source, _CELL_COLUMNS, header.cells)
+        digests = RangeDigests(
+            header.shift, **_decode_columns(source, _DIGEST_COLUMNS, header.cells)
         )
-        _check_streams("cell", cells.stream, tables[0])
+        _check_streams("cell", digests.stream, tables[0])
     if source.remaining:
         raise CorruptData(f"selection has {source.remaining} bytes too many")
-    return tables, runs, cells
+    return tables, runs, digests
 
 
 def _encode_columns(parts: Sequence[Any], types: Mapping[str, str]) -> Iterator[Any]:

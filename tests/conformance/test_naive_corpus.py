@@ -30,7 +30,7 @@ REFUSED_BEFORE = (
 )
 
 
-def question_of(path, params):
+def leaf_spec_of(path, params):
     expr = parse(params["query"])
     if path.endswith("/query"):
         return Question(expr, 0, int(params["time"]), instant=True)
@@ -81,7 +81,7 @@ def test_naive_answers_are_the_recorded_ones():
     ]
     wrong = []
     for case in asked:
-        question = question_of(case["path"], case["params"])
+        question = leaf_spec_of(case["path"], case["params"])
         try:
             found = body_of(question, answer(question, entries))
             got = 200, {"status": "success", "data": found}

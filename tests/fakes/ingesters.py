@@ -145,5 +145,5 @@ class FakeTail:
 
 def read_all(selection, columns, stats):
     """Return all rows of a selection as `rows_of` does."""
-    found = [rows_of(unit.read(columns, stats)) for unit in selection.units]
+    found = [rows_of(unit.read(columns, stats)) for unit in selection.fragments]
     return sorted(row for rows in found for row in rows)

@@ -85,7 +85,7 @@ def escaped(line):
     return line.replace("\x1b", "␛").replace("\n", "␤")
 
 
-def question_of(numbers, query, question):
+def leaf_spec_of(numbers, query, question):
     """Return the Question of a script's query."""
     expr = parse(query)
     match numbers:

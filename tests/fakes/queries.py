@@ -7,7 +7,7 @@ import pyarrow as pa
 
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
-from loki_py.querier.requests import QueryAnswer, QueryCost
+from loki_py.querier.requests import QueryCost, QueryResponse
 
 
 class FakeQueries:
@@ -36,7 +36,7 @@ class FakeQueries:
             timestamp_ns=np.arange(len(self.lines)),
             line=pa.array(self.lines, pa.large_string()),
         )
-        return QueryAnswer(Result(data), QueryCost())
+        return QueryResponse(Result(data), QueryCost())
 
     async def query(self, tenant, request):
         return await self.query_range(tenant, request)

@@ -124,7 +124,7 @@ async def test_damaged_block_keeps_nothing_else_from_being_flushed(tmp_path, is_
 
         assert lines_of_packs(cell) == ["more"]
         selection = await ingester.select("t", ALL)
-        assert selection.units == []
+        assert selection.fragments == []
         assert path.name in selection.missing[0]
     async with cell.ingester() as ingester:
         assert path.name in (await ingester.select("t", ALL)).missing[0]

@@ -91,7 +91,7 @@ async def rows_of(ingester, scan=ALL, tenant="t"):
     stats = ReadStats()
     rows = []
     selection = await ingester.select(tenant, scan)
-    for unit in selection.units:
+    for unit in selection.fragments:
         batch = await asyncio.to_thread(unit.read, scan.columns, stats)
         rows += [
             (batch.streams[s].text, t, line)
@@ -184,7 +184,7 @@ async def test_wal_brings_back_what_a_crash_left(tmp_path):
     async with cell.ingester() as ingester:
         assert await rows_of(ingester) == expected(cell, *THREE)
         selection = await ingester.select("t", ALL)
-        batch = selection.units[0].read(Columns(), ReadStats())
+        batch = selection.fragments[0].read(Columns(), ReadStats())
         assert sorted(batch.metadata["trace"].to_pylist(), key=str) == [None, "x", "z"]
 
 
@@ -282,7 +282,7 @@ async def test_no_hot_tier_leaves_nothing_on_local_disk(tmp_path):
 
         assert list((tmp_path / "blocks").iterdir()) == []
         selection = await ingester.select("t", ALL)
-        assert (list(selection.units), selection.packs_covered) == ([], frozenset())
+        assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
 
 
 async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
@@ -297,7 +297,7 @@ async def test_half_dropped_flush_is_not_used_after_a_restart(tmp_path):
 
     async with cell.ingester() as ingester:
         selection = await ingester.select("t", ALL)
-        assert (list(selection.units), selection.packs_covered) == ([], frozenset())
+        assert (list(selection.fragments), selection.packs_covered) == ([], frozenset())
         assert list((tmp_path / "blocks").iterdir()) == []
 
 
@@ -431,7 +431,7 @@ async def test_many_middling_pushes_are_merged_in_bounded_work(tmp_path):
             await ingester.push("t", cell.batch(*rows))
 
         selection = await ingester.select("t", ALL)
-        assert sum(unit.rows_max for unit in selection.units) == 70 * 9_000
+        assert sum(unit.rows_max for unit in selection.fragments) == 70 * 9_000
 
 
 async def test_disk_is_as_full_as_df_says(tmp_path, monkeypatch):
@@ -462,6 +462,6 @@ async def test_entry_in_two_overlapping_block_files_counts_once(
         await ingester.push("t", cell.batch((0, second, "x"), (0, 4, "x")))
     async with cell.ingester() as ingester:
         scan = dataclasses.replace(ALL, columns=Columns(line=False))
-        batches = batches_of((await ingester.select("t", scan)).units, scan)
+        batches = batches_of((await ingester.select("t", scan)).fragments, scan)
 
     assert sum(map(len, batches)) == count

@@ -201,7 +201,7 @@ def test_peers_evaluate_their_fragments_in_one_call(run):
 
     evaluator = Newest()
 
-    done = run([at(n, kind=Evaluating) for n in (0, 10)], evaluator, query="query")
+    done = run([at(n, kind=Evaluating) for n in (0, 10)], evaluator, spec="query")
 
     assert (evaluator.added, done.stats.block_rows) == (["query", 2], 3)
 

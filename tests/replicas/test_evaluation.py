@@ -13,7 +13,7 @@ from loki_py.errors import CorruptData, QueryInvalid
 from loki_py.logql.exec.range_leaf import RangePartial
 from loki_py.logql.exec.summaries import Block
 from loki_py.logql.parser import parse
-from loki_py.logql.question import LeafQuestion, Question
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.results import Streams
 from loki_py.model.scan import ReadStats
@@ -25,11 +25,11 @@ from loki_py.replicas.outbox import Outbox
 from loki_py.replicas.partials import (
     decode_partials,
     encode_partial,
-    question_asked,
-    question_of,
+    leaf_desc_of,
+    leaf_spec_of,
 )
 from loki_py.replicas.serving import Scoped, scope_of
-from loki_py.wire.messages import MapAnswered, ShareAsked, decode_message
+from loki_py.wire.messages import MapResponse, ScopeDesc, decode_message
 
 S = 1_000_000_000
 ROWS = [
@@ -50,13 +50,13 @@ QUERIES = [
 
 
 def question_about(text, **changes):
-    asked = Question(text, 0, 60 * S, 10 * S, 7, forward=False)
-    return LeafQuestion(replace(asked, **changes), 0)
+    asked = QuerySpec(text, 0, 60 * S, 10 * S, 7, forward=False)
+    return LeafSpec(replace(asked, **changes), 0)
 
 
 def outcome_of(question, partials):
     """Return what all partial results come to."""
-    plan = question.question.plan(parse(question.question.text))
+    plan = question.query.plan(parse(question.query.text))
     try:
         for partial in partials:
             plan.leaves[0].evaluator.add(partial)
@@ -87,13 +87,13 @@ async def test_answer_is_the_same_as_of_rows_that_are_here(text):
     await ingester.push("t", batch_of(ROWS[70:]))
     question = question_about(text)
     leaf = question.planned()
-    local = (await ingester.select("t", leaf.scan)).units
+    local = (await ingester.select("t", leaf.scan)).fragments
     here = [leaf.evaluator.map(u.read(leaf.scan.columns, ReadStats())) for u in local]
     async with served(ingester) as (client, _):
         found = await client.select("t", leaf.scan)
         units = [
             unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
-            for unit in found.units
+            for unit in found.fragments
         ]
         stats = ReadStats()
         there = [
@@ -151,7 +151,7 @@ async def test_rows_larger_than_a_message_come_in_pieces():
     question = question_about('{app="a"}', limit=100)
     async with served(ingester) as (client, _):
         found = await client.select("t", question.planned().scan)
-        unit = found.units[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
+        unit = found.fragments[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
         partials = await asyncio.to_thread(unit.evaluate, [unit], question, ReadStats())
 
     assert sum(partial.kept for partial in partials) == 9
@@ -165,7 +165,7 @@ async def test_only_the_rows_of_the_share_are_evaluated():
     question = question_about('count_over_time({app=~".+"}[60s])', step_ns=60 * S)
     async with served(ingester) as (client, _):
         found = await client.select("t", question.planned().scan)
-        unit = found.units[0]
+        unit = found.fragments[0]
         only_b = np.array([labels.get("app") == "b" for labels in unit.streams])
         share = Scope(only_b, ((0, 10 * S), (50 * S, 60 * S)))
         mine = unit.restrict(share)
@@ -184,7 +184,7 @@ async def test_only_the_rows_of_the_share_are_evaluated():
 )
 def test_share_that_can_be_none_is_refused(spans, bits):
     with pytest.raises(CorruptData, match="scope"):
-        scope_of(ShareAsked(spans), memoryview(bits), range(3))
+        scope_of(ScopeDesc(spans), memoryview(bits), range(3))
 
 
 def grouped(fragments):
@@ -200,7 +200,7 @@ async def test_many_units_are_evaluated_in_few_calls():
     async with served(ingester) as (client, _):
         found = await client.select("t", question.planned().scan)
         share = Scope(np.ones(2, np.bool_), ALWAYS)
-        units = [replace(unit, scope=share) for unit in found.units]
+        units = [replace(unit, scope=share) for unit in found.fragments]
         few = grouped(units)
         large = [
             replace(
@@ -219,15 +219,15 @@ async def test_work_that_takes_long_says_that_it_goes_on():
     """So that a call may last longer than its peer may be silent."""
     question = question_about('{app="a"}')
     partial = question.planned().evaluator.map(batch_of(ROWS))
-    outbox = Outbox(asyncio.get_running_loop(), sign_s=0.001)
+    outbox = Outbox(asyncio.get_running_loop(), heartbeat_s=0.001)
 
     sign = await outbox.next()
     outbox.take(partial)
     outbox.end(asyncio.get_running_loop().create_future())
 
-    assert decode_message(sign, MapAnswered)[0].partials == []
+    assert decode_message(sign, MapResponse)[0].partials == []
     assert await outbox.next() is None
-    assert len(decode_message(outbox.cut({}), MapAnswered)[0].partials) == 1
+    assert len(decode_message(outbox.cut({}), MapResponse)[0].partials) == 1
 
 
 async def test_units_of_peers_with_other_plans_are_read_instead():
@@ -235,7 +235,7 @@ async def test_units_of_peers_with_other_plans_are_read_instead():
     await ingester.push("t", batch_of(ROWS))
     async with served(ingester) as (client, _):
         found = await client.select("t", question_about('{app="a"}').planned().scan)
-        unit = found.units[0]
+        unit = found.fragments[0]
         shared = unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
         unit.selection.header.evaluates = "other"
 
@@ -262,7 +262,7 @@ def test_numbers_come_back_exactly(values):
     when = series * 2**33 - 5
     partial = (RangePartial([()] * len(values), Block(series, when, (field,)), 3),)
     headers, payload = encoded(partial)
-    (found,) = decode_partials(MapAnswered(headers), memoryview(b"".join(payload)), ())
+    (found,) = decode_partials(MapResponse(headers), memoryview(b"".join(payload)), ())
 
     assert found[0].block.series.tolist() == series.tolist()
     assert found[0].block.when.tolist() == when.tolist()
@@ -277,7 +277,7 @@ def test_cut_numbers_are_refused(cut):
     data = memoryview(b"".join(payload))[:-cut]
 
     with pytest.raises(CorruptData):
-        decode_partials(MapAnswered(headers), data, ())
+        decode_partials(MapResponse(headers), data, ())
 
 
 def test_series_that_is_not_there_is_refused():
@@ -285,12 +285,12 @@ def test_series_that_is_not_there_is_refused():
     headers, payload = encoded(partial)
 
     with pytest.raises(CorruptData, match="series 1"):
-        decode_partials(MapAnswered(headers), memoryview(b"".join(payload)), ())
+        decode_partials(MapResponse(headers), memoryview(b"".join(payload)), ())
 
 
 def test_question_survives_the_way():
     question = question_about(QUERIES[2], forward=True, interval_ns=5, instant=True)
-    asked = question_asked(question)
+    asked = leaf_desc_of(question)
     told = msgspec.json.decode(msgspec.json.encode(asked), type=type(asked))
 
-    assert question_of(told) == question
+    assert leaf_spec_of(told) == question

@@ -14,7 +14,7 @@ from loki_py.config.schema import Config
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.logql.parser import parse
-from loki_py.logql.question import Question
+from loki_py.logql.query_spec import QuerySpec
 from loki_py.model.scan import Columns
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
@@ -69,7 +69,7 @@ def made(count):
 @pytest.mark.parametrize("text", ['{app=~".+"}', '{app="app1"}', COUNT])
 async def test_replicas_that_missed_pushes_are_read_as_their_union(tmp_path, text):
     rows = made(700)
-    question = Question(text, 0, 600 * S, 60 * S, 10_000, forward=False)
+    question = QuerySpec(text, 0, 600 * S, 60 * S, 10_000, forward=False)
     plan = question.plan(parse(text))
     leaf = plan.leaves[0]
     async with flushed(tmp_path, rows) as reader:

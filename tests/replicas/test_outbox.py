@@ -9,23 +9,23 @@ from test_evaluation import ROWS, question_about
 
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.replicas.outbox import (
-    ANSWER_BYTES,
+    MESSAGE_BYTES,
     WAITING_BYTES_MAX,
     Outbox,
     ReaderStalled,
 )
-from loki_py.replicas.partials import question_asked
+from loki_py.replicas.partials import leaf_desc_of
 from loki_py.replicas.serving import ReadCalls, Session
 from loki_py.runtime.clock import SystemClock
 from loki_py.wire import messages as wire
-from loki_py.wire.messages import MapAnswered, decode_message
+from loki_py.wire.messages import MapResponse, decode_message
 
 PARTIAL = LogPartial(batch_of([({"app": "a"}, 1, "x" * 1_000)]), 1)
 
 
 def outbox_of(**bounds):
     loop = asyncio.get_running_loop()
-    return Outbox(loop, answer_bytes=1, waiting_bytes_max=1, **bounds)
+    return Outbox(loop, message_bytes=1, waiting_bytes_max=1, **bounds)
 
 
 async def ended(thread):
@@ -50,7 +50,7 @@ async def test_who_makes_messages_waits_until_they_are_sent():
         assert len(taken) <= number + 2
     await ended(thread)
 
-    told = [decode_message(message, MapAnswered)[0] for message in found]
+    told = [decode_message(message, MapResponse)[0] for message in found]
     assert [len(each.partials) for each in told] == [1, 1, 1]
     assert taken == [0, 1, 2]
 
@@ -97,11 +97,11 @@ class FullLeaves:
 
     async def run(self, _units, _question, take, **_):
         loop = asyncio.get_running_loop()
-        many = LogPartial(batch_of([({"app": "a"}, 1, "x" * ANSWER_BYTES)]), 1)
+        many = LogPartial(batch_of([({"app": "a"}, 1, "x" * MESSAGE_BYTES)]), 1)
 
         def fill():
             try:
-                for _ in range(WAITING_BYTES_MAX // ANSWER_BYTES + 2):
+                for _ in range(WAITING_BYTES_MAX // MESSAGE_BYTES + 2):
                     take(many)
             except ReaderStalled as error:
                 self.error = error
@@ -121,9 +121,9 @@ async def test_work_for_a_reader_that_went_away_ends():
     reads = reads_of(ingester, leaves)
     streams = batch_of(ROWS).streams
     session = reads.open(Session("t", None, [], streams))
-    share = wire.ShareAsked([(0, 60)])
-    question = question_asked(question_about('{app="a"}'))
-    asked = wire.MapAsked("t", session, [], share, question)
+    share = wire.ScopeDesc([(0, 60)])
+    question = leaf_desc_of(question_about('{app="a"}'))
+    asked = wire.MapRequest("t", session, [], share, question)
     answer = reads.map(asked, b"\xc0")
 
     await anext(answer)

@@ -11,11 +11,11 @@ from fakes.served import served
 
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan
-from loki_py.logql.question import LeafQuestion, Question
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.batch import concat
-from loki_py.model.cells import NO_CELLS, cells_of
 from loki_py.model.components import Selection
 from loki_py.model.fragments import BatchFragment
+from loki_py.model.range_digests import NO_DIGESTS, range_digests_of
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
@@ -45,13 +45,13 @@ class Holder(FakeIngester):
 
     async def select(self, tenant, scan):
         self.batches = [(tenant, batch_of(self.rows))]
-        units = (await FakeIngester.select(self, tenant, scan)).units
+        units = (await FakeIngester.select(self, tenant, scan)).fragments
         if not units:
-            return Selection([], cells=lambda _: NO_CELLS)
+            return Selection([], range_digests=lambda _: NO_DIGESTS)
         batch = concat([unit.batch for unit in units])
-        cells = cells_of(batch)
+        cells = range_digests_of(batch)
         units = [BatchFragment(batch)]
-        return Selection(units, streams=batch.streams, cells=lambda _: cells)
+        return Selection(units, streams=batch.streams, range_digests=lambda _: cells)
 
 
 @contextlib.asynccontextmanager
@@ -81,20 +81,20 @@ async def cluster(*held):
 
 async def answer_of(source, text):
     """Return the result of a query and what it cost."""
-    question = Question(text, 0, 200 * S, 10 * S, 11, forward=False)
+    question = QuerySpec(text, 0, 200 * S, 10 * S, 11, forward=False)
     plan = question.plan(parse(text))
     leaf = plan.leaves[0]
     stops_early = isinstance(plan, LogPlan)
-    asked = LeafQuestion(question, 0)
+    asked = LeafSpec(question, 0)
     found = await source.select("t", leaf.scan)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
     how = {
         "stops_early": stops_early,
-        "query": asked,
+        "spec": asked,
         "threads": executor.threads_of("t"),
     }
     outcome = await asyncio.to_thread(
-        run_leaf, found.units, leaf.scan, leaf.evaluator, **how
+        run_leaf, found.fragments, leaf.scan, leaf.evaluator, **how
     )
     await asyncio.to_thread(executor.close)
     data = plan.finish().data

@@ -8,10 +8,10 @@ from fakes.rings import joined
 from fakes.scans import batches_of
 
 from loki_py.errors import QuorumNotReached, Unavailable, ValidationFailed
-from loki_py.model.cells import cells_of
 from loki_py.model.components import Selection
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.range_digests import range_digests_of
 from loki_py.model.scan import Scan, Skipped
 from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
@@ -52,7 +52,7 @@ async def test_entry_of_three_replicas_is_read_once():
     await cluster.hold(batch_of([(APP, 1, "a"), (APP, 2, "b")]))
     found = await cluster.source.select("t", SCAN)
 
-    assert sum(map(len, batches_of(found.units, SCAN))) == 2
+    assert sum(map(len, batches_of(found.fragments, SCAN))) == 2
 
 
 async def test_one_instance_that_fails_is_no_error():
@@ -60,7 +60,7 @@ async def test_one_instance_that_fails_is_no_error():
     cluster.ingesters[0].error = DOWN
     await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
 
-    assert len((await cluster.source.select("t", SCAN)).units) == 1
+    assert len((await cluster.source.select("t", SCAN)).fragments) == 1
 
 
 async def test_one_instance_that_hangs_is_not_waited_for():
@@ -97,7 +97,7 @@ async def test_suspect_is_left_out_where_the_read_is_whole_without_it():
     cluster.source.suspect("ingester-1")
     cluster.ingesters[1].error = AssertionError("asked")
 
-    assert len((await cluster.source.select("t", SCAN)).units) == 2
+    assert len((await cluster.source.select("t", SCAN)).fragments) == 2
 
 
 async def test_suspect_is_asked_where_the_read_is_not_whole_without_it():
@@ -161,7 +161,7 @@ async def test_chunks_that_an_equal_replica_answers_for_are_counted():
         ingester.select = equal_replica(batch, ingester.origin)
     found = await cluster.source.select("t", SCAN)
 
-    assert len(found.units) == 1
+    assert len(found.fragments) == 1
     assert found.chunks_matched == 2
     assert found.skipped.other_replicas == 2 * (found.ingesters_count - 1)
 
@@ -172,7 +172,7 @@ def equal_replica(batch, origin):
             [BatchFragment(batch, origin=origin)],
             chunks_matched=2,
             streams=batch.streams,
-            cells=lambda _: cells_of(batch),
+            range_digests=lambda _: range_digests_of(batch),
         )
 
     return select

@@ -43,8 +43,8 @@ async def test_reads_of_one_tenant_do_not_hold_up_another():
 
     async def ask(tenant, unit):
         session = calls.open(Session(tenant, Scan((), 0, 9), [unit], STREAMS))
-        asked = wire.DigestsAsked(tenant, session, 0)
-        told, _ = decode_message(await calls.digests(asked, None), wire.DigestsAnswered)
+        asked = wire.DigestsRequest(tenant, session, 0)
+        told, _ = decode_message(await calls.digests(asked, None), wire.DigestsResponse)
         return told.rows
 
     many = [asyncio.create_task(ask("a", slow)) for _ in range(2 * READS_MAX)]

@@ -35,14 +35,14 @@ from loki_py.transport import pool as pool_module
 from loki_py.transport.grpc_calls import error_of_call
 from loki_py.transport.grpc_names import RECONNECT_MS_MIN
 from loki_py.transport.pool import LOOK_NS, IngesterPool
-from loki_py.wire.messages import ColumnsAsked, ReadAsked
+from loki_py.wire.messages import ColumnsDesc, ReadRequest
 
 A, B = {"app": "a"}, {"app": "b", "env": 'x"\n'}
 EVERY_APP = (Matcher("app", MatchType.REGEXP, ".+"),)
 
 
 def read_of(tenant, session):
-    return ReadAsked(tenant, session, 0, ColumnsAsked.of(Columns()), None)
+    return ReadRequest(tenant, session, 0, ColumnsDesc.of(Columns()), None)
 
 
 def scan_of(*, columns=None, literals=(), matchers=EVERY_APP):
@@ -154,9 +154,12 @@ async def test_selection_is_read_unit_by_unit():
 
     assert rows == ingester.held("t")
     assert found.packs_covered == {"t/packs/1"}
-    assert [unit.origin for unit in found.units] == ["i-1/head/0", "i-1/head/1"]
-    assert [(unit.min_ns, unit.max_ns) for unit in found.units] == [(1, 2), (101, 102)]
-    assert found.units[0].runs.min_ns.tolist() == [1, 2]
+    assert [unit.origin for unit in found.fragments] == ["i-1/head/0", "i-1/head/1"]
+    assert [(unit.min_ns, unit.max_ns) for unit in found.fragments] == [
+        (1, 2),
+        (101, 102),
+    ]
+    assert found.fragments[0].runs.min_ns.tolist() == [1, 2]
     assert stats.head_rows == 4
 
 
@@ -189,7 +192,7 @@ async def test_what_an_ingester_lost_is_told_over_the_wire(rows):
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
 
-    assert len(found.units) == len(rows)
+    assert len(found.fragments) == len(rows)
     assert found.missing == ("block 7 is set aside",)
 
 
@@ -224,7 +227,7 @@ async def test_columns_that_are_not_wanted_are_not_sent():
     times = Columns(line=False, metadata=frozenset())
     async with served(ingester) as (client, _):
         found = await client.select("t", scan_of(columns=times))
-        batch = await asyncio.to_thread(found.units[0].read, times, ReadStats())
+        batch = await asyncio.to_thread(found.fragments[0].read, times, ReadStats())
 
     assert batch.line is None
     assert batch.metadata == {}
@@ -236,11 +239,11 @@ async def test_session_ends_when_nobody_holds_its_units():
     await ingester.push("t", batch_of([(A, 1, "a")]))
     async with served(ingester) as (client, server):
         found = await client.select("t", scan_of())
-        assert len(server.calls[0].sessions) == 1
+        assert server.calls[0].sessions.size == 1
         del found
         gc.collect()
         async with asyncio.timeout(5):
-            while len(server.calls[0].sessions):  # noqa: ASYNC110  # nothing tells it
+            while server.calls[0].sessions.size:  # noqa: ASYNC110  # nothing tells it
                 await asyncio.sleep(0.001)
 
 
@@ -248,9 +251,9 @@ async def test_session_of_another_tenant_is_refused():
     """A session is read by the tenant who asked for it, whoever knows its name."""
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a")]))
-    async with served(ingester) as (client, server):
+    async with served(ingester) as (client, _):
         found = await client.select("t", scan_of())
-        session = next(iter(server.calls[0].sessions))
+        session = found.fragments[0].selection.header.session
         with pytest.raises(TenantInvalid):
             await client.fetch("Read", read_of("other", session), b"")
         with pytest.raises(Unavailable):
@@ -325,7 +328,7 @@ async def test_reading_from_an_instance_that_went_away_says_which_one():
         found = await client.select("t", scan_of())
         await server._server.stop(0)
         with pytest.raises(InstanceLost) as lost:
-            await asyncio.to_thread(found.units[0].read, Columns(), ReadStats())
+            await asyncio.to_thread(found.fragments[0].read, Columns(), ReadStats())
 
     assert lost.value.instance_id == "i-1"
 

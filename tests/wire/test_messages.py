@@ -12,9 +12,9 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import (
     Done,
-    PushAsked,
-    ReleaseAsked,
-    TailAsked,
+    PushRequest,
+    ReleaseRequest,
+    TailRequest,
     decode_message,
     encode_message,
 )
@@ -30,19 +30,19 @@ ROWS = [({"app": "a"}, 1, "one"), (ODD, 2, "zwei ü"), ({"app": "a"}, 3, "")]
 
 
 def pushed(batch):
-    return encode_entries(PushAsked, batch, tenant="t")[0]
+    return encode_entries(PushRequest, batch, tenant="t")[0]
 
 
 def arrived(data):
-    return decode_entries(*decode_message(data, PushAsked), LabelCache())
+    return decode_entries(*decode_message(data, PushRequest), LabelCache())
 
 
 def test_example_matches_the_writer():
     """The bytes printed in messages.md are exactly what the writer emits."""
     example = hex_example("messages.md", "release")
 
-    assert encode_message(ReleaseAsked("ab12")) == example
-    assert decode_message(example, ReleaseAsked)[0].session == "ab12"
+    assert encode_message(ReleaseRequest("ab12")) == example
+    assert decode_message(example, ReleaseRequest)[0].session == "ab12"
 
 
 def test_batch_is_read_as_it_was_written():
@@ -62,7 +62,7 @@ def test_slice_of_a_batch_takes_only_its_own_streams_along():
 
 def test_columns_lie_where_numpy_wants_them():
     """The payload is used in place; nothing is copied to align it."""
-    asked, payload = decode_message(pushed(batch_of(ROWS)), PushAsked)
+    asked, payload = decode_message(pushed(batch_of(ROWS)), PushRequest)
 
     assert asked.batch.rows == 3
     assert np.frombuffer(payload, np.uint8).ctypes.data % 8 == 0
@@ -75,7 +75,7 @@ def test_unknown_fields_are_ignored():
         session: str
         colour: str = "blue"
 
-    assert decode_message(encode_message(Newer("s")), ReleaseAsked)[0].session == "s"
+    assert decode_message(encode_message(Newer("s")), ReleaseRequest)[0].session == "s"
 
 
 def test_matchers_are_sent_as_name_operator_and_value():
@@ -83,12 +83,12 @@ def test_matchers_are_sent_as_name_operator_and_value():
     matcher = Matcher("a", MatchType.REGEXP, "b")
     assert matcher.matches("b")
 
-    data = encode_message(TailAsked("t", (matcher,)))
+    data = encode_message(TailRequest("t", (matcher,)))
 
     assert b'"matchers":[{"name":"a","type":"=~","value":"b"}]' in data
-    assert decode_message(data, TailAsked)[0].matchers == (matcher,)
+    assert decode_message(data, TailRequest)[0].matchers == (matcher,)
     with pytest.raises(CorruptData):
-        decode_message(data.replace(b"=~", b"<>"), TailAsked)
+        decode_message(data.replace(b"=~", b"<>"), TailRequest)
 
 
 def test_unknown_version_is_refused_with_both_numbers():

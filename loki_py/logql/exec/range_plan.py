@@ -19,7 +19,7 @@ from loki_py.logql.exec.range_leaf import (
 )
 from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
-from loki_py.logql.stages.pipeline import Pipeline, hints_of, plain_label_needles
+from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
 from loki_py.model.scan import Scan
@@ -210,7 +210,5 @@ def scan_of(
         columns=evaluator.columns,
         literals=literals_of(query.stages),
         needles=needles_of(query.stages),
-        label_needles=plain_label_needles(query.stages),
         fields=evaluator.fields,
-        tallied=evaluator.takes_rollups,
     )

@@ -266,7 +266,7 @@ class LeafRun:
             assert isinstance(fragment, FragmentGroup)
             peer = fragment.members[0]
             assert isinstance(peer, PeerFragment)
-            return peer.evaluate(fragment.members, self.leaf.query, stats)
+            return peer.evaluate(fragment.members, self.leaf.spec, stats)
         decode = fetch_rows(task, self.leaf.scan.columns, stats)
         # After a row filter, more was fetched than was known before.
         self.context.memory.set(

@@ -10,7 +10,7 @@ from typing import Any
 from loki_py.logql.exec.log_leaf import LogEvaluator
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.parser import parse
-from loki_py.logql.question import LeafQuestion
+from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
@@ -20,11 +20,11 @@ from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
-from loki_py.replicas.outbox import Take, answers
-from loki_py.replicas.partials import question_of
+from loki_py.replicas.outbox import Take, responses
+from loki_py.replicas.partials import leaf_spec_of
 from loki_py.replicas.serving import Scoped
 from loki_py.runtime.scheduler import FairSemaphore
-from loki_py.wire.messages import PacksAsked
+from loki_py.wire.messages import PacksRequest
 
 SENT_SAMPLES = 50_000
 """Samples that are sent together: sending a few costs the same."""
@@ -42,16 +42,14 @@ class ServedLeaves:
             threads_count=0, concurrent_max=0, outstanding_max=0
         )
 
-    async def run(
-        self, scoped: Scoped, question: LeafQuestion, take: Take
-    ) -> ReadStats:
+    async def run(self, scoped: Scoped, spec: LeafSpec, take: Take) -> ReadStats:
         found = TenantFragments([*scoped.fragments.values()])
-        return await self.evaluate(found, question, take, scoped.duplicates)
+        return await self.evaluate(found, spec, take, scoped.duplicates)
 
     async def evaluate(
         self,
         found: TenantFragments,
-        question: LeafQuestion,
+        spec: LeafSpec,
         take: Take,
         duplicates: DuplicateFilter | None = None,
     ) -> ReadStats:
@@ -59,11 +57,11 @@ class ServedLeaves:
         threads = self._executor.threads_of("")
 
         def scan(context: QueryContext) -> ReadStats:
-            expr = parse(question.question.text)
-            planned = question.question.plan(expr, series_max=0).leaves[question.leaf]
+            expr = parse(spec.query.text)
+            planned = spec.query.plan(expr, series_max=0).leaves[spec.leaf]
             evaluator, samples = planned.evaluator, _Samples(take)
             is_log = isinstance(evaluator, LogEvaluator)
-            cache = self._results.of_leaf(question.question, expr, question.leaf)
+            cache = self._results.of_leaf(spec.query, expr, spec.leaf)
             leaf = LeafScan(planned.scan, evaluator, is_log, cache=cache)
             run = LeafRun(leaf, context, threads, None if is_log else samples.add)
             planner = Planner(leaf, found, run.stats, duplicates)
@@ -116,13 +114,13 @@ class ShardCalls:
     def close(self) -> None:
         self._leaves.close()
 
-    def map_packs(self, request: PacksAsked, _: memoryview) -> AsyncIterator[bytes]:
+    def map_packs(self, request: PacksRequest, _: memoryview) -> AsyncIterator[bytes]:
         """Send the partial results of some packs."""
-        question = question_of(request.question)
+        spec = leaf_spec_of(request.question)
 
         async def evaluate(take: Take) -> ReadStats:
-            scan, keys = question.planned().scan, frozenset(request.packs)
+            scan, keys = spec.planned().scan, frozenset(request.packs)
             found = await self._sources.select_packs(request.tenant, scan, keys)
-            return await self._leaves.evaluate(found, question, take)
+            return await self._leaves.evaluate(found, spec, take)
 
-        return answers(request.tenant, self._slots, evaluate)
+        return responses(request.tenant, self._slots, evaluate)

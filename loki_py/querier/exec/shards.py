@@ -14,11 +14,11 @@ from loki_py.model.scan import ReadStats
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.plan.planner import Planner
 from loki_py.querier.plan.shards import shards_of
-from loki_py.replicas.partials import decoded_partials, question_asked
+from loki_py.replicas.partials import decoded_partials, leaf_desc_of
 from loki_py.replicas.remote_fragments import Peer
 from loki_py.replicas.source import Suspects
 from loki_py.runtime.clock import Clock
-from loki_py.wire.messages import PacksAsked
+from loki_py.wire.messages import PacksRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +53,7 @@ class QueryShards:
     ) -> None:
         tenant, limits = run.context.tenant, run.context.limits
         assert limits is not None
+        assert run.leaf.spec is not None
         is_large = (
             sum(pack.line_bytes for pack in planner.packs) > limits.shard_bytes_max
         )
@@ -60,9 +61,9 @@ class QueryShards:
         shards = shards_of(
             free, own_id=self.own_id, peer_ids=[*peers], tenant=tenant, limits=limits
         )
-        query, calls = question_asked(run.leaf.query), {}
+        query, calls = leaf_desc_of(run.leaf.spec), {}
         for name, packs in shards.items():
-            request = PacksAsked(tenant, sorted(pack.origin for pack in packs), query)
+            request = PacksRequest(tenant, sorted(pack.origin for pack in packs), query)
             call = peers[name].fetch("MapPacks", request)
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         given = {pack for packs in shards.values() for pack in packs}

@@ -19,15 +19,15 @@ from loki_py.logql.literals import parse_go_duration, parse_size
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
 from loki_py.model.batch import EntryBatch
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.pieces import next_piece
 from loki_py.model.results import Labels, Streams
 
 JSON, LOGFMT = "json", "logfmt"
 EXTRACTED = "_extracted"
 DEPTH_MAX = 100
-PIECE_ROWS = 250
+BATCH_ROWS = 250
 """Lines that are looked at together."""
 
 
@@ -128,8 +128,8 @@ def kind_of(value: str) -> str:
 
 def entries_of(sample: Streams) -> Iterator[SampledEntry]:
     """Yield the labels of each line, stream by stream."""
-    for start in range(0, len(sample), PIECE_ROWS):
-        yield from _entries_in(sample, start, min(start + PIECE_ROWS, len(sample)))
+    for start in range(0, len(sample), BATCH_ROWS):
+        yield from _entries_in(sample, start, min(start + BATCH_ROWS, len(sample)))
 
 
 def _entries_in(sample: Streams, start: int, end: int) -> Iterator[SampledEntry]:
@@ -142,7 +142,7 @@ def _entries_in(sample: Streams, start: int, end: int) -> Iterator[SampledEntry]
     rest = [row for row, labels in enumerate(as_json) if _has_error(labels)]
     of_rest = _parsed(sample, [lines[row] for row in rest], stream[rest], LOGFMT)
     as_logfmt = dict(zip(rest, of_rest, strict=True))
-    next_piece()
+    checkpoint()
     for row, line in enumerate(lines):
         labels, parser = as_json[row], JSON
         if row in as_logfmt:
@@ -165,7 +165,7 @@ def _parsed(
     """Return the labels that a parser finds in each line; `stream` is ascending."""
     if not lines:
         return []
-    next_piece()
+    checkpoint()
     first, last = int(stream[0]), int(stream[-1])
     batch = EntryBatch(
         [LabelSet.of(labels) for labels in sample.labels[first : last + 1]],

@@ -22,6 +22,7 @@ import numpy.typing as npt
 
 from loki_py.chunks.bloom_filters import BloomQuery, bloom_read
 from loki_py.chunks.rollups import rollup_read
+from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import Fragment, PeerFragment
 from loki_py.model.overlaps import Overlaps
@@ -70,14 +71,13 @@ class LeafScan:
         evaluator: a `logql.plan.Evaluator`. It may offer `counts_times` with
             `map_times`, `takes_rollups` with `map_rollups`, and `map_runs`.
         stops_early: whether the newest (or oldest) rows may be enough.
-        query: the `LeafQuestion` from which other processes plan the same leaf; None
-            if they cannot.
+        spec: from which other processes plan the same leaf; None if they cannot.
     """
 
     scan: Scan
     evaluator: Any
     stops_early: bool = False
-    query: Any = None
+    spec: LeafSpec | None = None
     cache: LeafCache | None = None
 
     def bound_of(self, fragment: Fragment) -> int:
@@ -166,7 +166,7 @@ class Planner:
         access = Access.LINES if columns.line else Access.COLUMNS
         if not (tombstones or duplicates or relabel):
             if isinstance(fragment, PeerFragment):
-                access = Access.REMOTE if leaf.query and fragment.call_key else access
+                access = Access.REMOTE if leaf.spec and fragment.call_key else access
             elif fragment.is_local and getattr(leaf.evaluator, "counts_times", False):
                 access = Access.TIMESTAMPS
         return ScanTask(fragment, access, columns, duplicates, tombstones, relabel)

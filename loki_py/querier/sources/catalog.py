@@ -103,7 +103,7 @@ class Sources:
         selections = await self._prepared(tenant, scan.start_ns, _all_of(calls))
         covered = frozenset[str]().union(*(each.packs_covered for each in selections))
         stored = await self.store.select(tenant, scan, skip=covered)
-        recent = [fragment for each in selections for fragment in each.units]
+        recent = [fragment for each in selections for fragment in each.fragments]
         streams = max((len(fragment.streams) for fragment in recent), default=0)
         return Selected(
             [replace(live, recent=recent, packs=stored.fragments)],

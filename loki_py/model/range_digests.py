@@ -1,8 +1,8 @@
-"""What a replica holds, in sums: entries by stream and slice of time.
+"""Range digests: the count and hash sum of each stream's entries in each time slice.
 
-Replicas that hold the same entries of a stream and slice have equal cells there;
-replicas that hold different ones have unequal ones but for a chance of 1 in 2^64.
-So most of what replicas hold is known to be equal without looking at an entry.
+Replicas with the same entries of a stream and slice have equal digests there; those
+with different entries have unequal ones, but for a chance of 1 in 2^64. So most of what
+replicas hold is known to be equal without reading an entry.
 
 A slice is 2^shift ns long and begins at a multiple of that, so that slices of one
 length are made of those of a shorter one.
@@ -25,23 +25,23 @@ SHIFT_MIN = 33
 SHIFT_MAX = 43
 """The longest: 2.4 hours."""
 
-CELLS_MAX = 4_096
-"""The most cells that describe one selection, unless there are more streams."""
+DIGESTS_MAX = 4_096
+"""The most digests that describe one selection, unless there are more streams."""
 
 _Ints = npt.NDArray[np.int64]
 _Sums = npt.NDArray[np.uint64]
 
 
 @dataclass(frozen=True, slots=True)
-class Cells:
-    """Cells by stream and slice, each once: columns of equal length.
+class RangeDigests:
+    """Digests by stream and slice, each once: columns of equal length.
 
     Attributes:
         shift: the length of a slice is 2^shift ns.
         stream: position of the stream.
-        slice: i64, the slice's begin divided by its length.
+        slice: i64, the slice's start divided by its length.
         count: i64, entries.
-        total: u64, the sum of the entries' numbers (`digests.keys_in_stream`).
+        total: u64, the sum of the entries' hashes (`digests.keys_in_stream`).
     """
 
     shift: int
@@ -53,8 +53,8 @@ class Cells:
     def __len__(self) -> int:
         return len(self.slice)
 
-    def take(self, chosen: "npt.NDArray[np.bool_ | np.intp]") -> "Cells":
-        return Cells(
+    def take(self, chosen: "npt.NDArray[np.bool_ | np.intp]") -> "RangeDigests":
+        return RangeDigests(
             self.shift,
             self.stream[chosen],
             self.slice[chosen],
@@ -62,8 +62,8 @@ class Cells:
             self.total[chosen],
         )
 
-    def coarser(self, shift: int) -> "Cells":
-        """Return cells of the same entries with longer slices."""
+    def coarser(self, shift: int) -> "RangeDigests":
+        """Return digests of the same entries with longer slices."""
         assert shift >= self.shift
         if shift == self.shift:
             return self
@@ -71,7 +71,7 @@ class Cells:
         return _summed(shift, self.stream, slices, self.count, self.total)
 
 
-NO_CELLS = Cells(
+NO_DIGESTS = RangeDigests(
     SHIFT_MIN,
     np.zeros(0, np.uint32),
     np.zeros(0, np.int64),
@@ -80,17 +80,17 @@ NO_CELLS = Cells(
 )
 
 
-def cells_of(batch: EntryBatch) -> Cells:
-    """Return the cells with the shortest slices; the batch must have all columns."""
+def range_digests_of(batch: EntryBatch) -> RangeDigests:
+    """Return the digests with the shortest slices; the batch must have all columns."""
     slices = batch.timestamp_ns >> SHIFT_MIN
     ones = np.ones(len(batch), np.int64)
     return _summed(SHIFT_MIN, batch.stream, slices, ones, keys_in_stream(batch))
 
 
-def added(parts: Sequence[Cells]) -> Cells:
+def added(parts: Sequence[RangeDigests]) -> RangeDigests:
     """Return the sum of all parts, with the longest slices that any of them has."""
     if not parts:
-        return NO_CELLS
+        return NO_DIGESTS
     shift = max(part.shift for part in parts)
     same = [part.coarser(shift) for part in parts]
     if len(same) == 1:
@@ -104,18 +104,18 @@ def added(parts: Sequence[Cells]) -> Cells:
     )
 
 
-def at_most(cells: Cells, cells_max: int) -> Cells:
-    """Return at most `cells_max` cells, if slices can be long enough for that."""
-    if len(cells) <= cells_max:
-        return cells
-    streams_count = int((cells.stream[1:] != cells.stream[:-1]).sum()) + 1
-    first, last = int(cells.slice.min()), int(cells.slice.max())
+def at_most(digests: RangeDigests, count_max: int) -> RangeDigests:
+    """Return at most `count_max` digests, if slices can be long enough for that."""
+    if len(digests) <= count_max:
+        return digests
+    streams_count = int((digests.stream[1:] != digests.stream[:-1]).sum()) + 1
+    first, last = int(digests.slice.min()), int(digests.slice.max())
     shift = shift_of(
-        first << cells.shift,
-        last << cells.shift,
-        slices_max=cells_max // streams_count,
+        first << digests.shift,
+        last << digests.shift,
+        slices_max=count_max // streams_count,
     )
-    return cells.coarser(max(shift, cells.shift))
+    return digests.coarser(max(shift, digests.shift))
 
 
 def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
@@ -128,32 +128,33 @@ def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
 
 def _summed(
     shift: int, stream: StreamIndex, slices: _Ints, count: _Ints, total: _Sums
-) -> Cells:
+) -> RangeDigests:
     """Return each stream and slice once, in order.
 
     Rows are usually in order, so neighbours are added first and sorted only if needed.
     """
-    cells = Cells(shift, stream, slices, count, total)
+    digests = RangeDigests(shift, stream, slices, count, total)
     if not len(slices):
-        return cells
-    cells = _neighbours_added(cells)
-    later = (cells.stream[1:] > cells.stream[:-1]) | (
-        (cells.stream[1:] == cells.stream[:-1]) & (cells.slice[1:] > cells.slice[:-1])
+        return digests
+    digests = _neighbours_added(digests)
+    later = (digests.stream[1:] > digests.stream[:-1]) | (
+        (digests.stream[1:] == digests.stream[:-1])
+        & (digests.slice[1:] > digests.slice[:-1])
     )
     if later.all():
-        return cells
-    order = np.lexsort((cells.slice, cells.stream))
-    return _neighbours_added(cells.take(order))
+        return digests
+    order = np.lexsort((digests.slice, digests.stream))
+    return _neighbours_added(digests.take(order))
 
 
-def _neighbours_added(cells: Cells) -> Cells:
-    stream, slices = cells.stream, cells.slice
+def _neighbours_added(digests: RangeDigests) -> RangeDigests:
+    stream, slices = digests.stream, digests.slice
     changes = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
     starts = np.flatnonzero(np.concatenate(([True], changes)))
-    return Cells(
-        cells.shift,
+    return RangeDigests(
+        digests.shift,
         stream[starts],
         slices[starts],
-        np.add.reduceat(cells.count, starts),
-        np.add.reduceat(cells.total, starts),
+        np.add.reduceat(digests.count, starts),
+        np.add.reduceat(digests.total, starts),
     )

@@ -9,12 +9,12 @@ from fakes.scans import batches_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.model.cells import SHIFT_MIN, added, cells_of
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.range_digests import SHIFT_MIN, added, range_digests_of
 from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.replicas import sharing as shares
-from loki_py.replicas.sharing import SPANS_MAX, Replica, shared_out
+from loki_py.replicas import assignment as shares
+from loki_py.replicas.assignment import SPANS_MAX, Replica, assigned
 
 SLICE_NS = 1 << SHIFT_MIN
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), -(2**62), 2**62)
@@ -43,7 +43,7 @@ def replica_of(*pieces, name):
     units = [
         BatchFragment(each, origin=f"{name}/{n}") for n, each in enumerate(batches)
     ]
-    cells = added([cells_of(batch) for batch in batches])
+    cells = added([range_digests_of(batch) for batch in batches])
     return Replica(units, streams, cells)
 
 
@@ -57,7 +57,7 @@ def read_once(units):
 
 
 def test_few_entries_are_asked_of_one_replica():
-    units = shared_out([replica_of(ROWS, name=f"i-{n}") for n in range(3)])
+    units = assigned([replica_of(ROWS, name=f"i-{n}") for n in range(3)])
 
     assert len(units) == 1
     assert read(units) == rows_of(batch_of(ROWS))
@@ -66,7 +66,7 @@ def test_few_entries_are_asked_of_one_replica():
 def test_equal_replicas_are_read_once_and_not_compared(monkeypatch):
     """The shares together are the entries; nobody's overlaps another's."""
     monkeypatch.setattr(shares, "SPREAD_ROWS_MIN", 0)
-    units = shared_out(
+    units = assigned(
         [replica_of(ROWS[:40], ROWS[40:], name=f"i-{n}") for n in range(3)]
     )
 
@@ -77,7 +77,7 @@ def test_equal_replicas_are_read_once_and_not_compared(monkeypatch):
 def test_only_slices_that_differ_are_compared():
     """One entry is missing: all read its slice, one each of the others."""
     lost = [row for row in ROWS if row[2] != "4 2 1"]
-    units = shared_out([replica_of(ROWS, name="i-0"), replica_of(lost, name="i-1")])
+    units = assigned([replica_of(ROWS, name="i-0"), replica_of(lost, name="i-1")])
 
     counted = sum(len(unit.read(Columns(), ReadStats())) for unit in units)
     in_slice = [row for row in lost if row[1] // SLICE_NS == 2]
@@ -87,7 +87,7 @@ def test_only_slices_that_differ_are_compared():
 
 def test_slice_that_one_replica_lacks_whole_is_left_to_the_others():
     lost = [row for row in ROWS if row[1] // SLICE_NS != 2]
-    units = shared_out(
+    units = assigned(
         [
             replica_of(ROWS, name="i-0"),
             replica_of(lost, name="i-1"),
@@ -103,7 +103,7 @@ def test_replica_without_a_stream_leaves_it_to_the_others():
     makes no doubt."""
     half = [row for row in ROWS if row[0]["app"] in "012"]
     other = [row for row in ROWS if row[0]["app"] in "2345"]
-    units = shared_out([replica_of(half, name="i-0"), replica_of(other, name="i-1")])
+    units = assigned([replica_of(half, name="i-0"), replica_of(other, name="i-1")])
 
     assert read(units) == rows_of(batch_of(ROWS))
 
@@ -112,7 +112,7 @@ def test_many_differences_are_compared_in_few_spans():
     times = [2 * n * SLICE_NS for n in range(4 * SPANS_MAX)]
     rows = [({"app": "a"}, ns + k, f"{ns}") for ns in times for k in range(2)]
     replicas = [replica_of(rows, name="i-0"), replica_of(rows[::2], name="i-1")]
-    units = shared_out(replicas)
+    units = assigned(replicas)
 
     assert len(units[0].scope.spans) <= SPANS_MAX + 1
     assert read_once(units) == rows_of(batch_of(rows))
@@ -141,5 +141,5 @@ def test_whatever_replicas_hold_each_entry_comes_once(spreads, held):
 
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(shares, "SPREAD_ROWS_MIN", 0 if spreads else 1_000)
-        found = read_once(shared_out(replicas))
+        found = read_once(assigned(replicas))
     assert found == rows_of(batch_of([ROWS[n] for n in sorted(expected)]))

@@ -1,4 +1,4 @@
-"""Cells of an ingester: of exactly what a selection found, wherever it lies."""
+"""RangeDigests of an ingester: of exactly what a selection found, wherever it lies."""
 
 import contextlib
 from dataclasses import replace
@@ -10,11 +10,11 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
-from loki_py.ingester import cells as cells_module
+from loki_py.ingester import cells as module
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
-from loki_py.model.cells import CELLS_MAX, SHIFT_MIN, cells_of
 from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.range_digests import DIGESTS_MAX, SHIFT_MIN, range_digests_of
 from loki_py.model.scan import Scan
 from loki_py.runtime.clock import ManualClock
 
@@ -51,7 +51,7 @@ async def told(ingester, scan=ALL):
 
 def shown(selection):
     """Return the cells as (labels, slice, count, total), sorted."""
-    return listed(selection.cells(CELLS_MAX), selection.streams)
+    return listed(selection.range_digests(DIGESTS_MAX), selection.streams)
 
 
 def listed(cells, streams):
@@ -61,12 +61,12 @@ def listed(cells, streams):
 
 def of(rows):
     batch = batch_of(rows)
-    return listed(cells_of(batch), batch.streams)
+    return listed(range_digests_of(batch), batch.streams)
 
 
 async def test_cells_of_heads_and_files_are_the_same(tmp_path, monkeypatch):
     """Replicas that were sealed at other moments compare equal."""
-    monkeypatch.setattr(cells_module, "ROWS_PER_CELL", 1)
+    monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:30]))
         await ingester.push("t", batch_of(ROWS[30:]))
@@ -96,9 +96,9 @@ async def test_cells_are_known_to_be_counted_until_more_comes(tmp_path, monkeypa
     counted = []
 
     async def look(ingester):
-        counted.append((await ingester.select("t", ALL)).cells_counted)
+        counted.append((await ingester.select("t", ALL)).are_digests_cached)
         await told(ingester)
-        counted.append((await ingester.select("t", ALL)).cells_counted)
+        counted.append((await ingester.select("t", ALL)).are_digests_cached)
 
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS[:30]))
@@ -107,7 +107,7 @@ async def test_cells_are_known_to_be_counted_until_more_comes(tmp_path, monkeypa
         await look(ingester)
     async with started(tmp_path) as ingester:
         await look(ingester)
-        monkeypatch.setattr(cells_module, "CELLS_AT_ONCE_MAX", 1)
+        monkeypatch.setattr(module, "INLINE_DIGESTS_MAX", 1)
         await look(ingester)
 
     assert counted == [False, True, False, True, False, True, False, False]
@@ -120,7 +120,7 @@ async def test_heads_without_entries_need_no_counting(tmp_path):
         await told(ingester)
         await ingester.push("other", batch_of(ROWS))
 
-        assert (await ingester.select("t", ALL)).cells_counted
+        assert (await ingester.select("t", ALL)).are_digests_cached
 
 
 async def test_file_of_few_rows_has_long_slices(tmp_path):
@@ -129,17 +129,17 @@ async def test_file_of_few_rows_has_long_slices(tmp_path):
         await ingester.push("t", batch_of(ROWS))
     async with started(tmp_path) as ingester:
         selection = await ingester.select("t", ALL)
-        cells = selection.cells(CELLS_MAX)
+        cells = selection.range_digests(DIGESTS_MAX)
 
-    whole = cells_of(batch_of(ROWS)).coarser(cells.shift)
-    assert len(cells) <= len(ROWS) // cells_module.ROWS_PER_CELL
+    whole = range_digests_of(batch_of(ROWS)).coarser(cells.shift)
+    assert len(cells) <= len(ROWS) // module.ROWS_PER_DIGEST
     assert listed(cells, selection.streams) == listed(whole, batch_of(ROWS).streams)
 
 
 @pytest.mark.parametrize("few_max", [0, 64])
 async def test_only_streams_of_the_scan_have_cells(tmp_path, monkeypatch, few_max):
-    monkeypatch.setattr(cells_module, "FEW_STREAMS_MAX", few_max)
-    monkeypatch.setattr(cells_module, "ROWS_PER_CELL", 1)
+    monkeypatch.setattr(module, "FEW_STREAMS_MAX", few_max)
+    monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
         only_b = replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, "b"),))
@@ -170,11 +170,11 @@ async def test_damaged_block_leaves_no_cells(tmp_path):
     async with started(tmp_path) as ingester:
         found = await ingester.select("t", ALL)
 
-        assert found.cells(CELLS_MAX) is None
+        assert found.range_digests(DIGESTS_MAX) is None
 
 
 async def test_cells_that_are_not_kept_are_worked_out_anew(tmp_path, monkeypatch):
-    monkeypatch.setattr(cells_module, "KEPT_CELLS_MAX", 1)
+    monkeypatch.setattr(module, "CACHED_DIGESTS_MAX", 1)
     async with started(tmp_path) as ingester:
         await ingester.push("t", batch_of(ROWS))
 
@@ -182,7 +182,7 @@ async def test_cells_that_are_not_kept_are_worked_out_anew(tmp_path, monkeypatch
 
 
 async def test_kept_cells_follow_streams_times_and_new_files(tmp_path, monkeypatch):
-    monkeypatch.setattr(cells_module, "ROWS_PER_CELL", 1)
+    monkeypatch.setattr(module, "ROWS_PER_DIGEST", 1)
     a, b = (replace(ALL, matchers=(Matcher("app", MatchType.EQUAL, v),)) for v in "ab")
     edge_ns = ROWS[30][1] >> SHIFT_MIN << SHIFT_MIN
     async with started(tmp_path) as ingester:

@@ -8,11 +8,11 @@ from loki_py.logql.plan import SERIES_MAX_DEFAULT, Leaf, Plan, plan_of
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
-    """The text of a query and what it is asked with; see `plan_of`.
+class QuerySpec:
+    """The text of a query and its parameters; see `plan_of`.
 
     Attributes:
-        afresh: whether to use no results of earlier queries, and keep none.
+        afresh: whether to bypass the result cache.
     """
 
     text: str
@@ -43,10 +43,10 @@ class Question:
 
 
 @dataclass(frozen=True, slots=True)
-class LeafQuestion:
-    """One leaf of the plan that a question makes, by its position."""
+class LeafSpec:
+    """One leaf of the plan of a query, by its position."""
 
-    question: Question
+    query: QuerySpec
     leaf: int
 
     def planned(self) -> Leaf:
@@ -54,5 +54,5 @@ class LeafQuestion:
 
         Raises: QueryInvalid.
         """
-        plan = self.question.plan(parse(self.question.text))
+        plan = self.query.plan(parse(self.query.text))
         return plan.leaves[self.leaf]
