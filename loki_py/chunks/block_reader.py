@@ -39,11 +39,11 @@ from loki_py.model.results import Floats
 from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import Columns, ReadStats
 
-SELECTIONS_KEPT = 8
-"""Selections of a file that are kept: people ask for the same streams again."""
+SELECTIONS_CACHED_MAX = 8
+"""Selections of a file that are cached, since queries often repeat their streams."""
 
-KEPT_RUNS_MAX = 16_384
-"""A selection with more runs is not kept, unless it has all and so is no copy."""
+CACHED_RUNS_MAX = 16_384
+"""A selection with more runs is cached only if it has all, which is no copy."""
 
 _IN_MEMORY = InMemory()
 
@@ -229,17 +229,17 @@ class BlockFile:
             return ()
         bits = None if wanted is None else np.packbits(wanted).tobytes()
         key = tenant, bits, size, start_ns, end_ns
-        if (kept := self._selections.get(key)) is not None:
-            parts, is_in_footer = kept
+        if (cached := self._selections.get(key)) is not None:
+            parts, is_in_footer = cached
             if is_in_footer:
                 self.check_footer()
             return parts
         runs = self._runs_of(tenant)
         parts = parts_of(tenant, runs, wanted, size, start_ns=start_ns, end_ns=end_ns)
         count = sum(len(part.runs["run"]) for part in parts)
-        if (is_in_footer := count == len(runs["run"])) or count <= KEPT_RUNS_MAX:
+        if (is_in_footer := count == len(runs["run"])) or count <= CACHED_RUNS_MAX:
             # Threads that meet here lose one of their selections, nothing more.
-            newest = list(self._selections.items())[1 - SELECTIONS_KEPT :]
+            newest = list(self._selections.items())[1 - SELECTIONS_CACHED_MAX :]
             self._selections = dict([*newest, (key, (parts, is_in_footer))])
         return parts
 

@@ -21,7 +21,7 @@ from loki_py.model.views import ROOT_BYTES_MAX, viewed, viewed_in
 SEARCHED_ALONE_MAX = 48
 """Up to so many runs are cut to a time one by one; more by one binary search in all."""
 
-_Pieces: TypeAlias = list[tuple[int, Any]]
+_Portions: TypeAlias = list[tuple[int, Any]]
 """Rows in file order: a block with a slice, or with an array of rows in it."""
 
 
@@ -55,73 +55,76 @@ class BlockRows:
         if any(self._metadata_wanted(columns)):
             return None
         stats.block_rows += self._count
-        stream, times = self._part.runs["stream"], self._times_of(self._pieces())
+        stream, times = self._part.runs["stream"], self._times_of(self._portions())
         return TimeRuns(self._streams, self._numbers, stream, self._rows, times)
 
     def keep_first(self, count: int, *, newest_first: bool) -> None:
         """Leave out each row that at least `count` others are newer (older) than."""
         if not 0 < count < self._count:
             return
-        times = joined_arrays(self._times_of(self._pieces()))
+        times = joined_arrays(self._times_of(self._portions()))
         at = -count if newest_first else count - 1
         edge_ns = np.partition(times, at)[at]
-        kept = (times >= edge_ns if newest_first else times <= edge_ns).nonzero()[0]
-        run = self._rows.cumsum().searchsorted(kept, "right")
+        first = (times >= edge_ns if newest_first else times <= edge_ns).nonzero()[0]
+        run = self._rows.cumsum().searchsorted(first, "right")
         rows = np.bincount(run, minlength=len(self._rows))
         if newest_first:
             self._first = self._first + self._rows - rows
-        self._rows, self._count = rows, len(kept)
+        self._rows, self._count = rows, len(first)
 
     def batch(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         """Return the rows in file order; lines that were searched count as read."""
         stats.block_rows += self._count
-        pieces, lines, hits = self._pieces(), {}, None
+        portions, lines, hits = self._portions(), {}, None
         names, has_rest = self._metadata_wanted(columns)
         if columns.line:
             read = self._sections.lines
             lines = {b: read(b, self._part, self._state) for b in self._part.blocks}
-            stats.block_bytes += self._line_bytes(lines, pieces)
+            stats.block_bytes += self._line_bytes(lines, portions)
         if lines and columns.search and self._count >= SEARCHED_ROWS_MIN:
             known = None if has_rest else names
             sought = columns.search.sought_in(self._streams, known)
-            if sought is not None and isinstance(pieces[0][1], slice):
+            if sought is not None and isinstance(portions[0][1], slice):
                 spans = [
                     (lines[b].start, lines[b].offsets[rows.start : rows.stop + 1])
-                    for b, rows in pieces
+                    for b, rows in portions
                 ]
                 hits = sought.hits_in(self._sections.buffer, spans)
         stream = self._numbers.take(self._part.runs["stream"])
         if hits is None:
             stream = stream.repeat(self._rows)
         else:
-            pieces, run = self._pieces_of(hits.rows)
+            portions, run = self._portions_of(hits.rows)
             stream = stream[run]
             stats.blocks_searched += len(lines)
-            stats.blocks_without += len(lines) - len(pieces)
-        if not pieces:
+            stats.blocks_without += len(lines) - len(portions)
+        if not portions:
             return no_rows(self._streams, columns)
         batch = EntryBatch(
             self._streams,
             stream,
-            joined_arrays(self._times_of(pieces)),
-            self._lines(lines, pieces, hits, in_place=columns.in_place)
+            joined_arrays(self._times_of(portions)),
+            self._lines(lines, portions, hits, in_place=columns.in_place)
             if lines
             else None,
-            *self._metadata(pieces, names, has_rest=has_rest),
+            *self._metadata(portions, names, has_rest=has_rest),
             found=hits.found if hits else "",
         )
         stats.metadata_bytes += batch.total_metadata_bytes()
         return batch
 
-    def _times_of(self, pieces: _Pieces) -> list[Timestamps]:
-        for block in dict(pieces).keys() - self._times.keys():
+    def _times_of(self, portions: _Portions) -> list[Timestamps]:
+        for block in dict(portions).keys() - self._times.keys():
             self._times[block] = self._sections.times(block, self._state)
-        return [self._times[block][rows] for block, rows in pieces]
+        return [self._times[block][rows] for block, rows in portions]
 
     def _cut_to_time(self) -> None:
         """Narrow each run to the part's times; some may become empty."""
         part = self._part
-        times, last = joined_arrays(self._times_of(self._pieces())), self._rows.cumsum()
+        times, last = (
+            joined_arrays(self._times_of(self._portions())),
+            self._rows.cumsum(),
+        )
         first = last - self._rows
         moved = first - self._first
         if len(some := (part.runs["min_ns"] < part.min_ns).nonzero()[0]):
@@ -131,7 +134,7 @@ class BlockRows:
         self._first, self._rows = first - moved, last - first
         self._count = int(self._rows.sum())
 
-    def _pieces(self) -> _Pieces:
+    def _portions(self) -> _Portions:
         part, first = self._part, self._first
         is_whole = self._count == part.rows_max
         spans = (
@@ -144,11 +147,11 @@ class BlockRows:
         by_block = self._part.blocks.items()
         return [(b, rows[ends[own.start] : ends[own.stop]]) for b, own in by_block]
 
-    def _line_bytes(self, lines: dict[int, Lines], pieces: _Pieces) -> int:
+    def _line_bytes(self, lines: dict[int, Lines], portions: _Portions) -> int:
         if self._count == self._part.rows_max:
             return self._part.line_bytes
         total = 0
-        for block, rows in pieces:
+        for block, rows in portions:
             offsets = lines[block].offsets
             if isinstance(rows, slice):
                 total += int(offsets[rows.stop] - offsets[rows.start])
@@ -156,7 +159,7 @@ class BlockRows:
                 total += int((offsets[1:][rows] - offsets[rows]).sum())
         return total
 
-    def _pieces_of(self, rows: Rows) -> tuple[_Pieces, Rows]:
+    def _portions_of(self, rows: Rows) -> tuple[_Portions, Rows]:
         """Return some of the rows, counted through all runs, and the run of each."""
         ends = self._rows.cumsum()
         run = ends.searchsorted(rows, "right")
@@ -169,20 +172,22 @@ class BlockRows:
     def _lines(
         self,
         lines: dict[int, Lines],
-        pieces: _Pieces,
+        portions: _Portions,
         hits: Hits | None,
         *,
         in_place: bool,
     ) -> "pa.Array":
         buffer = self._sections.buffer
         if not in_place or len(buffer) > ROOT_BYTES_MAX:
-            return _taken(pieces, lambda block: lines[block].column)
+            return _taken(portions, lambda block: lines[block].column)
         if hits is not None:
             return viewed(hits.views, buffer)
-        starts = [lines[block].offsets[rows] for block, rows in pieces]
+        starts = [lines[block].offsets[rows] for block, rows in portions]
         start = np.concatenate(starts)
-        end = np.concatenate([lines[block].offsets[1:][rows] for block, rows in pieces])
-        moved = np.array([lines[block].start for block, _ in pieces])
+        end = np.concatenate(
+            [lines[block].offsets[1:][rows] for block, rows in portions]
+        )
+        moved = np.array([lines[block].start for block, _ in portions])
         return viewed_in(buffer, start + moved.repeat([*map(len, starts)]), end - start)
 
     def _metadata_wanted(self, columns: Columns) -> tuple[list[str], bool]:
@@ -190,29 +195,29 @@ class BlockRows:
         wanted = columns.metadata
         if wanted == frozenset():
             return [], False
-        told = [self._sections.directory[block] for block in self._part.blocks]
-        stored = dict.fromkeys(name for each in told for name in each.metadata_names)
+        infos = [self._sections.directory[block] for block in self._part.blocks]
+        stored = dict.fromkeys(name for each in infos for name in each.metadata_names)
         names = [name for name in stored if wanted is None or name in wanted]
-        return names, any(each.has_rest for each in told)
+        return names, any(each.has_rest for each in infos)
 
     def _metadata(
-        self, pieces: _Pieces, names: Sequence[str], *, has_rest: bool
+        self, portions: _Portions, names: Sequence[str], *, has_rest: bool
     ) -> "tuple[dict[str, pa.LargeStringArray], pa.MapArray | None]":
         if not names and not has_rest:
             return {}, None
         directory = self._sections.directory
         stored = {
             block: self._sections.metadata(block, self._state)
-            for block in dict(pieces)
+            for block in dict(portions)
             if directory[block].metadata_offset
         }
 
         def column(name: str, kind: "pa.DataType") -> "pa.Array":
             by_block = {
                 b: stored.get(b, {}).get(name) or pa.nulls(directory[b].rows, kind)
-                for b in dict(pieces)
+                for b in dict(portions)
             }
-            return _taken(pieces, by_block.__getitem__)
+            return _taken(portions, by_block.__getitem__)
 
         rest, text = blocks.REST_FIELD, pa.large_string()
         return (
@@ -221,13 +226,13 @@ class BlockRows:
         )
 
 
-def _taken(pieces: _Pieces, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":
-    """Return the pieces of a column as one; a single span is not copied."""
+def _taken(portions: _Portions, column_of: Callable[[int], "pa.Array"]) -> "pa.Array":
+    """Return the portions of a column as one; a single span is not copied."""
     parts = [
         column_of(block)[rows]
         if isinstance(rows, slice)
         else column_of(block).take(rows)
-        for block, rows in pieces
+        for block, rows in portions
     ]
     return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 

@@ -116,9 +116,9 @@ class Sections:
 
     def lines(self, block: int, part: BlockPart, state: Hashable) -> Lines:
         """Return the lines of a block, of which only the part's may be used."""
-        told = self.directory[block]
-        offset, own = told.lines_offset, part.blocks[block]
-        lines: Lines | None = self._kept(offset, state)
+        entry = self.directory[block]
+        offset, own = entry.lines_offset, part.blocks[block]
+        lines: Lines | None = self._cached(offset, state)
         if lines is not None:
             first, last = own.start, own.stop - 1
             row_first, rows = part.runs["row_first"], part.runs["rows"]
@@ -129,10 +129,10 @@ class Sections:
             return lines
         runs = some_of(part.runs, own)
         checks = LineChecks(
-            told.lines_head_bytes, told.lines_head_crc, runs["lines_crc"]
+            entry.lines_head_bytes, entry.lines_head_crc, runs["lines_crc"]
         )
         line_bytes = int(runs["line_bytes"].sum())
-        if not checks.are_less(len(checks.runs), line_bytes, of_bytes=told.line_bytes):
+        if not checks.are_less(len(checks.runs), line_bytes, of_bytes=entry.line_bytes):
             lines = self.section(FrameKind.LINES, block, state)
         elif self._compared_in_part.get(offset) == state:
             # The second reader compares the whole section, so that later ones compare
@@ -152,7 +152,7 @@ class Sections:
     def section(self, kind: FrameKind, block: int, state: Hashable) -> Any:
         """Return a whole section, decoded."""
         offset = getattr(self.directory[block], OFFSET_COLUMNS[kind])
-        found = self._kept(offset, state)
+        found = self._cached(offset, state)
         if found is not None:
             self.medium.check_again(offset, self._length_of(offset))
             return found
@@ -166,23 +166,25 @@ class Sections:
 
     def are_checked(self, part: BlockPart) -> bool:
         """Return whether the part's lines can be read without computing a checksum."""
-        state, told = self.medium.state(), self.directory
-        return all(self._kept(told[block].lines_offset, state) for block in part.blocks)
+        state, entries = self.medium.state(), self.directory
+        return all(
+            self._cached(entries[block].lines_offset, state) for block in part.blocks
+        )
 
-    def _kept(self, offset: int, state: Hashable) -> Any:
+    def _cached(self, offset: int, state: Hashable) -> Any:
         compared, found = self._decoded.get(offset, (None, None))
         return found if compared == state else None
 
     def _decode(self, kind: FrameKind, block: int, payload: "pa.Buffer") -> Any:
-        told, read = self.directory[block], pa.ipc.read_record_batch
+        entry, read = self.directory[block], pa.ipc.read_record_batch
         if kind is FrameKind.LINES:
             return self._lines_of(read(payload, blocks.LINES_SCHEMA).column(0))
         if kind is FrameKind.METADATA:
-            names = tuple(told.metadata_names)
-            schema = blocks.metadata_schema(names, has_rest=told.has_rest)
+            names = tuple(entry.metadata_names)
+            schema = blocks.metadata_schema(names, has_rest=entry.has_rest)
             return dict(zip(schema.names, read(payload, schema).columns, strict=True))
         times = read(payload, blocks.TIMESTAMPS_SCHEMA).column(0).to_numpy()
-        if len(times) != told.rows:
+        if len(times) != entry.rows:
             raise CorruptData(f"block {block} has {len(times)} timestamps")
         return times
 

@@ -54,7 +54,7 @@ BLOCK_BYTES = 1 << 20
 BLOCK_ROWS_MAX = 1 << 16
 """Rows of a block, however short its lines are."""
 
-SCHEMAS_KEPT = 64
+SCHEMAS_CACHED_MAX = 64
 """Schemas of METADATA sections that are remembered; most blocks have the same."""
 
 RUN_CHECKED_BYTES = 4 << 10
@@ -148,7 +148,7 @@ class BlockFileHeader:
     segment_max: int
 
 
-@lru_cache(maxsize=SCHEMAS_KEPT)
+@lru_cache(maxsize=SCHEMAS_CACHED_MAX)
 def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
     """Return the schema of a METADATA section with these names."""
     fields = [pa.field(METADATA_PREFIX + name, pa.large_string()) for name in names]

@@ -50,7 +50,7 @@ class LineChecks:
         """
         if total_bytes_of(lines) < blocks.RUN_CHECKED_BYTES * len(rows):
             return cls(0, 0, np.zeros(len(rows), np.uint32))
-        addresses = [pa.py_buffer(piece).address for piece in payload]
+        addresses = [pa.py_buffer(part).address for part in payload]
         head = payload[: addresses.index(bytes_of(lines).ctypes.data)]
         crcs = _crcs_of(lines, row_first, rows)
         return cls(sum(map(len, head)), crc32c_of_all(head), crcs)

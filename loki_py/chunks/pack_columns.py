@@ -16,7 +16,13 @@ from loki_py.chunks.pack_schema import (
     metadata_columns_of,
     pack_schema,
 )
-from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, with_names_in_rest
+from loki_py.model.batch import (
+    REST_TYPE,
+    EntryBatch,
+    Rows,
+    array_of,
+    with_names_in_rest,
+)
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import run_starts
 
@@ -60,7 +66,9 @@ class PackColumns:
             batch = _with_names_as_columns(batch, list(self.metadata))
         batch = with_names_in_rest(batch, keep=tuple(self.metadata))
         assert self._has_rest or batch.metadata_rest is None
-        return batch
+        columns = batch.metadata.items()
+        used = {name: each for name, each in columns if each.null_count < len(each)}
+        return replace(batch, metadata=used)
 
     def parquet_writer(self, sink: Any) -> "pq.ParquetWriter":
         coded = [name for name in self._schema.names if name not in _ENCODINGS]
@@ -94,7 +102,7 @@ class PackColumns:
             "stream": fingerprints.view(np.int64)[run],
             "timestamp": ticks,
             "nanos": nanos.astype(np.int32),
-            SERVICE: _coded([labels.get(SERVICE) or None for labels in streams], run),
+            SERVICE: _coded([dict(each.pairs).get(SERVICE) for each in streams], run),
             "labels": _label_maps(streams, counts),
             **fields,
         }
@@ -160,4 +168,7 @@ def _label_maps(streams: Sequence[LabelSet], counts: Rows) -> "pa.MapArray":
 
 def _coded(texts: Sequence[str | None], taken: Rows) -> "pa.DictionaryArray":
     codes = pa.array(texts, pa.string()).dictionary_encode()
-    return codes.take(pa.array(taken))
+    if codes.null_count:
+        return codes.take(pa.array(taken))
+    indices = array_of(pa.int32(), codes.indices.to_numpy()[taken])
+    return pa.DictionaryArray.from_arrays(indices, codes.dictionary, safe=False)

@@ -1,9 +1,9 @@
 """The order of rows in packs, and where row groups end.
 
-Streams are sorted by service. In a merged pack, each service is also cut into time
-slices, so the order is (service, slice, stream, time). The rows of one service and
-slice are a *segment*. Row groups end with segments, so that a query for one service or
-one hour reads little else. Pure.
+Streams are sorted by service, in block files too. In a merged pack, each service is
+also cut into time slices, so the order is (service, slice, stream, time). The rows of
+one service and slice are a *segment*. Row groups end with segments, so that a query for
+one service or one hour reads little else. Pure.
 """
 
 from collections.abc import Sequence
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 import numpy as np
+import numpy.typing as npt
 
 from loki_py.chunks.pack_schema import SERVICE
 from loki_py.model.batch import Rows, StreamIndex
@@ -30,22 +31,27 @@ ROW_GROUP_ROWS_MAX = 1 << 16
 SLACK_RATIO = 4
 """A row group may differ from its size by this part of it, to end with a stream."""
 
-SHARED_RATIO = 8
+SHARED_RATIO = 16
 """Segments below this part of a row group's size share one: each costs some KiB."""
 
 
-def pack_order_of(streams: Sequence[LabelSet]) -> tuple[StreamIndex, StreamIndex]:
+def pack_order_of(
+    streams: Sequence[LabelSet], fingerprints: npt.NDArray[np.uint64] | None = None
+) -> tuple[StreamIndex, StreamIndex]:
     """Return by stream its rank in packs, and the rank of its service.
 
     Args:
         streams: distinct label sets.
+        fingerprints: theirs, if they are known.
     """
     codes, names = HeldStreams(streams).coded(SERVICE)
     by_name = np.argsort(np.array(names.to_pylist(), object))
     service = np.append(np.argsort(by_name) + 1, 0)[codes].astype(np.uint32)
-    prints = np.array([labels.fingerprint for labels in streams], np.uint64)
-    order = np.lexsort((prints, service))
-    return np.argsort(order).astype(np.uint32), service
+    if fingerprints is None:
+        fingerprints = np.array([labels.fingerprint for labels in streams], np.uint64)
+    ranks = np.empty(len(streams), np.uint32)
+    ranks[np.lexsort((fingerprints, service))] = np.arange(len(streams))
+    return ranks, service
 
 
 @dataclass(slots=True)

@@ -34,6 +34,9 @@ from loki_py.model.scan import Columns
 
 T = TypeVar("T")
 
+_TEXT_TYPE = pa.large_string()
+_CODED_TYPE = pa.dictionary(pa.int32(), pa.string())
+
 RangeReader: TypeAlias = Callable[[int, int], pa.Buffer]
 """(offset, length) to exactly these bytes of the object; may raise LokiError."""
 
@@ -74,11 +77,14 @@ class Pack:
 def filter_read(
     selection: PackSelection, row_filter: RowFilter | None
 ) -> PackRead[PackSelection] | None:
-    """Return the read of the rows that pass a filter on metadata; None without one."""
+    """Return the read of the rows that pass a filter on metadata; None without one.
+
+    It reads neither lines nor timestamps.
+    """
     if row_filter is None or not selection:
         return None
     columns = Columns(line=False, metadata=row_filter.metadata)
-    read = _decoded_read(selection, _names_of(selection.footer, columns))
+    read = _decoded_read(selection, _metadata_names_of(selection.footer, columns))
 
     def decode(fetched: Fetched) -> PackSelection:
         decoded = read.decode(fetched)
@@ -97,11 +103,12 @@ def row_read(
 
     Args:
         fields: what suffices in place of lines. If some row groups have it, the batch
-            has `fields`, and its `line` is null in the rows that they describe.
+            has dictionary-encoded `fields`, and its `line` is null in the rows that
+            they describe.
     """
     footer = selection.footer
     if not selection:
-        lines = _nulls(0) if columns.line else None
+        lines = pa.nulls(0, _TEXT_TYPE) if columns.line else None
         empty = EntryBatch(selection.streams, selection.stream, selection.rows, lines)
         return PackRead((), lambda _: empty)
     if fields is not None:
@@ -133,8 +140,10 @@ def _promoted_read(
         end = at + len(list(same))
         line = "line" if layout is None else layout.unparsed
         stored = {name: layout.columns.get(name) if layout else None for name in names}
-        wanted = [*shared, *filter(None, (line, *stored.values()))]
-        read = _decoded_read(selection.take(slice(edges[at], edges[end])), wanted)
+        coded = [column for column in stored.values() if column]
+        wanted = [*shared, *coded, *([line] if line else [])]
+        part = selection.take(slice(edges[at], edges[end]))
+        read = _decoded_read(part, wanted, coded=coded)
         parts.append((read, line, stored))
         at = end
 
@@ -142,7 +151,10 @@ def _promoted_read(
         batches = []
         for read, line, stored in parts:
             decoded = read.decode(fetched)
-            fields = {name: decoded.column(column) for name, column in stored.items()}
+            fields = {
+                name: decoded.column(column, _CODED_TYPE)
+                for name, column in stored.items()
+            }
             batch = decoded.batch(replace(columns, line=False))
             batches.append(replace(batch, line=decoded.column(line), fields=fields))
         return concat(batches)
@@ -160,7 +172,11 @@ def _names_of(footer: PackFooter, columns: Columns) -> list[str]:
     """Return the columns of the file that hold these columns of a batch."""
     names = ["timestamp", "nanos"] if footer.version > 1 else ["timestamp"]
     names += ["line"] if columns.line else []
-    names += _metadata_columns(footer, columns).values()
+    return names + _metadata_names_of(footer, columns)
+
+
+def _metadata_names_of(footer: PackFooter, columns: Columns) -> list[str]:
+    names = list(_metadata_columns(footer, columns).values())
     if footer.has_rest and columns.metadata != frozenset():
         names.append(REST)
     return names
@@ -177,12 +193,15 @@ class _Decoded:
 
     @classmethod
     def of(cls, selection: PackSelection, table: "pa.Table") -> "_Decoded":
-        times: Timestamps = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
-        if selection.footer.version > 1:
+        sizes, skipped = _sizes_and_skipped(selection)
+        if "timestamp" not in table.column_names:
+            times = np.full(sizes.sum(), selection.min_ns)  # all count as in time
+        else:
+            times = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
+        if "nanos" in table.column_names:  # version 1 has ns in `timestamp`
             # The product may be beyond int64 where the sum is not: both wrap.
             times = times * NANOS_PER_TICK
             times += _whole(table["nanos"]).to_numpy()
-        _, skipped = _sizes_and_skipped(selection)
         group = selection.row_groups.searchsorted(selection.row_group)
         rows = select_rows(
             *(selection.stream, selection.row_first - skipped[group], selection.rows),
@@ -198,11 +217,12 @@ class _Decoded:
         numbers = np.arange(len(self.timestamp_ns)) + np.repeat(skipped, sizes)
         return self.rows.of_numbers(numbers)
 
-    def column(self, name: str | None) -> "pa.Array":
+    def column(self, name: str | None, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
         """Return the wanted rows of a column; nulls for None."""
         if name is None:
-            return _nulls(len(self.rows.stream))
-        return self.rows.of_column(_whole(self.table[name]))
+            return pa.nulls(len(self.rows.stream), kind)
+        values = self.rows.of_column(_whole(self.table[name]))
+        return values if values.type == kind else values.cast(kind)
 
     def batch(self, columns: Columns) -> EntryBatch:
         footer = self.selection.footer
@@ -224,10 +244,8 @@ class _Decoded:
     def _unless_null(self, name: str) -> "pa.Array | None":
         if self.table[name].null_count == len(self.table):
             return None
-        values = self.column(name)
-        if values.null_count == len(values):
-            return None
-        return values.cast(REST_TYPE) if name == REST else values
+        values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
+        return None if values.null_count == len(values) else values
 
 
 def _sizes_and_skipped(selection: PackSelection) -> tuple[Rows, Rows]:
@@ -238,7 +256,9 @@ def _sizes_and_skipped(selection: PackSelection) -> tuple[Rows, Rows]:
     return sizes, ends - np.cumsum(sizes)
 
 
-def _decoded_read(selection: PackSelection, names: list[str]) -> PackRead[_Decoded]:
+def _decoded_read(
+    selection: PackSelection, names: list[str], *, coded: Sequence[str] = ()
+) -> PackRead[_Decoded]:
     footer, row_groups = selection.footer, selection.row_groups.tolist()
     ranges = joined_ranges(footer.column_chunks(row_groups, names))
 
@@ -251,7 +271,9 @@ def _decoded_read(selection: PackSelection, names: list[str]) -> PackRead[_Decod
                 file,
                 metadata=footer.parquet,
                 pre_buffer=False,
-                binary_type=pa.large_binary(),
+                read_dictionary=coded,
+                # With large strings, pyarrow would ignore `read_dictionary`.
+                binary_type=None if coded else pa.large_binary(),
             )
             table = parquet.read_row_groups(row_groups, names, use_threads=False)
         except (pa.ArrowException, OSError) as error:
@@ -259,10 +281,6 @@ def _decoded_read(selection: PackSelection, names: list[str]) -> PackRead[_Decod
         return _Decoded.of(selection, table)
 
     return PackRead(ranges, decode)
-
-
-def _nulls(count: int) -> "pa.LargeStringArray":
-    return pa.nulls(count, pa.large_string())
 
 
 def _whole(column: "pa.ChunkedArray") -> "pa.Array":

@@ -36,6 +36,9 @@ from loki_py.model.runs import run_starts
 METADATA_WEIGHT_RATIO = 4
 """A byte of metadata counts as this part of a byte of lines: few queries read it."""
 
+# How Parquet's page headers begin. Their pages begin with the magic number of zstd.
+_DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
+
 
 class ByteSink(Protocol):
     """Takes bytes in order; a file, or what uploads parts."""
@@ -73,7 +76,8 @@ class PackWriter:
         writer: the instance that writes, for people who look into the file.
         metadata_names: every metadata name that will occur as a column.
         has_rest: whether any batch has `metadata_rest`.
-        is_merged: whether the compactor writes it; other packs get range digests.
+        is_merged: whether the compactor writes it. Then row groups end with segments;
+            otherwise the pack gets range digests.
         parser: finds fields to promote; None to promote nothing.
         row_group_bytes: where to cut; smaller in tests.
     """
@@ -96,8 +100,8 @@ class PackWriter:
             metadata_names, has_rest=has_rest, has_fields=parser is not None
         )
         self._sink = _CheckedSink(sink)
-        with self._sink:
-            self._parquet = self._columns.parquet_writer(self._sink)
+        self._parquet = self._columns.parquet_writer(self._sink)
+        self._sink.drain()
         self._cutter = RowGroupCutter(row_group_bytes)
         self._segment: tuple[str, int] | None = None
         self._open: list[EntryBatch] = []
@@ -121,10 +125,12 @@ class PackWriter:
         line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
         self._chunks.append(batch, line_bytes)
         self._rollups.append(batch, line_bytes, metadata_bytes)
-        if not self._is_merged:
+        if self._is_merged:
+            segments = self._segment_starts(batch, slices)
+        else:
+            segments = np.zeros(0, np.int64)  # full row groups cost less CPU
             self._digests.append(pack_digests_of(batch))
         weights = line_bytes + metadata_bytes // METADATA_WEIGHT_RATIO
-        segments = self._segment_starts(batch, slices)
         start = 0
         for cut in self._cutter.cuts(weights, batch.stream, segments):
             if cut > start:
@@ -186,8 +192,8 @@ class PackWriter:
         parts, self._open = self._open, []
         table = self._columns.table_of(parts, self._promoter.columns_of(parts))
         checkpoint()
-        with self._sink:
-            self._parquet.write_table(table, row_group_size=len(table))
+        self._parquet.write_table(table, row_group_size=len(table))
+        self._sink.drain()
         checkpoint()
         self._filters.append(filter_of(parts))
         self._row_groups.append(
@@ -202,7 +208,7 @@ class PackWriter:
     def _write_filters(self) -> str:
         """Write the Bloom filters; return where they are."""
         start = self._sink.written
-        self._write_all(partitions_of(self._filters))
+        self._sink.write_ranges(partitions_of(self._filters))
         sizes = [each.shape[1] for each in self._filters]
         return json.dumps({"start": start, "partition_bytes": sizes})
 
@@ -211,13 +217,8 @@ class PackWriter:
         blocks = []
         for block, data in self._rollups.close():
             blocks.append(block._replace(offset=self._sink.written))
-            self._write_all([data])
+            self._sink.write_ranges([data])
         return json.dumps(blocks)
-
-    def _write_all(self, ranges: Iterable[bytes]) -> None:
-        with self._sink:
-            for data in ranges:
-                self._sink.write(data)
 
 
 class _ChunkList:
@@ -276,59 +277,63 @@ class _ChunkList:
 
 
 class _CheckedSink:
-    """Passes on what Parquet writes, and records its size, hash and checksums.
+    """Passes bytes on, and records their size, hash and checksums.
 
-    Takes bytes only inside `with`, so that a Parquet writer that is thrown away
-    after an error, and closes itself, does not write to what is gone.
+    Parquet writes to it as to a file, a page or its header at a time; `drain` passes
+    that on. So a Parquet writer that closes itself after an error writes nothing.
     """
 
     closed = False
 
     def __init__(self, sink: ByteSink) -> None:
         self._sink = sink
-        self._is_used = False
-        self._end: list[bytes] | None = None
+        self._pending: list[bytes] = []
         self._lengths: list[int] = []
         self._crcs: list[int] = []
+        self.write = self._pending.append
         self.sha256 = hashlib.sha256()
         self.written = 0
 
-    def __enter__(self) -> None:
-        self._is_used = True
-
-    def __exit__(self, *_: object) -> None:
-        self._is_used = False
-
-    def write(self, data: Any) -> int:
-        """Take the next bytes; called by Parquet."""
-        length = len(data)
-        if not self._is_used or not length:
-            return length
-        if self._end is not None:
-            self._end.append(bytes(data))
-            return length
-        self._lengths.append(length)
-        self._crcs.append(crc32c(data))
-        self._pass_on(data)
-        return length
-
     def flush(self) -> None:
         """Do nothing; called by Parquet."""
+
+    def drain(self) -> None:
+        """Pass on what Parquet wrote, with a checksum for each data page.
+
+        Headers and dictionaries share that of their page, which keeps the footer small.
+        """
+        ranges: list[bytes] = []
+        parts: list[bytes] = []
+        for data in self._pending:
+            is_header = data[:2] in {_DATA_HEADER, _DICTIONARY_HEADER}
+            is_dictionary = bool(parts) and parts[-1][:2] == _DICTIONARY_HEADER
+            parts.append(data)
+            if not (is_header or is_dictionary):
+                ranges.append(b"".join(parts))
+                parts = []
+        assert not parts
+        self._pending.clear()
+        self.write_ranges(ranges)
+
+    def write_ranges(self, ranges: Iterable[bytes]) -> None:
+        """Pass on byte ranges that each get a checksum."""
+        for data in filter(None, ranges):
+            self._lengths.append(len(data))
+            self._crcs.append(crc32c(data))
+            self._pass_on(data)
 
     def write_end(
         self, parquet: "pq.ParquetWriter", properties: Mapping[str, str]
     ) -> int:
         """Write Parquet's footer; return how many bytes at the end readers need."""
-        self._end = []
-        with self:
-            parquet.close()
+        parquet.close()
         end, footer_bytes = pack_format.encode_end(
-            b"".join(self._end), properties, self._lengths, self._crcs
+            b"".join(self._pending), properties, self._lengths, self._crcs
         )
         self._pass_on(end)
         return footer_bytes
 
-    def _pass_on(self, data: Any) -> None:
+    def _pass_on(self, data: bytes) -> None:
         self.sha256.update(data)
         self._sink.write(data)
         self.written += len(data)

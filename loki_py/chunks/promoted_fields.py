@@ -18,7 +18,7 @@ from loki_py.model import views
 from loki_py.model.batch import EntryBatch, bytes_of, total_bytes_of, value_bytes_of
 from loki_py.model.line_fields import LineParser, ParsedLines
 
-FIELDS_SHARE = 0.08
+FIELDS_SHARE = 0.05
 """What promoted fields may add to a service's compressed lines, by their entropy."""
 
 UNPARSED_SHARE = 0.1

@@ -23,7 +23,7 @@ from loki_py.chunks.pack_footer import PackFooter, RollupBlock
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, Rows
-from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups, dense_ids
+from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
 from loki_py.model.runs import StreamRuns
 
 MINUTE_NS = 60_000_000_000
@@ -75,6 +75,14 @@ def _bounds_of(slots: Rows, interval_ns: int) -> tuple[Rows, Rows]:
     return first, last
 
 
+def _dense_ids(keys: Rows) -> tuple[Rows, Rows]:
+    """Return the distinct keys (none is negative), and the position of each key."""
+    if keys.max(initial=0) > 8 * len(keys):
+        return np.unique(keys, return_inverse=True)
+    is_used = np.bincount(keys) > 0
+    return np.flatnonzero(is_used), (np.cumsum(is_used) - 1)[keys]
+
+
 def _summed(
     starts_run: _Mask, slot: Rows, kind: Rows, sums: Sequence[Rows]
 ) -> tuple[_Groups, _Mask]:
@@ -82,7 +90,7 @@ def _summed(
     is_first = starts_run.copy()
     is_first[1:] |= slot[1:] != slot[:-1]
     kinds = int(kind.max()) + 1
-    keys, group = dense_ids((np.cumsum(is_first) - 1) * kinds + kind)
+    keys, group = _dense_ids((np.cumsum(is_first) - 1) * kinds + kind)
     span, kind = np.divmod(keys, kinds)
     source = np.flatnonzero(is_first)[span]
     begins = np.diff(span, prepend=-1) > 0
@@ -171,7 +179,7 @@ def _kinds_of(batch: EntryBatch) -> tuple[list[tuple[str | None, ...]], Rows]:
             continue
         coded = column.dictionary_encode(null_encoding="encode")
         values = coded.dictionary.to_pylist()
-        keys, kind = dense_ids(kind * len(values) + coded.indices.to_numpy())
+        keys, kind = _dense_ids(kind * len(values) + coded.indices.to_numpy())
         pairs = (divmod(key, len(values)) for key in keys.tolist())
         kinds = [(*kinds[before], values[own]) for before, own in pairs]
     return kinds, kind
@@ -191,7 +199,7 @@ def rollup_read(
         exclude: marks the spans that must be read anyway.
     """
     footer = selection.footer
-    if not selection or not _have_metadata(footer, query.rollup_metadata):
+    if not selection or not _have_metadata(selection, query.rollup_metadata):
         return None
     interval_ns = _interval_for(selection, query) if footer.version > 2 else 0
     ends = selection.row_first + selection.rows
@@ -215,14 +223,22 @@ def rollup_read(
     return PackRead([(block.offset, block.length) for block in blocks], decode)
 
 
-def _have_metadata(footer: PackFooter, wanted: frozenset[str] | None) -> bool:
-    """Return whether rollups are split by each wanted name that the pack has."""
+def _have_metadata(selection: PackSelection, wanted: frozenset[str] | None) -> bool:
+    """Return whether rollups are split by all metadata that may be a wanted label."""
+    footer = selection.footer
     split_by: Sequence[str] = ROLLUP_NAMES
     if footer.version == 2:
         split_by = () if footer.has_rest else ROLLUP_NAMES[:1]
     if wanted is None:
         return not footer.has_rest and footer.metadata_names.issubset(split_by)
-    return not any(map(footer.may_have_metadata, wanted.difference(split_by)))
+    names = list(filter(footer.may_have_metadata, wanted.difference(split_by)))
+    used = np.unique(selection.stream).tolist() if names else []
+    # Metadata that is named like a label of its stream becomes `<name>_extracted`.
+    return all(
+        f"{name}_extracted" not in wanted
+        and all(selection.streams[stream].get(name) for stream in used)
+        for name in names
+    )
 
 
 def _interval_for(selection: PackSelection, query: RollupQuery) -> int | None:

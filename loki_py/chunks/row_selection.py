@@ -1,4 +1,4 @@
-"""Which rows of a stored piece are wanted, and taking them from its columns."""
+"""Which rows of a table are wanted, and taking them from its columns."""
 
 from dataclasses import dataclass
 
@@ -13,7 +13,7 @@ _Ints = npt.NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class RowSelection:
-    """Rows of a piece: a span, taken without copying, or single rows.
+    """Rows of a table: a span, taken without copying, or single rows.
 
     Attributes:
         stream: uint32, the stream of each selected row.
@@ -48,7 +48,7 @@ def select_rows(
 
     Args:
         stream, row_first, rows: the runs, ascending, one row or more each.
-        timestamp_ns: of all rows of the piece, ascending within a run.
+        timestamp_ns: of all rows of the table, ascending within a run.
     """
     row_end = row_first + rows
     adjoin = bool((row_first[1:] == row_end[:-1]).all())
@@ -72,6 +72,6 @@ def select_rows(
     wanted = (times >= start_ns) & (times < end_ns)
     if wanted.all():
         return RowSelection(stream_of_row, first, last, index)
-    kept = np.flatnonzero(wanted)
-    index = kept + first if index is None else index[kept]
-    return RowSelection(stream_of_row[kept], 0, 0, index)
+    in_time = np.flatnonzero(wanted)
+    index = in_time + first if index is None else index[in_time]
+    return RowSelection(stream_of_row[in_time], 0, 0, index)

@@ -1,8 +1,8 @@
 """Order entries by stream and time, and find exact duplicates.
 
-File order is (fingerprint, canonical text, timestamp), entries of equal
-timestamp in order of arrival. Two entries are one entry if their stream,
-timestamp, line and metadata are equal.
+Streams are ordered by the caller's ranks (`pack_order`), or else by fingerprint and
+canonical text; entries of equal timestamp stay in order of arrival. Two entries are one
+entry if their stream, timestamp, line and metadata are equal.
 
 Pure and vectorised: lines are compared only among rows that agree in stream,
 timestamp and line length already.
@@ -35,7 +35,7 @@ def sort_and_deduplicate(
     batch that is in order already is returned as it is.
 
     Args:
-        ranks: as `stream_ranks` returns them, if they are known.
+        ranks: by position in `streams`; `stream_ranks` if None.
     """
     if len(batch) == 0:
         return batch, 0
@@ -99,7 +99,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
     found = [streams[position] for position in used.tolist()]
     prints = np.array([labels.fingerprint for labels in found], np.uint64)
     ranks = np.zeros(len(streams), dtype=np.uint32)
-    distinct = ranks_of_fingerprints(prints)
+    distinct = _ranks_of_fingerprints(prints)
     if distinct is not None:
         ranks[used] = distinct
         return ranks
@@ -111,7 +111,7 @@ def stream_ranks(streams: Sequence[LabelSet], stream: StreamIndex) -> StreamInde
     return ranks
 
 
-def ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None:
+def _ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None:
     """Return where each stream comes in file order; None if two prints are equal."""
     order = np.argsort(prints)
     ordered = prints[order]
@@ -123,7 +123,7 @@ def ranks_of_fingerprints(prints: npt.NDArray[np.uint64]) -> StreamIndex | None:
 
 
 def file_order_of(labels: LabelSet) -> tuple[int, str]:
-    """Return what label sets are sorted by in every file."""
+    """Return what label sets are sorted by if the caller has no ranks."""
     return labels.fingerprint, labels.text
 
 

@@ -99,7 +99,7 @@ def blocks(path: File, *, check: Check = False, as_json: Json = False) -> None:
 
 @app.command()
 def pack(path: File, *, check: Check = False, as_json: Json = False) -> None:
-    """Print the row groups and chunks of a pack."""
+    """Print the sections, row groups and chunks of a pack."""
     from loki_py.chunks.inspect import pack_rows  # noqa: PLC0415
 
     print_rows(pack_rows(_mapped(path), check=check), as_json=as_json)

@@ -25,7 +25,7 @@ SLICES_NS = tuple(60 * MINUTE_NS * hours for hours in (1, 2, 3, 4, 6, 8, 12, 24)
 SHORT_SLICES_NS = tuple(MINUTE_NS * minutes for minutes in (15, 5, 1))
 """Lengths for services of which one stream would fill a pass."""
 
-SLICE_BYTES_MIN = 256 << 10
+SLICE_BYTES_MIN = 192 << 10
 """Lines in a slice, on average. Smaller row groups would compress badly."""
 
 CHUNK_BYTES_MIN = 8 << 10

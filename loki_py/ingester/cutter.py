@@ -14,7 +14,8 @@ import numpy.typing as npt
 
 from loki_py.chunks.block_writer import encode_block_file
 from loki_py.chunks.blocks import BlockFileHeader
-from loki_py.chunks.sorting import ranks_of_fingerprints, sort_and_deduplicate
+from loki_py.chunks.pack_order import pack_order_of
+from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.encoding.checksum import Buffer
 from loki_py.errors import CorruptData, Overloaded
 from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
@@ -85,7 +86,7 @@ def encode_generation(
     def batches() -> Iterator[tuple[str, EntryBatch]]:
         for snapshot in snapshots:
             whole = _in_place(snapshot)
-            ranks = ranks_of_fingerprints(snapshot.fingerprints)
+            ranks, _ = pack_order_of(whole.streams, snapshot.fingerprints)
             batch, dropped = sort_and_deduplicate(whole, ranks=ranks)
             del whole
             result.duplicates += dropped

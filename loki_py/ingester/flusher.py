@@ -31,9 +31,9 @@ from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.ingester.blockstore import FlushRecord, LocalFile
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
+from loki_py.model.checkpoints import checkpoint
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
-from loki_py.model.pieces import next_piece
 from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
@@ -190,7 +190,7 @@ class _Merge:
             for local in self._files:
                 local.release_pages()
             self.seek(self.position + 1)
-            next_piece()
+            checkpoint()
             written_bytes += batch.total_line_bytes() + batch.total_metadata_bytes()
             writer.append(batch)
         return writer.close()
@@ -216,7 +216,7 @@ class _Merge:
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
         for local, numbers in zip(self._files, self._numbers, strict=True):
-            next_piece()
+            checkpoint()
             wanted = is_in_slice.take(numbers)
             if not wanted.any():
                 continue

@@ -48,7 +48,7 @@ class Groups:
         ]
         batch = batch_of(sorted(rows, key=lambda row: int(row[0]["service_name"])))
         batch = with_names_in_rest(batch, keep=columns)
-        self.pack = opened(written(batch, row_group_bytes=300_000)[0])
+        self.pack = opened(written(batch, is_merged=True, row_group_bytes=300_000)[0])
         self.selection = selection_of(self.pack)
         assert len(self.selection.row_groups) == len(groups)
 

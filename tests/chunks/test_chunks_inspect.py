@@ -5,6 +5,7 @@ from fakes.entry_batches import batch_of
 from test_block_files import SMALL as BLOCKS
 from test_block_files import encoded
 from test_packs import SMALL as PACK
+from test_packs import SMALL_SUMMARY
 
 from loki_py.chunks.inspect import NOT_CHECKED, OK, block_file_rows, pack_rows
 
@@ -22,13 +23,28 @@ def test_pack_tells_row_groups_and_chunks():
 
     [head] = tables["tenant"]
     assert (head["tenant"], head["writer"], head["rows"]) == ("t", "ingester-0", 16)
-    assert head["metadata"] == "trace"
+    assert (head["version"], head["merged"], head["metadata"]) == (3, False, "trace")
     assert sum(group["rows"] for group in tables["row_group"]) == 16
     assert {group["state"] for group in tables["row_group"]} == {OK}
     assert sorted(c["labels"] for c in tables["fingerprint"]) == [
         '{app="a"}',
         '{app="b"}',
     ]
+
+
+def test_damage_is_found_in_every_section_of_a_pack():
+    """The sections follow each other; only the magic and the summary are in none."""
+    sections = tables_of(pack_rows(pa.py_buffer(PACK)))["section"]
+    end = len(PACK) - SMALL_SUMMARY.footer_bytes
+    assert 4 + sum(section["bytes"] for section in sections) == end
+    for section in reversed(sections[-3:]):
+        changed = bytearray(PACK)
+        changed[end - 1] ^= 1
+        end -= section["bytes"]
+
+        found = tables_of(pack_rows(pa.py_buffer(bytes(changed))))["section"]
+
+        assert [s["section"] for s in found if s["state"] != OK] == [section["section"]]
 
 
 def test_damaged_row_group_is_told():

@@ -389,7 +389,7 @@ def test_a_footer_goes_with_its_pack_without_garbage_collection():
         ("| app=`c` or trace=`none`", ""),
     ],
 )
-def test_filter_on_metadata_selects_rows_without_reading_lines(stages, lines):
+def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
     pack = opened(SMALL)
     whole = selection_of(pack, start_ns=1)
     row_filter = needles_of(parse(f'{{a="b"}} {stages}').stages).row_filter
@@ -398,6 +398,6 @@ def test_filter_on_metadata_selects_rows_without_reading_lines(stages, lines):
     found = pack.run(row_read(pack.run(read), Columns()))
 
     assert "".join(line[0] for line in found.line.to_pylist()) == 2 * lines
-    line_chunks = pack.footer.column_chunks(whole.row_groups.tolist(), ["line"])
+    line_chunks = pack.footer.column_chunks(whole.row_groups, ["line", "timestamp"])
     assert not any(at <= line < at + size for at, size in read.ranges
                    for line, _ in line_chunks)  # fmt: skip

@@ -136,7 +136,7 @@ def test_name_whose_field_id_is_taken_goes_to_the_map(monkeypatch):
 
 def test_row_groups_have_statistics_of_service_and_time():
     rows = [({"service_name": name}, AT, "x" * 100) for name in ("cart", "users")]
-    data, _ = written(batch_of(rows), row_group_bytes=400)
+    data, _ = written(batch_of(rows), is_merged=True, row_group_bytes=400)
     footer = pq.read_metadata(io.BytesIO(data))
 
     groups = [footer.row_group(number) for number in range(footer.num_row_groups)]

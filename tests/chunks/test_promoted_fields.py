@@ -64,6 +64,9 @@ QUERIES = [
     'sum(count_over_time({} | {} | level="error" | status > 404 [1m]))',
     "sum by (level) (bytes_over_time({} | {} [1m]))",
     "count_over_time({} | {} | keep level [1m])",
+    'sum by (level) (count_over_time({} | {} | __error__="" | status>200 [4s]))',
+    'last_over_time({} | {} | unwrap status | __error__="" [1m]) by (level)',
+    'quantile_over_time(0.6, {} | {} | unwrap status | __error__="" [7s]) by (level)',
     'sum by (a_status, nowhere) (count_over_time({} | {} | __error__="" [1m]))',
     'sum by (msg) (count_over_time({} | {} | drop __error__ | msg=~"1." [1m]))',
     "sum by (__error_details__) (count_over_time({} | {} | drop __error__ [1m]))",
@@ -97,7 +100,7 @@ def answer_of(plan, batches):
             leaf.evaluator.add(leaf.evaluator.map(batch))
     except QueryInvalid as error:
         return str(error)
-    return points_of(plan.finish().data)
+    return points_of(plan.finish().data), leaf.evaluator.rows_kept
 
 
 def plan_for(query):
@@ -110,7 +113,9 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(promoted_fields, "UNPARSED_SHARE", 0.3)
     batch = sorted_batch(rows_of(seed))
-    pack = opened(written(batch, parser=parse_lines, row_group_bytes=1 << 13)[0])
+    pack = opened(
+        written(batch, is_merged=True, parser=parse_lines, row_group_bytes=1 << 13)[0]
+    )
     parts = selection_of(pack).split(part_bytes)
     promoted = 0
     for query, parser in product(QUERIES, ("logfmt", "json")):
@@ -144,7 +149,9 @@ def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
         for n in range(1000)
     ]
     pack = opened(
-        written(batch_of(rows), parser=parse_lines, row_group_bytes=1 << 17)[0]
+        written(
+            batch_of(rows), is_merged=True, parser=parse_lines, row_group_bytes=1 << 17
+        )[0]
     )
     first = selection_of(pack).split(1)[0]
     query = 'sum by (http_status, level) (rate({a="b"} | json | __error__="" [1m]))'

@@ -4,16 +4,19 @@ import errno
 import json
 import random
 
+import pyarrow as pa
 import pytest
 from fakes.compactors import DAY, HOUR, NOON, S, rows
 from fakes.flushes import flush
 from fakes.format_pages import json_example
 
+from loki_py.chunks.pack_reader import Pack
 from loki_py.compaction import schedule
 from loki_py.compaction.merging import MergeJob, merge_files
 from loki_py.compaction.workspace import Superseded
 from loki_py.deletion.due import Due
 from loki_py.index.files import MergeRecord, decode_index_file, encode_index_file
+from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.object_keys import day_of
 from loki_py.model.removals import Retention, StreamRetention
@@ -142,7 +145,9 @@ async def test_delete_predicate_sees_lines_not_promoted_columns(
     lines += [line("error", **more) for more in odd]
     lines += ["level=debug password=x", ""]
     found = [({"app": "a"}, NOON + n, text) for n, text in enumerate(lines)]
-    flush(world.store, found, now_ns=NOON)
+    flush(world.store, found, now_ns=NOON, is_merged=True, parser=parse_lines)
+    [key] = world.objects("packs")
+    assert all(Pack.open(pa.py_buffer(world.store.get(key))).footer.promoted)
     world.delete(f'{{app="a"}} {rest}')
 
     await world.settle()

@@ -5,6 +5,6 @@ Reading order: `codes` (distinct values), `label_keys` (label sets as keys and h
 sets), `portions`, `log_leaf` (log queries), `tail_leaf` (tails). For metric queries:
 `grid` (steps and windows), `table` (series as runs of steps), `reductions` and
 `whole_windows` (range functions), `summaries`, `time_counts` (counts from timestamps
-alone), `range_leaf`, `range_plan` (pushes groupings down); then `aggregate`,
-`empty_labels`, `binary` and `tree` (a whole expression).
+alone), `distinct_rows`, `range_leaf`, `range_plan` (pushes groupings down); then
+`aggregate`, `empty_labels`, `binary` and `tree` (a whole expression).
 """

@@ -17,6 +17,7 @@ from loki_py.logql.ast import (
     RangeAggregation,
     RangeFunction,
 )
+from loki_py.logql.exec.distinct_rows import DistinctRows
 from loki_py.logql.exec.frame import (
     LINE,
     Frame,
@@ -244,26 +245,29 @@ class RangeEvaluator:
 
         The pipeline runs once for each distinct stream and level.
         """
-        batch, sample = rollups.samples(streams)
-        frame = self._pipeline.run(batch, self._tables.of(streams))
+        distinct = DistinctRows.of_rollups(streams, rollups)
+        frame = self._pipeline.run(distinct.batch, self._tables.of(streams))
         labels, series = series_of(frame, self._grouping)
-        series_of_sample = np.full(len(batch), -1)
-        series_of_sample[frame.row] = series
-        series = series_of_sample[sample]
-        passed = slice(None) if len(frame) == len(batch) else series >= 0
+        passed, at = distinct.expanded(frame.row)
         sums = [rollups.entries]
         if self._samples is line_bytes:
             sums.append(rollups.line_bytes)
         fields: Fields = tuple(each[passed].astype(np.float64) for each in sums)
         bucket = self._windows.bucket_of(rollups.min_ns[passed])
-        block = Block(series[passed], bucket, fields)
+        block = Block(series[at], bucket, fields)
         kept = int(fields[0].sum())
         return (RangePartial(labels, block, kept, pipeline_failure(frame)),)
 
     def _mapped(self, batch: EntryBatch) -> RangePartial:
-        frame = self._pipeline.run(batch, self._tables.of(batch.streams))
+        distinct = None
+        if batch.fields is not None:
+            has_gaps, times = self._windows.has_gaps, batch.timestamp_ns
+            in_gap = self._windows.bucket_of(times) < 0 if has_gaps else None
+            distinct = DistinctRows.of(batch, apart=in_gap)
+        evaluated = batch if distinct is None else distinct.batch
+        frame = self._pipeline.run(evaluated, self._tables.of(batch.streams))
         values = self._samples(frame)
-        kept = len(frame)
+        kept = len(frame) if distinct is None else distinct.count(frame.row)
         if self._windows.has_gaps:
             inside = self._windows.bucket_of(frame.timestamp_ns) >= 0
             frame.filter(inside)
@@ -281,7 +285,12 @@ class RangeEvaluator:
         ranks = values
         if self._summary.ranks:
             ranks = frame.table.hashes(frame.stream).astype(np.float64)
-        block = self._summary.block_of(Block(series, frame.timestamp_ns, fields), ranks)
+        samples = Block(series, frame.timestamp_ns, fields)
+        if distinct is not None:
+            rows, at = distinct.expanded(frame.row)
+            fields, ranks = tuple(each[at] for each in fields), ranks[at]
+            samples = Block(series[at], batch.timestamp_ns[rows], fields)
+        block = self._summary.block_of(samples, ranks)
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
         return RangePartial(labels, block, kept, failure, made)
 

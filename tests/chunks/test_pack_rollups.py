@@ -14,7 +14,7 @@ from loki_py.chunks.pack_reader import row_read
 from loki_py.chunks.rollups import HOUR_NS, MINUTE_NS, rollup_read
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.querier.metadata.volume import Tally
+from loki_py.querier.metadata.volume import VolumeCounter
 
 S = 1_000_000_000
 START = 472_220 * HOUR_NS
@@ -32,7 +32,7 @@ def data():
         labels |= {1: {"level": "own"}, 2: {"detected_level": "own"}}.get(number, {})
         for n in range(count):
             ns = START + dice.randrange(360) * 30 * S + dice.choice([0, 1, S])
-            metadata = {"user": str(n % 3)}
+            metadata = {"user": str(n % 3), "pod": "other"}
             for name in ("level", "detected_level"):
                 metadata |= dice.choice([{}, {name: "info"}, {name: "error"}])
             rows.append((labels, ns, "é" * (n % 9) + str(n), metadata))
@@ -76,6 +76,7 @@ def result_of(pack, query, *, rolled_up, exclude=None, **times):
         (f'sum(rate({ALL} | detected_level!="info" or pod="3" [5m]))', 300, False),
         (f"sum by (level_extracted) (rate({ALL} | drop level [5m]))", 300, False),
         (f"sum by (app, level) (rate({ALL} | keep level [5m]))", 300, False),
+        (f"sum by (pod_extracted) (rate({ALL} [5m]))", 300, True),
         (f"sum by (user) (rate({ALL} [5m]))", 300, True),
         (f'sum(rate({ALL} | user="1" [5m]))', 300, True),
         (f'sum(rate({ALL} |= "1" [5m]))', 300, True),
@@ -111,7 +112,7 @@ def test_excluded_spans_and_damaged_blocks_are_left_to_read(data):
 def test_steps_of_hours_read_the_smaller_rollups(data):
     selection = selection_of(opened(data))
     by_hour, by_minute = (
-        rollup_read(selection, Tally(np.arange(START, END, step_ns))).size_bytes
+        rollup_read(selection, VolumeCounter(np.arange(START, END, step_ns))).size_bytes
         for step_ns in (HOUR_NS, MINUTE_NS)
     )
 
@@ -121,7 +122,7 @@ def test_steps_of_hours_read_the_smaller_rollups(data):
 def test_times_at_the_ends_of_int64_are_counted_in_their_own_interval():
     times = [-(2**63), -1, 0, 2**63 - 1]
     pack = opened(written(batch_of([({"app": "a"}, ns, "x") for ns in times]))[0])
-    volumes = Tally(np.array([-(2**63), 0]))
+    volumes = VolumeCounter(np.array([-(2**63), 0]))
 
     found, left = pack.run(rollup_read(selection_of(pack), volumes))
 
