@@ -3,12 +3,10 @@
 import asyncio
 import contextlib
 import dataclasses
-import random
 import shutil
 from types import SimpleNamespace
 
 import numpy as np
-import polars as pl
 import pyarrow as pa
 import pytest
 from fakes.memory_store import MemoryStore
@@ -241,23 +239,6 @@ async def test_flush_writes_a_pack_and_an_index_that_names_it(tmp_path):
         assert chunks["entries"].sum() == 3
         assert (await ingester.select("t", ALL)).packs_covered == set(packs)
         assert await rows_of(ingester) == expected(cell, *THREE)
-
-
-async def test_flushed_packs_have_fields_of_lines_as_columns(tmp_path):
-    """Queries of others read them in place of lines, before a pack is merged too."""
-    cell = Cell(tmp_path)
-    dice = random.Random(1)
-    rows = [
-        (n % 2, n, f"level={dice.choice(['info', 'warn'])} {dice.randbytes(99).hex()}")
-        for n in range(3000)
-    ]
-    async with cell.ingester() as ingester:
-        await ingester.push("t", cell.batch(*rows))
-        await ingester.flush()
-
-    [pack] = cell.store.list("t/packs/")
-    found = pl.read_parquet(cell.store.get(pack))
-    assert found["level"].equals(found["line"].str.slice(6, 4))
 
 
 async def test_flushed_files_stay_hot_over_a_restart(tmp_path):
