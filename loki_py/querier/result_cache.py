@@ -62,7 +62,7 @@ class _Header(msgspec.Struct, array_like=True):
 
     start_ns: int
     end_ns: int
-    samples: SamplesHeader
+    samples: SamplesHeader | None
 
 
 class ResultCache:
@@ -154,20 +154,22 @@ class LeafResults:
                 continue
             fragment = fragments[key]
             if header.start_ns <= fragment.min_ns and fragment.max_ns < header.end_ns:
-                found[key] = (self._placed(partial),)
+                found[key] = () if partial is None else (self._placed(partial),)
         stats.results_asked += len(fragments)
         stats.results_found += len(found)
         return found
 
     def store(self, task: ScanTask, partials: Sequence[Any], stats: ReadStats) -> None:
         parts = [part for each in partials for part in each]
-        if not parts or any(part.failure for part in parts):
+        if any(part.failure for part in parts):
             return
-        whole = joined(parts)
-        if sum(column.nbytes for column in whole.block.fields) > RESULT_BYTES_MAX:
-            return
-        when = whole.block.when + self.shift
-        whole = replace(whole, block=replace(whole.block, when=when))
+        whole = None  # no line matched, which is worth remembering too
+        if parts:
+            whole = joined(parts)
+            if sum(column.nbytes for column in whole.block.fields) > RESULT_BYTES_MAX:
+                return
+            when = whole.block.when + self.shift
+            whole = replace(whole, block=replace(whole.block, when=when))
         payload = _encoded(self.windows.start_ns, self.windows.end_ns, whole)
         if len(payload) <= RESULT_BYTES_MAX:
             cache = self.near if task.fragment.is_local else self.all
@@ -192,14 +194,14 @@ class LeafResults:
         )
 
 
-def _encoded(start_ns: int, end_ns: int, partial: RangePartial) -> bytes:
-    ((samples, columns),) = encode_partial((partial,))
-    assert isinstance(samples, SamplesHeader)
+def _encoded(start_ns: int, end_ns: int, partial: RangePartial | None) -> bytes:
+    ((samples, columns),) = encode_partial((partial,)) if partial else [(None, ())]
+    assert samples is None or isinstance(samples, SamplesHeader)
     head = msgspec.msgpack.encode(_Header(start_ns, end_ns, samples))
     return b"".join((_LENGTH.pack(len(head)), head, *columns))
 
 
-def _decoded(payload: bytes) -> tuple[_Header, RangePartial]:
+def _decoded(payload: bytes) -> tuple[_Header, RangePartial | None]:
     """Return a stored result.
 
     Raises: CorruptData or an error of the decoders if the bytes are invalid.
@@ -207,8 +209,10 @@ def _decoded(payload: bytes) -> tuple[_Header, RangePartial]:
     (length,) = _LENGTH.unpack_from(payload)
     head, columns = payload[_LENGTH.size :][:length], payload[_LENGTH.size + length :]
     header = msgspec.msgpack.decode(head, type=_Header)
-    answer = MapResponse([header.samples])
-    (partials,) = decode_partials(answer, memoryview(columns), ())
+    if header.samples is None:
+        return header, None
+    response = MapResponse([header.samples])
+    (partials,) = decode_partials(response, memoryview(columns), ())
     assert isinstance(partials, tuple)
     (partial,) = partials
     return header, partial

@@ -11,6 +11,7 @@ from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of, run_leaf
 from fakes.sums import points_of
 
+from loki_py.errors import DataUnreadable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.model.matchers import Matcher, MatchType
@@ -127,3 +128,13 @@ async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_querier
     planner = Planner(LeafScan(DAY, None), found, ReadStats())
 
     assert list(filter(planner.is_independent, packs)) == [packs[2]]
+
+
+async def test_a_damaged_copy_fails_only_the_queries_that_reach_it():
+    store = store_of(ROWS, ROWS)
+    oldest = next(store.list("t/packs/"))
+    store.put(oldest, store.get(oldest)[:-1])
+
+    assert len((await result_of(store, QUERIES[3]))[0]) == 200
+    with pytest.raises(DataUnreadable, match=oldest):
+        await result_of(store, QUERIES[0])

@@ -183,3 +183,17 @@ async def test_damaged_results_are_made_again(querier, damage):
     far.damage = damage
     again, read = await told_by_a_new_process()
     assert (again, read.results_found) == (found, 0)
+
+
+async def test_fragments_in_which_no_line_matches_are_cached_too(querier):
+    class Searched(ClosedBlock):
+        def read(self, columns, stats):
+            return super().read(columns, stats).slice(0, 0)
+
+    cached = querier(fragment=Searched)
+    request = ranged('sum(count_over_time({app="api"} |= "nowhere" [1m]))')
+    await cached.query_range("t", request)
+
+    again = (await cached.query_range("t", request)).cost.read
+
+    assert (again.units_read, again.results_found) == (0, 5)

@@ -1,6 +1,7 @@
 """Flushed data through index and packs: found, read, bounded, checked."""
 
 import threading
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -404,7 +405,7 @@ async def test_a_query_with_a_limit_reads_the_leading_row_groups_of_one_pack(
     bucket, reader, monkeypatch, forward
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 20)
-    for start in range(0, 4_000, 400):
+    for start in (0, 400, 3_600):
         bucket.flush(entries(400, start=start))
     span = {"start_ns": NOW, "end_ns": NOW + 4_000 * S}
     plan = plan_of(parse('{app=~".+"}'), **span, limit=8, forward=forward)
@@ -427,3 +428,21 @@ async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
 
     assert len(scanned(found.fragments, leaf.scan, stats)) == 10
     assert (stats.block_rows, stats.rows_filtered) == (10, 390)
+
+
+async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkeypatch):
+    """Not even between two that are needed, although unneeded columns are."""
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 500)
+    batch, dice = entries(1_000), np.random.default_rng(1)
+    lines = pa.array([dice.bytes(100).hex() for _ in range(4_000)], pa.large_string())
+    bucket.flush(replace(batch, line=lines))
+    wanted = scan((Matcher("app", MatchType.REGEXP, "app[0-3]"),), end=400)
+    whole = scan(columns=Columns(line=False))
+
+    some, every = [
+        run_leaf((await reader.select("t", each)).fragments, each, Batches())
+        for each in (wanted, whole)
+    ]
+
+    assert [task.split()[3] for task in some.listed] == ["ranges=4"]
+    assert [task.split()[3] for task in every.listed] == ["ranges=1"]

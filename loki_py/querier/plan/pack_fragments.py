@@ -1,14 +1,16 @@
 """Fragments of packs: first as the index knows them, then as row groups."""
 
+from bisect import bisect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import groupby
 from typing import Any, Protocol, TypeVar
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.byte_ranges import PackRead
+from loki_py.chunks.byte_ranges import PackRead, coalesce
 from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_reader import filter_read, row_read
 from loki_py.chunks.pack_selection import PackSelection
@@ -20,10 +22,18 @@ from loki_py.model.fragments import Fragment, cache_key_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.needles import RowFilter
+from loki_py.model.pack_digests import PackDigests
 from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.model.scan import Columns, ReadStats
 
 T = TypeVar("T")
+
+COLUMN_GAP_BYTES_MAX = 1 << 20
+"""Unneeded columns between adjacent row groups are fetched too, up to this size: a
+request costs about as much as these bytes."""
+
+GAP_BYTES_MAX = 16 << 10
+"""The same for all else, such as row groups that were pruned: that must stay cheap."""
 
 LEADING_RATIO = 16
 """The leading row groups of a fragment reach into this part of its time range."""
@@ -32,18 +42,18 @@ LEADING_RATIO = 16
 class PackReader(Protocol):
     """Fetches from packs. Methods block; they raise DataUnreadable or Unavailable."""
 
-    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
-        """Return the footers, fetched concurrently unless they are cached."""
+    def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter: ...
+
+    def digests(
+        self, refs: Sequence[PackRef], stats: ReadStats
+    ) -> list[PackDigests | None]:
+        """Return the packs' range digests; None if a footer has none or is damaged."""
         ...
 
     def fetch(
-        self, ref: PackRef, read: PackRead[T], stats: ReadStats, *, sparse: bool = False
+        self, ref: PackRef, read: PackRead[T], stats: ReadStats
     ) -> Callable[[], T]:
-        """Fetch the ranges of a read; return what decodes them.
-
-        Args:
-            sparse: whether they are few and small, so that gaps are worth skipping.
-        """
+        """Fetch the ranges of a read, a request each; return what decodes them."""
         ...
 
 
@@ -123,7 +133,7 @@ class PackFragment(Fragment):
         """Return the same rows by row group; fetches the footer."""
         scan, (stream, numbers) = self.scan, self._chunks()
         times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
-        [footer] = scan.reader.footers([self.ref], stats)
+        footer = scan.reader.footer(self.ref, stats)
         try:
             rows = PackSelection.of(footer, self.streams, stream, numbers, **times)
         except CorruptData as error:
@@ -186,6 +196,11 @@ class RowGroups(Fragment):
     def cache_key(self) -> str:
         return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
 
+    def run(self, read: PackRead[T], stats: ReadStats) -> T:
+        """Fetch and decode something that describes the rows, such as rollups."""
+        ranges = coalesce(read.ranges, gap_bytes_max=GAP_BYTES_MAX)
+        return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)()
+
     def split(self, line_bytes: int) -> "list[RowGroups]":
         """Return parts of adjacent row groups, each with about so many line bytes."""
         parts = self.rows.split(line_bytes) if self.rows else ()
@@ -208,8 +223,12 @@ class RowGroups(Fragment):
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return the read of the row filter's columns, or else of the rows."""
         if columns not in self._reads:
-            filtering = filter_read(self.rows, self.row_filter)
-            self._reads[columns] = filtering or self._row_read(self.rows, columns)
+            read = filter_read(self.rows, self.row_filter)
+            self._reads[columns] = (
+                _by_request(read, self.rows)
+                if read
+                else self._row_read(self.rows, columns)
+            )
         return self._reads[columns]
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
@@ -238,4 +257,17 @@ class RowGroups(Fragment):
         return self.fetch(columns, stats)()
 
     def _row_read(self, rows: PackSelection, columns: Columns) -> PackRead[EntryBatch]:
-        return row_read(rows, columns, fields=self.fields)
+        return _by_request(row_read(rows, columns, fields=self.fields), rows)
+
+
+def _by_request(read: PackRead[T], rows: PackSelection) -> PackRead[T]:
+    """Return a read of columns with its ranges coalesced."""
+    groups, footer = rows.row_groups, rows.footer
+    after_gaps = groups[1:][np.diff(groups) > 1].tolist()
+    starts = [at for at, _ in footer.column_chunks(after_gaps, footer.column_names[:1])]
+    requests = [
+        request
+        for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
+        for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
+    ]
+    return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)

@@ -221,8 +221,7 @@ class Planner:
     def _pruned(self, groups: RowGroups, stats: ReadStats) -> RowGroups:
         if self._bloom_query is None or not groups.rows:
             return groups
-        read = bloom_read(groups.rows, self._bloom_query)
-        rows = groups.reader.fetch(groups.ref, read, stats, sparse=True)()
+        rows = groups.run(bloom_read(groups.rows, self._bloom_query), stats)
         stats.groups_without += len(groups.rows.row_groups) - len(rows.row_groups)
         stats.rows_without += groups.rows_max - rows.rows_max
         return replace(groups, rows=rows)
@@ -247,7 +246,7 @@ class Planner:
         read = rollup_read(groups.rows, evaluator, exclude=needs_rows)
         if read is None:
             return [], groups
-        rollups, left = groups.reader.fetch(groups.ref, read, stats)()
+        rollups, left = groups.run(read, stats)
         stats.rows_summed += int(rollups.entries.sum())
         shown = task.relabel(streams) if task.relabel else streams
         counted = partial(evaluator.map_rollups, shown, rollups)

@@ -20,6 +20,8 @@ from loki_py.model.runs import run_starts
 from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.pack_fragments import PackFragment
 
+_Prints = npt.NDArray[np.uint64]
+
 _SLICE_BITS = 64 - SLICE_SHIFT
 _SLICE_ZERO = 1 << (_SLICE_BITS - 1)
 
@@ -39,21 +41,30 @@ def without_copies(
     some = list(compress(some, overlaps))[:compared_max]
     if not some:
         return list(packs)
-    footers = some[0].scan.reader.footers([pack.ref for pack in some], stats)
+    prints = np.array([each.fingerprint for each in some[0].streams], np.uint64)
+    found = some[0].scan.reader.digests([pack.ref for pack in some], stats)
     digests = {
-        pack: footer.digests
-        for pack, footer in zip(some, footers, strict=True)
-        if footer.digests is not None
+        pack: _of_scan(own, pack, prints)
+        for pack, own in zip(some, found, strict=True)
+        if own is not None
     }
     left: dict[PackFragment, PackFragment | None] = {}
-    if digests:
+    if any(own.size for own in digests.values()):
         owned = _OwnedSlices(digests)
         for pack in digests:
-            is_copy = owned.copies_in(pack)
+            is_copy = owned.copies_in(pack, prints)
             left[pack] = pack.without(is_copy)
             stats.chunks_repeated += int(is_copy.sum())
             stats.units_repeated += left[pack] is None
     return [each for pack in packs if (each := left.get(pack, pack)) is not None]
+
+
+def _of_scan(digests: PackDigests, pack: PackFragment, prints: _Prints) -> PackDigests:
+    """Return the digests of the streams and time slices that are read of a pack."""
+    slices = digests[1].view(np.int64)
+    first, last = pack.min_ns >> SLICE_SHIFT, pack.max_ns >> SLICE_SHIFT
+    is_selected = np.isin(digests[0], prints[pack.runs.stream])
+    return digests[:, is_selected & (first <= slices) & (slices <= last)]
 
 
 def _writer_of(pack: PackFragment) -> str:
@@ -81,13 +92,11 @@ class _OwnedSlices:
         order = np.lexsort(digest)
         is_owned = np.append(True, np.diff(digest[:, order]).any(axis=0))
         self._owned = np.sort(keys[first][order[is_owned]])
-        streams = next(iter(digests)).streams
-        self._scan_prints = np.array([each.fingerprint for each in streams], np.uint64)
 
-    def copies_in(self, pack: PackFragment) -> npt.NDArray[np.bool_]:
+    def copies_in(self, pack: PackFragment, prints: _Prints) -> npt.NDArray[np.bool_]:
         """Return by chunk whether its writer owns none of its slices in the scan."""
         runs, writer = pack.runs, self._writers.index(_writer_of(pack))
-        prints = self._scan_prints[runs.stream]
+        prints = prints[runs.stream]
         stream = self._prints.searchsorted(prints).clip(max=len(self._prints) - 1)
         first, last = (
             self._key_of(

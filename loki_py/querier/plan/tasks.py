@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
-from loki_py.chunks.byte_ranges import ByteRange, coalesce
+from loki_py.chunks.byte_ranges import ByteRange
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
@@ -81,7 +81,7 @@ class ScanTask:
     def ranges(self) -> Sequence[ByteRange]:
         """The byte ranges of a pack that are fetched first, a request each."""
         if self.partial is None and isinstance(self.fragment, RowGroups):
-            return coalesce(self.fragment.first_read(self.columns).ranges)
+            return self.fragment.first_read(self.columns).ranges
         return ()
 
     def __str__(self) -> str:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from loki_py.chunks.byte_ranges import GAP_BYTES_MAX, PackRead, SparseFile, coalesce
+from loki_py.chunks.byte_ranges import PackRead, SparseFile
 from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_reader import Pack
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
@@ -20,6 +20,7 @@ from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
+from loki_py.model.pack_digests import PackDigests
 from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
@@ -41,7 +42,6 @@ FOOTER_IDLE_S_MAX = 900
 OPEN_PACK_BYTES = 128 << 10
 """What an open object may hold besides its footer: the bytes at its end."""
 
-SPARSE_GAP_BYTES_MAX = 16 << 10
 
 INLINE_CHUNKS_MAX = 10_000
 """Up to this many chunks are searched on the event loop: a thread costs more."""
@@ -143,20 +143,31 @@ class StoreReader:
         select = await self._selector(tenant, matchers, start_ns, end_ns)
         return await asyncio.to_thread(lambda: select().labels(name))
 
-    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
-        if len(refs) == 1:
-            return [self._opened(refs[0], stats).footer]
+    def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter:
+        return self._opened(ref, stats).footer
+
+    def digests(
+        self, refs: Sequence[PackRef], stats: ReadStats
+    ) -> list[PackDigests | None]:
+        def digests_of(ref: PackRef, cost: ReadStats) -> PackDigests | None:
+            try:
+                return self.footer(ref, cost).digests
+            except DataUnreadable:
+                return None  # reported if the scan gets to this pack
+
         costs = [ReadStats() for _ in refs]
-        packs = list(self._requests.of().map(self._opened, refs, costs))
+        is_cached = all(self._packs.get(ref.key) for ref in refs)
+        found = [
+            *(map if is_cached else self._requests.of().map)(digests_of, refs, costs)
+        ]
         for cost in costs:
             stats.add(cost)
-        return [pack.footer for pack in packs]
+        return found
 
     def fetch(
-        self, ref: PackRef, read: PackRead[T], stats: ReadStats, *, sparse: bool = False
+        self, ref: PackRef, read: PackRead[T], stats: ReadStats
     ) -> Callable[[], T]:
-        gap_bytes_max = SPARSE_GAP_BYTES_MAX if sparse else GAP_BYTES_MAX
-        ranges = coalesce(read.ranges, gap_bytes_max=gap_bytes_max)
+        ranges = read.ranges
         source = self._opened(ref, stats).source
         assert callable(source)
         with _naming(ref):
@@ -165,7 +176,7 @@ class StoreReader:
             buffers = [
                 (at, source(at, size)) for at, size in ranges[:1]
             ] + others.result()
-        stats.compressed_bytes += sum(size for _, size in ranges)
+        stats.compressed_bytes += read.size_bytes
 
         def decode() -> T:
             with _naming(ref):
