@@ -4,6 +4,6 @@ Reading order: `labels`, `matchers`, `batch`, `views`, `words`, `line_facts`,
 `label_cells`, `needles`, `line_search`, `line_fields`, `scan`, `runs`, `scopes`,
 `digests`, `range_digests`, `fragments`, `overlaps`, `duplicates`, `stream_numbers`,
 `stream_list`, `removals`, `rollups`, `components`, `results`; `json_types`; `tenants`,
-`checkpoints`, `pack_digests`, `pieces`; `object_keys`, `chunk_refs` and `pattern_rows`
-for what is stored.
+`checkpoints`, `pack_digests`; `object_keys`, `chunk_refs` and `pattern_rows` for what
+is stored.
 """
