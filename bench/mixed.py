@@ -2,6 +2,7 @@
 
     mixed.py --megabytes 400 --seed 7        this store alone, in all states
              --states hot,compacted          in some of them
+             --days 30                       the same megabytes over a month
              --program PATH                  the `loki-py` of another version
              --loki URL PID                  an empty Loki that stores on disk
              --loki-s3 URL PID PROXY_URL     one that stores behind a delay_proxy.py
@@ -40,6 +41,7 @@ from bench.workload import DAY_NS, Workload
 DISK_STATES = ("hot", "flushed", "compacted")
 S3_STATES = ("s3", "s3_replicas", "s3_compacted")
 REPLICAS = 3
+FLUSHES_PER_DAY = 12
 GIL_SAMPLES_PER_S = 200
 SETTINGS = {
     "auth_enabled": "true",
@@ -52,10 +54,12 @@ class Run:
 
     def __init__(self, args: argparse.Namespace, folder: Path) -> None:
         self.args, self.folder = args, folder
+        self.flushes = args.days * FLUSHES_PER_DAY
         self.records: list[dict] = []
-        yesterday_ns = (time.time_ns() // DAY_NS - 1) * DAY_NS
+        span_ns = args.days * DAY_NS
+        start_ns = (time.time_ns() // span_ns - 1) * span_ns
         self._workload = Workload(
-            seed=args.seed, megabytes=args.megabytes, start_ns=yesterday_ns
+            seed=args.seed, megabytes=args.megabytes, start_ns=start_ns, span_ns=span_ns
         )
         queries = queries_of(self._workload)
         self.queries = [q for q in queries if re.search(args.only, q.name)]
@@ -92,7 +96,7 @@ class Run:
             yield Store(server.url, server.pid, proxy_url)
 
     def write(self, store: Store, state: str, form: str = "json") -> None:
-        cpu_s = round(store.fill(form, self.bodies[form]), 2)
+        cpu_s = round(store.fill(form, self.bodies[form], self.flushes), 2)
         self.report(
             measured="write", store=store.name, state=state, name=form, cpu_s=cpu_s
         )
@@ -193,7 +197,9 @@ def measure_s3(run: Run) -> None:
         def add_replica(number: int) -> None:
             own = {"common.instance_id": f"replica-{number}"}
             with run.started(minio.settings(bucket) | own) as store:
-                store.fill("json", run.bodies["json"], phase=number / REPLICAS)
+                store.fill(
+                    "json", run.bodies["json"], run.flushes, phase=number / REPLICAS
+                )
 
         def objects() -> dict[str, int]:
             pages = (
@@ -245,6 +251,7 @@ def arguments() -> argparse.Namespace:
 
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--megabytes", type=float, default=400)
+    parser.add_argument("--days", type=int, default=1)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
     parser.add_argument(

@@ -18,7 +18,8 @@ from bench.reference import TIMESTAMP, Lines, Names, Result, Samples
 from bench.workload import HOUR_NS, NS_PER_S, Workload
 
 API = "/loki/api/v1/"
-STEP_S = 300
+STEPS = 288
+"""Of a range query: five minutes each over a day."""
 ANY = pl.lit(True)
 LINE, STATUS, DURATION = pl.col("line"), pl.col("status"), pl.col("duration")
 IS_REQUEST = STATUS.is_not_null()
@@ -78,14 +79,15 @@ class Expected:
 class _Scope:
     """Makes queries about some streams and a time range.
 
-    In a query, `$S` is the selector, and `$status` and so on are the names that the
-    fields of the shape have in each language.
+    In a query, `$S` is the selector and `$step` the step; `$status` and so on are the
+    names that the fields of the shape have in each language.
     """
 
     def __init__(
         self, workload: Workload, shape: str = "", service: int | None = None
     ) -> None:
         self.start_ns, self.end_ns = workload.start_ns, workload.end_ns
+        self.step_s = (self.end_ns - self.start_ns) // NS_PER_S // STEPS
         self._schema = workload.schemas[shape or "flat"]
         if not shape:
             self._selector, self._streams = '{cluster=~".+"}', ANY
@@ -113,12 +115,13 @@ class _Scope:
         labels = {field: schema.label(field) for field in schema.paths}
         paths = {field: schema.dotted(field) for field in schema.paths}
         labels |= {f"{field}_path": path for field, path in paths.items()}
+        common = {"S": self._selector, "step": f"{self.step_s}s"}
         in_range = TIMESTAMP.is_between(self.start_ns, self.end_ns, "left")
         return Query(
             name,
             kind,
-            string.Template(logql).substitute(labels, S=self._selector),
-            string.Template(logsql).substitute(paths, S=self._selector),
+            string.Template(logql).substitute(labels, **common),
+            string.Template(logsql).substitute(paths, **common),
             reference,
             self._streams & in_range,
             where,
@@ -129,7 +132,7 @@ class _Scope:
 
 
 def queries_of(workload: Workload) -> list[Query]:
-    """Return all queries; the workload must begin at a midnight and last a day."""
+    """Return all queries; the workload must start at a multiple of its length."""
     kinds = (
         _limited, _searches, _counts, _json_fields, _other_fields, _unwrapped, _index
     )  # fmt: skip
@@ -223,132 +226,139 @@ def _searches(workload: Workload) -> Iterator[Query]:
 def _counts(workload: Workload) -> Iterator[Query]:
     every, hour = _Scope(workload), _Scope(workload)
     hour.start_ns += 13 * HOUR_NS
-    hour.end_ns = hour.start_ns + HOUR_NS
+    hour.end_ns, hour.step_s = hour.start_ns + HOUR_NS, 300
+    step_s = every.step_s
     yield every.query(
         "volume_histogram",
-        "sum by (level, detected_level) (count_over_time($S | drop __error__ [5m]))",
-        "$S | stats by (_time:5m, $level) count() value",
-        Samples(STEP_S, summed_over=("level", "detected_level")),
+        "sum by (level, detected_level) (count_over_time($S | drop __error__ [$step]))",
+        "$S | stats by (_time:$step, $level) count() value",
+        Samples(step_s, summed_over=("level", "detected_level")),
     )
     yield every.query(
-        "bytes_by_namespace", "sum by (namespace) (bytes_over_time($S [5m]))", "",
-        Samples(STEP_S, {"namespace": "namespace"}, pl.col("line_bytes").sum()),
+        "bytes_by_namespace", "sum by (namespace) (bytes_over_time($S [$step]))", "",
+        Samples(step_s, {"namespace": "namespace"}, pl.col("line_bytes").sum()),
     )  # fmt: skip
     yield _Scope(workload, "otel").query(
         "count_by_metadata",
-        'sum by (http_route) (count_over_time($S | severity_text="ERROR" [5m]))',
-        "$S severity_text:=ERROR | stats by (_time:5m, http_route) count() value",
-        Samples(STEP_S, {"http_route": "route"}), pl.col("level") == "error",
+        'sum by (http_route) (count_over_time($S | severity_text="ERROR" [$step]))',
+        "$S severity_text:=ERROR | stats by (_time:$step, http_route) count() value",
+        Samples(step_s, {"http_route": "route"}), pl.col("level") == "error",
     )  # fmt: skip
     yield every.query(
-        "count_by_pod", "sum by (pod) (count_over_time($S [5m]))",
-        "$S | stats by (_time:5m, pod) count() value", Samples(STEP_S, {"pod": "pod"}),
+        "count_by_pod", "sum by (pod) (count_over_time($S [$step]))",
+        "$S | stats by (_time:$step, pod) count() value",
+        Samples(step_s, {"pod": "pod"}),
     )  # fmt: skip
     words = "(?i)error|exception"
-    logql = f'sum by (service_name) (count_over_time($S |~ "{words}" [5m]))'
-    errors = Samples(STEP_S, {"service_name": "service_name"}), LINE.str.contains(words)
-    yield every.query("errors_by_service", logql, "", *errors)
-    yield hour.query("errors_of_one_hour", logql, "", *errors)
-    yield _Scope(workload, "nested", 5).query(
-        "errors_of_one_service", logql, "", *errors
-    )
+    logql = f'sum by (service_name) (count_over_time($S |~ "{words}" [$step]))'
+    for name, scope in (
+        ("errors_by_service", every),
+        ("errors_of_one_hour", hour),
+        ("errors_of_one_service", _Scope(workload, "nested", 5)),
+    ):
+        by_service = Samples(scope.step_s, {"service_name": "service_name"})
+        yield scope.query(name, logql, "", by_service, LINE.str.contains(words))
 
 
 def _json_fields(workload: Workload) -> Iterator[Query]:
     nested, service = _Scope(workload, "nested"), _Scope(workload, "nested", 0)
     flat = _Scope(workload, "flat")
+    step_s = nested.step_s
     yield nested.query(
         "count_by_nested_field",
-        'sum by ($status) (count_over_time($S | json | __error__="" [5m]))',
-        "$S $level:* | stats by (_time:5m, $status) count() value",
-        Samples(STEP_S, nested.by("status")), IS_ORDINARY,
+        'sum by ($status) (count_over_time($S | json | __error__="" [$step]))',
+        "$S $level:* | stats by (_time:$step, $status) count() value",
+        Samples(step_s, nested.by("status")), IS_ORDINARY,
     )  # fmt: skip
     yield nested.query(
         "quantile_of_nested_field",
         "quantile_over_time(0.99, $S | json | unwrap $duration"
-        ' | __error__="" [5m]) by ($route)',
-        "$S $duration:* | stats by (_time:5m, $route) quantile(0.99, $duration) p99",
-        Samples(STEP_S, nested.by("route"), DURATION.quantile(0.99, "linear")),
+        ' | __error__="" [$step]) by ($route)',
+        "$S $duration:* | stats by (_time:$step, $route) quantile(0.99, $duration) p99",
+        Samples(step_s, nested.by("route"), DURATION.quantile(0.99, "linear")),
         IS_REQUEST,
     )
     yield nested.query(
         "rate_by_json_path",
         'sum by (target) (rate($S | json target="$route_path", result="$status_path"'
-        ' | result=~"5.." [5m]))',
-        "$S $status:>=500 | stats by (_time:5m, $route) rate() per_second",
-        Samples(STEP_S, {"target": "route"}, pl.len() / STEP_S), STATUS >= 500,
+        ' | result=~"5.." [$step]))',
+        "$S $status:>=500 | stats by (_time:$step, $route) rate() per_second",
+        Samples(step_s, {"target": "route"}, pl.len() / step_s), STATUS >= 500,
     )  # fmt: skip
     yield service.query(
         "drilldown_by_field",
-        f'sum by ($method) (count_over_time($S {ANY_FORMAT} | $method!="" [5m]))',
-        "$S $method:* | stats by (_time:5m, $method) count() value",
-        Samples(STEP_S, service.by("method")), IS_REQUEST,
+        f'sum by ($method) (count_over_time($S {ANY_FORMAT} | $method!="" [$step]))',
+        "$S $method:* | stats by (_time:$step, $method) count() value",
+        Samples(step_s, service.by("method")), IS_REQUEST,
     )  # fmt: skip
     yield flat.query(
         "sum_of_flat_field",
-        'sum by ($route) (sum_over_time($S | json | unwrap $size | __error__="" [5m]))',
-        "$S $size:* | stats by (_time:5m, $route) sum($size) value",
-        Samples(STEP_S, flat.by("route"), pl.col("size").sum()), IS_REQUEST,
+        'sum by ($route) (sum_over_time($S | json | unwrap $size'
+        ' | __error__="" [$step]))',
+        "$S $size:* | stats by (_time:$step, $route) sum($size) value",
+        Samples(step_s, flat.by("route"), pl.col("size").sum()), IS_REQUEST,
     )  # fmt: skip
 
 
 def _other_fields(workload: Workload) -> Iterator[Query]:
     logfmt, access = _Scope(workload, "logfmt"), _Scope(workload, "access")
-    day_s = (workload.end_ns - workload.start_ns) // NS_PER_S
+    span_s = (workload.end_ns - workload.start_ns) // NS_PER_S
+    step_s = logfmt.step_s
     yield logfmt.query(
         "count_by_logfmt_field",
-        'sum by ($status) (count_over_time($S | logfmt | $status!="" [5m]))',
+        'sum by ($status) (count_over_time($S | logfmt | $status!="" [$step]))',
         "$S | unpack_logfmt fields ($status) | filter $status:*"
-        " | stats by (_time:5m, $status) count() value",
-        Samples(STEP_S, logfmt.by("status")), IS_REQUEST,
+        " | stats by (_time:$step, $status) count() value",
+        Samples(step_s, logfmt.by("status")), IS_REQUEST,
     )  # fmt: skip
     yield logfmt.query(
         "count_by_formatted_label",
         'sum by (call) (count_over_time($S | logfmt | $method!=""'
-        " | label_format call=`{{.$method}}` [5m]))",
+        " | label_format call=`{{.$method}}` [$step]))",
         "$S | unpack_logfmt fields ($method) | filter $method:*"
-        ' | format "<$method>" as call | stats by (_time:5m, call) count() value',
-        Samples(STEP_S, {"call": "method"}), IS_REQUEST,
+        ' | format "<$method>" as call | stats by (_time:$step, call) count() value',
+        Samples(step_s, {"call": "method"}), IS_REQUEST,
     )  # fmt: skip
     yield access.query(
         "count_by_pattern",
         'sum by (verb, code) (count_over_time($S |= "HTTP/"'
-        ' | pattern `<_> "<verb> <_> <_>" <code> <_>` [5m]))',
+        ' | pattern `<_> "<verb> <_> <_>" <code> <_>` [$step]))',
         """$S "HTTP/" | extract '] "<verb> <_>" <code> '"""
-        " | stats by (_time:5m, verb, code) count() value",
-        Samples(STEP_S, {"verb": "method", "code": "status"}), IS_REQUEST,
+        " | stats by (_time:$step, verb, code) count() value",
+        Samples(step_s, {"verb": "method", "code": "status"}), IS_REQUEST,
     )  # fmt: skip
     target = r"[A-Z]+ (?P<target>/\S+) for"
     yield _Scope(workload, "plain").query(
         "table_by_regexp",
         f"topk(25, sum by (target) (count_over_time($S | regexp `{target}`"
-        f' | target!="" [{day_s}s])))',
+        f' | target!="" [{span_s}s])))',
         f"$S | extract_regexp `{target}` | filter target:*"
         " | stats by (target) count() value",
-        Samples(day_s, {"target": "route"}), IS_REQUEST, route="query",
+        Samples(span_s, {"target": "route"}), IS_REQUEST, route="query",
     )  # fmt: skip
 
 
 def _unwrapped(workload: Workload) -> Iterator[Query]:
     """Without a grouping in the range aggregation, each request is a series."""
     logfmt = _Scope(workload, "logfmt")
-    inner = '$S | logfmt | $duration!="" | unwrap $duration [5m]'
+    inner = '$S | logfmt | $duration!="" | unwrap $duration [$step]'
     fields = "$S | unpack_logfmt fields ($duration, $level) | filter $duration:*"
+    step_s = logfmt.step_s
     yield logfmt.query(
         "sum_of_inner_series", f"sum(avg_over_time({inner}))",
-        fields + " | stats by (_time:5m) sum($duration) value",
-        Samples(STEP_S, value=DURATION.sum()), IS_REQUEST,
+        fields + " | stats by (_time:$step) sum($duration) value",
+        Samples(step_s, value=DURATION.sum()), IS_REQUEST,
     )  # fmt: skip
     yield logfmt.query(
         "max_of_inner_series", f"max by ($level) (max_over_time({inner}))",
-        fields + " | stats by (_time:5m, $level) max($duration) value",
-        Samples(STEP_S, logfmt.by("level"), DURATION.max()), IS_REQUEST,
+        fields + " | stats by (_time:$step, $level) max($duration) value",
+        Samples(step_s, logfmt.by("level"), DURATION.max()), IS_REQUEST,
     )  # fmt: skip
     yield logfmt.query(
         "mean_of_inner_quantiles",
         f"avg by ($level) (quantile_over_time(0.9, {inner}))",
-        fields + " | stats by (_time:5m, $level) avg($duration) value",
-        Samples(STEP_S, logfmt.by("level"), DURATION.mean()), IS_REQUEST,
+        fields + " | stats by (_time:$step, $level) avg($duration) value",
+        Samples(step_s, logfmt.by("level"), DURATION.mean()), IS_REQUEST,
     )  # fmt: skip
 
 

@@ -20,7 +20,6 @@ from bench.reference import Lines, Result, difference
 from bench.server import cpu_s_of, forget_highest_memory, memory_of, settled_cpu_s_of
 from bench.workload import NS_PER_S
 
-FLUSHES = 12
 QUERY_S_MAX = 60
 WRITE_S_MAX = 1_800
 TENANTS = {"json": "1", "otlp": "2"}
@@ -62,7 +61,9 @@ class Store:
     name: ClassVar = "this"
     push_paths: ClassVar = {"json": "/loki/api/v1/push", "otlp": "/otlp/v1/logs"}
 
-    def fill(self, form: str, bodies: Sequence[Path], *, phase: float = 0) -> float:
+    def fill(
+        self, form: str, bodies: Sequence[Path], flushes: int, *, phase: float = 0
+    ) -> float:
         """Push and flush in turns; return the CPU seconds.
 
         Args:
@@ -71,7 +72,7 @@ class Store:
         url = self.url + self.push_paths[form]
         headers = {**self._headers(form), "Content-Type": FORMATS[form][1]}
         ends = {
-            math.ceil(len(bodies) * (n - phase) / FLUSHES) for n in range(FLUSHES + 1)
+            math.ceil(len(bodies) * (n - phase) / flushes) for n in range(flushes + 1)
         }
         before_s = settled_cpu_s_of(self.pid)
         for count, body in enumerate(bodies, 1):
