@@ -3,6 +3,7 @@
 import ast
 import re
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent / "loki_py"
@@ -72,6 +73,8 @@ ALLOWED_IMPORTS = {
     ("model.duplicates", "threading"),  # only its lock
     ("model.stream_numbers", "threading"),  # the same
     ("logql.template.template", "time"),  # a template may ask for the time: `now`
+    ("runtime.lru", "threading"),  # only its lock
+    ("runtime.lru", "time"),  # idle values are evicted
     ("wire.label_cache", "time"),  # what is not used for minutes is forgotten
     ("distributor.streams", "time"),  # the same
 }
@@ -105,7 +108,8 @@ def imports_of(tree):
 def does_io(name):
     parts = name.split(".")
     listed = any(".".join(parts[:count]) in MAY_DO_IO for count in (1, 2, 3))
-    return listed and parts[1:2] != ["abc"]  # the abc modules only describe
+    # The abc modules only describe, and any module may cache.
+    return listed and parts[1:2] not in (["abc"], ["lru"])
 
 
 def test_imports_point_down():
@@ -121,6 +125,22 @@ def test_imports_point_down():
                 wrong.append(f"{name} imports {imported}")
 
     assert wrong == []
+
+
+def test_no_modules_import_each_other():
+    """Imports inside functions and for type checks count too."""
+
+    def module_of(imported):
+        name = imported.removeprefix("loki_py.")
+        return name if name in modules() else name.rpartition(".")[0]
+
+    graph = {
+        name: {module_of(i) for i in imports_of(tree) if i.startswith("loki_py.")}
+        for name, tree in modules().items()
+    }
+
+    # A cycle raises an error that names its modules.
+    assert set(TopologicalSorter(graph).static_order()) >= set(modules())
 
 
 def test_only_listed_modules_do_io():

@@ -14,7 +14,7 @@ are turned into `answers`, and `sending` sends them. `encode`,
 `openapi` and `docs` describe it all. `web_page` serves the page to read logs on, which
 lies in `ui/`; `cookies` keeps its reader's token.
 
-Pushes do not go through FastAPI: `push`, `otlp`, `otlp_grpc` and `otlp_grpc_server`
-take them, with `bodies` and `large_bodies`. `context` is what the API needs of the
-process.
+Pushes do not go through FastAPI: `push`, `otlp` and `otlp_grpc` (served by
+`otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies` and
+`large_bodies`. `context` is what the API needs of the process.
 """

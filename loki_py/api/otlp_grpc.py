@@ -1,38 +1,27 @@
-"""OTLP logs over gRPC: the answers to calls, and the listener.
+"""OTLP logs over gRPC: the responses to calls.
 
 Loki has no such listener, so answers follow OpenTelemetry's specification. If only some
 records are invalid, the answer is a partial success, which clients do not repeat.
 Errors that clients may repeat say when, in a RetryInfo.
-
-gRPC is imported after the start, so that the start does not take longer.
 """
 
-import asyncio
-import importlib
-import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 from urllib.parse import quote
 
 from loki_py.api.audit import AdminCall
 from loki_py.api.bodies import Holding
 from loki_py.api.errors import RETRY_AFTER_S, Failure, failure_of
 from loki_py.api.push import Acceptor, PushedBody, note_failure
-from loki_py.config.schema import OtlpConfig, ServerConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import (
     IngestionRateExceeded,
-    NotReady,
     RequestRejected,
 )
-from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.wire.otlp import PROTO_TYPE
 from loki_py.wire.otlp_answers import encode_export_response, encode_status
-
-if TYPE_CHECKING:
-    from loki_py.api.otlp_grpc_server import GrpcListener
 
 SERVICE = "opentelemetry.proto.collector.logs.v1.LogsService"
 ROUTE = f"/{SERVICE}/Export"
@@ -180,91 +169,3 @@ def cut_for_trailers(text: str) -> str:
         elif room < -len(quote(end)):
             return text[:kept] + end
     return text
-
-
-@dataclass(slots=True)
-class OtlpGrpc:
-    """The listener for OTLP over gRPC, as a service that starts last.
-
-    `start` returns when the port is known to be free; calls are accepted a moment
-    later.
-
-    Attributes:
-        port: the one that it listens on, once it does.
-    """
-
-    calls: OtlpCalls
-    settings: OtlpConfig
-    server: ServerConfig
-    certificates: ServerCertificates | None
-    port: int = 0
-    _listener: "GrpcListener | None" = None
-    _starting: asyncio.Task[None] | None = None
-    _trouble: str = ""
-
-    @property
-    def address(self) -> str:
-        return self.settings.grpc_listen_address or self.server.http_listen_address
-
-    def reason_not_ready(self) -> str | None:
-        """Return why a port in the settings does not accept calls, None if it does."""
-        return self._trouble or None
-
-    async def start(self) -> None:
-        """Start to listen.
-
-        Raises: NotReady if a port that the settings name is in use.
-        """
-        self.port = self.settings.grpc_listen_port
-        try:
-            _check_free(self.address, self.port)
-        except OSError as error:
-            self._give_up(error.strerror or str(error))
-            if self.settings.is_port_given:
-                raise NotReady(self._trouble) from None
-            self._trouble = ""
-            return
-        self._starting = asyncio.create_task(self._listen(), name="otlp-grpc")
-
-    async def stop(self) -> None:
-        await self.listening()
-        if self._listener is not None:
-            await self._listener.stop()
-
-    async def listening(self) -> None:
-        """Wait until calls are accepted, or until that has failed."""
-        if self._starting is not None:
-            await asyncio.shield(self._starting)
-
-    async def _listen(self) -> None:
-        module: Any = await asyncio.to_thread(
-            importlib.import_module, "loki_py.api.otlp_grpc_server"
-        )
-        listener: GrpcListener = module.GrpcListener(self)
-        try:
-            self.port = await listener.start()
-        except NotReady as error:
-            self._give_up(str(error))
-            return
-        self._listener = listener
-        _log.info("listening for OTLP over gRPC", address=self.address, port=self.port)
-
-    def _give_up(self, why: str) -> None:
-        self._trouble = (
-            f"OTLP over gRPC cannot listen on {self.address}:{self.port}: "
-            f"{why}; set otlp.grpc_listen_port to another port, or to 0 for none"
-        )
-        tell = _log.error if self.settings.is_port_given else _log.warning
-        tell(self._trouble)
-
-
-def _check_free(address: str, port: int) -> None:
-    """Bind the port for a moment.
-
-    Raises: OSError if it is in use or the address is not ours.
-    """
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with socket.socket(family) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind((address, port))
-        probe.listen(1)

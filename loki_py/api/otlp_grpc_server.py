@@ -1,4 +1,4 @@
-"""The gRPC server behind `otlp_grpc`; the only module of the API that imports gRPC.
+"""The gRPC server for OTLP; the only module of the API that imports gRPC.
 
 gRPC's decompression has no size limit, so it is off: we decompress messages ourselves,
 under the limits of pushes. The caller is checked before its message is read, and a
@@ -16,8 +16,10 @@ from urllib.parse import unquote
 
 import grpc
 
-from loki_py.api.otlp_grpc import OK, SERVICE, OtlpGrpc
+from loki_py.api.otlp_grpc import OK, SERVICE, OtlpCalls
+from loki_py.config.schema import OtlpConfig, ServerConfig
 from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
+from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.scheduler import FairSemaphore, Quota
 
 READS_MAX = 32
@@ -35,17 +37,19 @@ Call: TypeAlias = Any
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 
-class GrpcListener:
-    """Serves OTLP calls on the port of a service."""
+class GrpcServer:
+    """Serves OTLP calls on one port."""
 
-    def __init__(self, service: OtlpGrpc) -> None:
-        self._service = service
-        calls_max = service.server.grpc_calls_max
+    def __init__(
+        self, calls: OtlpCalls, settings: OtlpConfig, server: ServerConfig
+    ) -> None:
+        self._calls = calls
+        calls_max = server.grpc_calls_max
         self._reads = FairSemaphore(READS_MAX)
         self._at_work = Quota(calls_max)
         self._server: Any = grpc.aio.server(
             options=[
-                ("grpc.max_receive_message_length", service.settings.message_bytes_max),
+                ("grpc.max_receive_message_length", settings.message_bytes_max),
                 ("grpc.per_message_decompression", 0),
                 ("grpc.so_reuseport", 0),
                 ("grpc.keepalive_permit_without_calls", 1),
@@ -60,18 +64,19 @@ class GrpcListener:
             (grpc.method_handlers_generic_handler(SERVICE, {"Export": method}),)
         )
 
-    async def start(self) -> int:
+    async def start(
+        self, address: str, port: int, certificates: ServerCertificates | None
+    ) -> int:
         """Listen, and return the port.
 
         Raises: NotReady if the port is taken.
         """
-        address, port = self._service.address, self._service.port
         where = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
         try:
-            if self._service.certificates is None:
+            if certificates is None:
                 bound = self._server.add_insecure_port(where)
             else:
-                credentials = self._service.certificates.grpc_credentials()
+                credentials = certificates.grpc_credentials()
                 bound = self._server.add_secure_port(where, credentials)
         except RuntimeError as error:
             raise NotReady(str(error)) from None
@@ -91,7 +96,7 @@ class GrpcListener:
                 ended.callback(self._at_work.give, tenant, 1)
                 return await self._read(tenant, call)
 
-            answer = await self._service.calls.export(metadata, read, client=client)
+            answer = await self._calls.export(metadata, read, client=client)
         if answer.code != OK and not call.done():
             details = ((STATUS_KEY, answer.message),)
             await call.abort(_CODES[answer.code], answer.text, details)

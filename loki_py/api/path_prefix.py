@@ -4,9 +4,9 @@ The routes stay reachable without the prefix, for health checks and for clients 
 not come through the proxy.
 """
 
-from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from collections.abc import Awaitable, Callable
 
-from loki_py.api.front import Front
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 _KEY = "loki_py.path_prefix"
 
@@ -16,30 +16,26 @@ def prefix_of(scope: Scope) -> str:
     return str(scope.get(_KEY, ""))
 
 
-def with_path_prefix(front: Front, prefix: str) -> ASGIApp:
+def with_path_prefix(
+    app: ASGIApp, prefix: str, has_route: Callable[[str], Awaitable[bool]]
+) -> ASGIApp:
     """Return the same application, which removes `prefix` from the paths of requests.
 
     Args:
         prefix: empty, or a path without a slash at its end.
     """
     if not prefix:
-        return front
+        return app
 
     async def entry(scope: Scope, receive: Receive, send: Send) -> None:
         path = scope["path"]
-        if (
-            path == prefix
-            and scope["type"] == "http"
-            and not await front.has_route(path)
-        ):
+        if path == prefix and scope["type"] == "http" and not await has_route(path):
             await _redirect_to_folder(scope, send)
             return
         inner = path[len(prefix) :] if path.startswith(f"{prefix}/") else None
         # With the prefix /loki, /loki/api/v1/push is a route as it stands.
-        if inner is None or (
-            not await front.has_route(inner) and await front.has_route(path)
-        ):
-            await front(scope, receive, send)
+        if inner is None or (not await has_route(inner) and await has_route(path)):
+            await app(scope, receive, send)
             return
 
         async def send_prefixed(message: Message) -> None:
@@ -47,7 +43,7 @@ def with_path_prefix(front: Front, prefix: str) -> ASGIApp:
                 message = {**message, "headers": _prefixed(message["headers"], prefix)}
             await send(message)
 
-        await front({**scope, "path": inner, _KEY: prefix}, receive, send_prefixed)
+        await app({**scope, "path": inner, _KEY: prefix}, receive, send_prefixed)
 
     return entry
 

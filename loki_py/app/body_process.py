@@ -9,7 +9,7 @@ import signal
 import sys
 from typing import TYPE_CHECKING
 
-from loki_py.app.memory import keep_freed_memory, leave_out_unused
+from loki_py.app.memory import keep_freed_memory
 
 if TYPE_CHECKING:
     from loki_py.api.large_bodies import Decoder
@@ -19,7 +19,6 @@ def main() -> None:
     """Decode bodies until the end of standard input."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the server
     keep_freed_memory()
-    leave_out_unused()
     from loki_py.api.large_bodies import (  # noqa: PLC0415  imports pyarrow
         read_parts,
         write_object,

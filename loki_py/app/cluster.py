@@ -5,6 +5,8 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 
+from prometheus_client import CollectorRegistry
+
 from loki_py.api.ring_pages import RingView
 from loki_py.app.member_settings import address_of, index_lag_ns
 from loki_py.app.membership import (
@@ -14,7 +16,8 @@ from loki_py.app.membership import (
     QuerierMembership,
     RulerRing,
 )
-from loki_py.app.parts import Hooks, Parts
+from loki_py.config.limits import Overrides
+from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.rate_limits import RateLimiter
@@ -35,7 +38,8 @@ from loki_py.ring.holders import DataRing
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
 from loki_py.transport.pool import IngesterPool
@@ -53,10 +57,18 @@ class Cluster:
         membership: of our ingester, None where there is none.
     """
 
-    def __init__(self, parts: Parts) -> None:
-        config, clock, own_id = parts.config, parts.clock, parts.instance_id
+    def __init__(
+        self,
+        config: Config,
+        clock: Clock,
+        own_id: str,
+        *,
+        ingester: Ingester | None,
+        overrides: Overrides,
+        registry: CollectorRegistry,
+    ) -> None:
         ring, factor = config.common.ring, config.common.replication_factor
-        self._config, self._clock, self._ingester = config, clock, parts.ingester
+        self._config, self._clock, self._ingester = config, clock, ingester
         self._own = OwnInstance(own_id, address_of(config), zone=ring.zone)
         self._settings = partial(RingSettings.of, ring, replication_factor=factor)
         self.kv = kv = EtcdKv(ring.kvstore.etcd)
@@ -77,14 +89,12 @@ class Cluster:
         pool = partial(
             IngesterPool, config.ingester_client, clock=clock, compares=factor > 1
         )
-        self._pool = pool(local={own_id: parts.ingester} if parts.ingester else {})
+        self._pool = pool(local={own_id: ingester} if ingester else {})
         self._queriers_pool = pool(local={})
-        self._sent = TransferCounters(parts.registry, "sent")
-        self._replication = ReplicationMetrics(parts.registry)
+        self._sent = TransferCounters(registry, "sent")
+        self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
-        self.sink = self._sink(
-            client_of, BusyStreams(parts.overrides, clock.monotonic_ns)
-        )
+        self.sink = self._sink(client_of, BusyStreams(overrides, clock.monotonic_ns))
         self.source = ReplicatedSource(
             self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
         )
@@ -92,7 +102,7 @@ class Cluster:
             self._ring, client_of, replication_factor=factor, zone_aware=zones
         )
         self.copies = ReplicatedCopies(self._ring, client_of)
-        self.membership = self._member(parts.ingester) if parts.ingester else None
+        self.membership = self._member(ingester) if ingester else None
         self.checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
         if self.membership is not None:
             self.checks.append(self.membership.reason_not_ready)

@@ -12,7 +12,8 @@ from starlette.types import ASGIApp
 
 from loki_py.api.bodies import BytesInFlight
 from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
-from loki_py.api.otlp_grpc import OtlpCalls, OtlpGrpc
+from loki_py.api.otlp_grpc import OtlpCalls
+from loki_py.api.otlp_grpc_listener import OtlpGrpc
 from loki_py.api.push import PUSH_ROUTES, PushCaps, PushRoute, loki_route
 from loki_py.app.compactor import compactor_brings
 from loki_py.app.member_settings import check_cluster, is_clustered

@@ -1,17 +1,13 @@
-"""Make allocators keep freed memory, and prevent imports of unused libraries.
+"""Make allocators keep freed memory.
 
 Every push allocates and frees a few buffers of a megabyte. By default, the allocators
 return such memory to the system at once, and the system clears it before each new use.
 That took a third of the CPU time of pushes
 (docs/decisions/0004-allocators-keep-freed-memory.md).
-
-Some libraries import others if these are installed, though the server does not need
-what they add. Without them it starts faster and needs less memory.
 """
 
 import ctypes
 import os
-import sys
 
 _MALLOPT_TRIM_THRESHOLD = -1
 _MALLOPT_MMAP_THRESHOLD = -3
@@ -28,8 +24,6 @@ _ENVIRONMENT = {
     "MIMALLOC_PURGE_DELAY": "1000",
     # numpy starts a thread per core for algebra, and these spin. We need none.
     "OPENBLAS_NUM_THREADS": "1",
-    # Without this, pydantic reads what all installed packages say of themselves.
-    "PYDANTIC_DISABLE_PLUGINS": "__all__",
 }
 
 
@@ -57,39 +51,3 @@ def give_back_free_memory() -> None:
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
-
-
-_UNUSED = {
-    # Imported by the first `pyarrow.array`, which checks whether it got a series. That
-    # takes 0.3 s and 47 MB.
-    "pandas",
-    # Imported by FastAPI, which checks whether a parameter is a model of pydantic's
-    # first version. That takes 0.03 s.
-    "pydantic.v1",
-    # Imported by structlog for colours, which our logs do not have. That takes 0.08 s.
-    "rich",
-}
-
-
-class _NotHere:
-    """A finder of modules that reports unused libraries as not installed."""
-
-    @staticmethod
-    def find_spec(name: str, *_: object) -> None:
-        if name in _UNUSED:
-            raise ModuleNotFoundError(f"the server runs without {name}", name=name)
-
-
-def leave_out_unused() -> None:
-    """Make unused libraries look as if they were not installed."""
-    sys.meta_path.insert(0, _NotHere)
-
-
-def build_models_late() -> None:
-    """Make pydantic build the validator of a model when the model is first used.
-
-    FastAPI defines 40 models for the description of the API, which few ask for.
-    """
-    from pydantic import BaseModel  # noqa: PLC0415  # only a server needs it
-
-    BaseModel.model_config["defer_build"] = True

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from loki_py.app.memory import keep_freed_memory, leave_out_unused
+from loki_py.app.memory import keep_freed_memory
 
 if TYPE_CHECKING:
     from loki_py.compaction.workspace import Workspace
@@ -35,7 +35,6 @@ def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # meant for who started it
     os.environ.update(ENVIRONMENT)
     keep_freed_memory()
-    leave_out_unused()
     jobs = os.fdopen(os.dup(sys.stdin.fileno()), "rb")
     results = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what else is printed

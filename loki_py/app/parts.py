@@ -35,24 +35,12 @@ from loki_py.querier.sources.federation import FederatedOverrides, FederatedSour
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import Clock
-from loki_py.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.runtime.overrides import FileOverrides
 from loki_py.storage.filesystem import FilesystemStore
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
-
-
-async def _nothing() -> None:
-    pass
-
-
-@dataclass(frozen=True, slots=True)
-class Hooks:
-    """A service that consists of a function for the start, the stop, or both."""
-
-    start: Callable[[], Any] = _nothing
-    stop: Callable[[], Any] = _nothing
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +169,14 @@ class Parts:
         # Only a cluster needs gRPC, and a start without it is shorter.
         from loki_py.app.cluster import Cluster  # noqa: PLC0415
 
-        return Cluster(self)
+        return Cluster(
+            self.config,
+            self.clock,
+            self.instance_id,
+            ingester=self.ingester,
+            overrides=self.overrides,
+            registry=self.registry,
+        )
 
     @cached_property
     def reader(self) -> StoreReader:

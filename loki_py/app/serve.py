@@ -268,7 +268,7 @@ def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
     )
     protocol: Any = functools.partial(HttpProtocol, patience)
     return uvicorn.Config(
-        with_path_prefix(app, config.server.http_path_prefix),
+        with_path_prefix(app, config.server.http_path_prefix, app.has_route),
         loop="none",
         http=protocol,
         ws=WebSocketProtocol,

@@ -16,7 +16,7 @@ from loki_py.api.ring_pages import Rings, RingView
 from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
-from loki_py.app.parts import Brought, Hooks, Parts
+from loki_py.app.parts import Brought, Parts
 from loki_py.app.retention_log import log_retention
 from loki_py.app.security import api_of, sites_of
 from loki_py.app.stores import WiredStore
@@ -25,7 +25,7 @@ from loki_py.deletion.retention import check_retention
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import SystemClock
-from loki_py.runtime.lifecycle import Lifecycle, ReadinessCheck, Service
+from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.runtime.logs import LogLevel
 from loki_py.runtime.metrics import log_events_counter, new_registry
 from loki_py.runtime.overrides import FileOverrides

@@ -149,8 +149,6 @@ def _prepare_process() -> None:
     from loki_py.app import memory  # noqa: PLC0415  # see the module
 
     memory.keep_freed_memory()
-    memory.leave_out_unused()
-    memory.build_models_late()
 
 
 def token(

@@ -73,7 +73,7 @@ def _read_units() -> Iterator[BatchFragment]:
         texts, invalid = texts_of([line for line in lines if line])
         if invalid and not has_warned:
             has_warned = True
-            say("standard input is not all UTF-8; \ufffd is what cannot be read")
+            say("standard input is not all UTF-8; invalid bytes become \ufffd")
         if texts:
             times = np.arange(next_ns, next_ns + len(texts), dtype=np.int64)
             stream = np.zeros(len(texts), np.uint32)

@@ -5,7 +5,6 @@ REFRESH_NS.
 """
 
 import asyncio
-from collections import OrderedDict
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -15,6 +14,7 @@ from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.removals import FOR_EVER, NO_REMOVALS, Removal, Removals
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.lru import Lru
 
 REFRESH_NS = 30_000_000_000
 """How old a listing may be. Only requests made by another process whose message was
@@ -53,7 +53,7 @@ class RemovalsInForce:
         self._store = store
         self._overrides = overrides
         self._clock = clock
-        self._tenants: OrderedDict[str, _Known] = OrderedDict()
+        self._tenants = Lru[_Known](TENANTS_MAX)
         self._retention_of = lru_cache(TENANTS_MAX)(retention_of)
 
     def of(self, tenant: str) -> Removals:
@@ -79,10 +79,8 @@ class RemovalsInForce:
 
         Raises: DataUnreadable, Unavailable.
         """
-        known = self._tenants.setdefault(tenant, _Known())
-        self._tenants.move_to_end(tenant)
-        while len(self._tenants) > TENANTS_MAX:
-            self._tenants.popitem(last=False)
+        known = self._tenants.get(tenant) or _Known()
+        self._tenants.put(tenant, known)
         async with known.listing:
             if self.is_prepared(tenant):
                 return
@@ -94,8 +92,8 @@ class RemovalsInForce:
 
     def changed(self, tenant: str) -> None:
         """List the tenant's requests again before its next query."""
-        if tenant in self._tenants:
-            self._tenants[tenant].change()
+        if (known := self._tenants.get(tenant)) is not None:
+            known.change()
 
     def all_changed(self) -> None:
         for known in self._tenants.values():

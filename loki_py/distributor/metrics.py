@@ -8,6 +8,7 @@ from prometheus_client import CollectorRegistry, Counter
 from loki_py.distributor.refusals import LINE_TOO_LONG
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard
+from loki_py.runtime.lru import Lru
 
 FORMAT = "loki"
 """The default push protocol."""
@@ -19,6 +20,9 @@ TENANTS_MAX = 10_000
 """Only this many tenants, the last to push, have series; others restart at 0."""
 
 _NS_PER_HOUR = 3_600_000_000_000
+
+_Series = dict[tuple[Counter, tuple[str, ...]], Counter]
+"""The series of one tenant, by counter and labels."""
 
 
 class Sender(NamedTuple):
@@ -74,7 +78,7 @@ class DistributorMetrics:
             ("reason", "tenant"),
         )
         # The series of each tenant, so that they can be removed together.
-        self._series: dict[str, dict[tuple[Counter, tuple[str, ...]], Counter]] = {}
+        self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
 
     def received(self, sender: Sender, batch: EntryBatch) -> None:
         tenant, labels = sender.tenant, sender.labels()
@@ -99,11 +103,15 @@ class DistributorMetrics:
 
     def _of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
         """Return a series of the tenant, which becomes the most recently used one."""
-        own = self._series[tenant] = self._series.pop(tenant, {})
+        own = self._series.get(tenant)
+        if own is None:
+            self._series.put(tenant, own := {})
         child = own.get((counter, labels))
         if child is None:
             child = own[counter, labels] = counter.labels(*labels)
-            if len(self._series) > TENANTS_MAX:
-                for gone, its in self._series.pop(next(iter(self._series))):
-                    gone.remove(*its)
         return child
+
+
+def _unregister(series: _Series) -> None:
+    for counter, labels in series:
+        counter.remove(*labels)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import IngestionRateExceeded
+from loki_py.runtime.lru import Lru
 
 TENANTS_MAX = 100_000
 """Only this many tenants, the last to push, keep a bucket; an idle one is full."""
@@ -39,7 +40,7 @@ class RateLimiter:
     """
 
     def __init__(self) -> None:
-        self._buckets: dict[str, _Bucket] = {}
+        self._buckets = Lru[_Bucket](TENANTS_MAX)
         self.distributors_count: Callable[[], int] = lambda: 1
         """Returns how many live distributors share a `global` rate, as far as known."""
 
@@ -108,11 +109,9 @@ class RateLimiter:
         return limits.ingestion_rate_bytes
 
     def _bucket(self, tenant: str, burst_bytes: int, now_ns: int) -> _Bucket:
-        bucket = self._buckets.pop(tenant, None) or _Bucket(burst_bytes, now_ns)
-        # The dict is ordered by the time of the last push.
-        self._buckets[tenant] = bucket
-        if len(self._buckets) > TENANTS_MAX:
-            del self._buckets[next(iter(self._buckets))]
+        bucket = self._buckets.get(tenant)
+        if bucket is None:
+            self._buckets.put(tenant, bucket := _Bucket(burst_bytes, now_ns))
         return bucket
 
 

@@ -10,7 +10,7 @@ from loki_py.config.ruler_schema import RelabelConfig
 from loki_py.errors import ConfigInvalid
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.regexps import compile_regexp
-from loki_py.logql.template.texts import with_groups
+from loki_py.logql.template.replacing import with_groups
 from loki_py.model.labels import NAME_PATTERN
 from loki_py.model.results import Labels
 

@@ -9,15 +9,9 @@ from loki_py.logql.literals import parse_float, parse_prometheus_duration, print
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import NS, GoTime
+from loki_py.logql.template.replacing import regexp_count, regexp_replaced
 from loki_py.logql.template.signatures import Signature
-from loki_py.logql.template.texts import (
-    lowered,
-    regexp_count,
-    regexp_replaced,
-    title,
-    uppered,
-    url_escaped,
-)
+from loki_py.logql.template.texts import lowered, title, uppered, url_escaped
 from loki_py.logql.template.values import Duration, Record, Value, type_name
 
 _SMALL = "munpfazy"

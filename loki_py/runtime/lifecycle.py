@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Protocol
+from typing import Any, Protocol
 
 from loki_py.runtime.logs import logger_of
 
@@ -24,6 +24,18 @@ class Service(Protocol):
     async def stop(self) -> None:
         """Finish what was accepted, then close; called once, after `start`."""
         ...
+
+
+async def _nothing() -> None:
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class Hooks:
+    """A service that consists of a function for the start, the stop, or both."""
+
+    start: Callable[[], Any] = _nothing
+    stop: Callable[[], Any] = _nothing
 
 
 class State(Enum):

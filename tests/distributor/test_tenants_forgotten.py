@@ -38,6 +38,6 @@ def test_rates_are_kept_of_the_tenants_that_pushed_last(monkeypatch):
 
     def left_of(tenant):
         limiter.take(tenant, limits, entries_count=1, size_bytes=1, now_ns=0)
-        return limiter._buckets[tenant].bytes_left
+        return limiter._buckets.get(tenant).bytes_left
 
     assert [left_of(tenant) for tenant in "abaca"] == [9, 9, 8, 9, 7]

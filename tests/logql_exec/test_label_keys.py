@@ -2,10 +2,14 @@
 
 import numpy as np
 import polars as pl
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from logql_exec.engine import ask, batch
 from naive.stream_hash import stream_hash, xxh64
 
+from loki_py.api.encode import encode_result
+from loki_py.logql.exec import series
 from loki_py.logql.exec.label_keys import (
     Part,
     hashes_of,
@@ -60,3 +64,26 @@ def test_streams_are_ordered_by_the_hash_that_loki_uses():
     hashes = StreamTable(streams).hashes(np.array([2, 0, 1, 2], np.uint32))
 
     assert hashes.tolist() == [stream_hash(streams[i]) for i in (2, 0, 1, 2)]
+
+
+@pytest.mark.parametrize("categorize", [False, True])
+@pytest.mark.parametrize("stages", ["", "| logfmt | drop env", "| logfmt a, pod"])
+def test_the_kernel_and_python_build_the_same_label_sets(
+    stages, categorize, monkeypatch
+):
+    rows = batch(
+        (
+            {"app": "a", "pod": f"{i % 3}"} | ({"env": "e\0"} if i % 3 else {}),
+            i,
+            f"a={i % 2} pod=x",
+            {"zone": "\1"} if i % 5 else {},
+        )
+        for i in range(40)
+    )
+
+    def answer(python_rows_max):
+        monkeypatch.setattr(series, "_PYTHON_ROWS_MAX", python_rows_max)
+        found = ask(f'{{app="a"}} {stages}', rows, categorize=categorize)
+        return encode_result(found, {})
+
+    assert answer(0) == answer(100)

@@ -16,7 +16,7 @@ from naive.rows import Entry
 
 from loki_py.api.encode import encode_result
 from loki_py.errors import LimitExceeded, QueryInvalid
-from loki_py.logql.exec import range_leaf, summaries
+from loki_py.logql.exec import range_leaf, series, summaries
 from loki_py.logql.exec.grid import Grid
 from loki_py.logql.exec.label_keys import key_of
 from loki_py.logql.exec.range_plan import ranges_of, with_pushed_groupings
@@ -183,6 +183,7 @@ def test_projected_series_agree_with_the_naive_evaluator(inner, monkeypatch):
     monkeypatch.setattr(summaries, "SLICE_CELLS", 20)
     monkeypatch.setattr(summaries, "_HELD_STATES_MAX", 30)
     rng = random.Random(inner)
+    monkeypatch.setattr(series, "_PYTHON_ROWS_MAX", rng.choice([0, 64]))
     entries = [
         Entry(
             {"app": "a", "pod": rng.choice("12")},
@@ -270,9 +271,9 @@ def test_a_sparse_result_of_a_million_points_is_answered():
     assert answer.count(b',"42"]') == 100
 
 
-def many(series, points):
+def many(count, points):
     """Return tables of a hundred series that have one run each."""
-    for first in range(0, series, 100):
+    for first in range(0, count, 100):
         keys = [key_of((("n", f"{i:06}"),)) for i in range(first, first + 100)]
         start, length = np.zeros(100, np.int64), np.full(100, points)
         yield Table(keys, points, np.arange(100), start, length, np.ones(100))

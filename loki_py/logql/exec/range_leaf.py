@@ -62,8 +62,8 @@ _LABEL_BYTES_MAX = 512 * 1024 * 1024
 """What the keys of a range's label sets may take together."""
 
 _WIDE_ROWS_MAX = 4096
-"""Rows whose labels are all extracted at a time: each name that one of them has
-is a column for all of them."""
+"""Rows whose labels are all extracted at a time: a template that reads all labels
+makes a column of each name that one of them has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -220,12 +220,12 @@ class RangeEvaluator:
                     partials.append(partial)
         return tuple(partials)
 
-    def map_times(self, pieces: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
+    def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
         """Return the counts of runs, as `map` would; where `counts_times`."""
         assert self._grouping is not None
         names = tuple(dict.fromkeys(self._grouping.labels))
         partials = []
-        for runs in pieces:
+        for runs in all_runs:
             if len(runs.stream):
                 table = self._tables.of(runs.streams)
                 labels, block = counted(runs, table, names, self._windows)

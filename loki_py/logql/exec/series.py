@@ -14,6 +14,7 @@ from loki_py.logql.exec.label_keys import (
     Key,
     KeyedLabels,
     Part,
+    key_of,
     numbered,
     row_hashes,
     row_keys,
@@ -29,6 +30,9 @@ _DENSE_NAMES_MAX = 4
 
 _CELLS_MAX = 500_000
 """Values of columns that are hashed at a time; the kernel gets a copy of them."""
+
+_PYTHON_ROWS_MAX = 64
+"""So few keys cost less in Python than the calls that prepare the kernel's input."""
 
 _KEY_ROWS_MAX = 8192
 """Rows whose keys are built at a time; each key repeats the labels of its stream."""
@@ -150,8 +154,10 @@ def _distinct(frame: Frame, labels: _Selection) -> tuple[Sequence[Labels], Rows]
             return frame.table.groups(labels.stream_names, frame.stream)
     rows, index = _representatives(frame, labels)
     keys: list[Key] = []
+    is_small = len(rows) <= _PYTHON_ROWS_MAX and not labels.sparse
+    keys_of = _few_keys_of if is_small else _keys_of
     for start in range(0, len(rows), _KEY_ROWS_MAX):
-        keys += _keys_of(frame, labels, rows[start : start + _KEY_ROWS_MAX])
+        keys += keys_of(frame, labels, rows[start : start + _KEY_ROWS_MAX])
     numbers: dict[Key, int] = {}
     index = numbered(keys, numbers)[index]
     return KeyedLabels(list(numbers)), index
@@ -170,6 +176,18 @@ def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
     by_stream, count = frame.table.codes(labels.stream_names)
     codes.append((by_stream.take(frame.stream), count))
     return combined(codes, len(frame))
+
+
+def _few_keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
+    at = pl.Series(rows.astype(np.uint32))
+    streams = [frame.table.streams[i].as_dict for i in frame.stream[rows].tolist()]
+    columns = {name: values[at].to_list() for name, values in labels.columns.items()}
+    columns |= {n: [each.get(n) for each in streams] for n in labels.stream_names}
+    named = sorted(columns.items())
+    return [
+        key_of(tuple((name, of[i]) for name, of in named if of[i] is not None))
+        for i in range(len(rows))
+    ]
 
 
 def _keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:

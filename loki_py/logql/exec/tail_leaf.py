@@ -63,7 +63,7 @@ class TailEntries:
 class TailEvaluator:
     """Runs a query's pipeline on batches as they come.
 
-    What it derives from a source's label sets is kept for the next batch.
+    What it derives from a source's label sets is cached for the next batch.
     """
 
     def __init__(self, query: ast.LogQuery, *, categorized: bool) -> None:

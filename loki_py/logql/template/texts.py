@@ -11,12 +11,10 @@ from urllib.parse import quote_plus, unquote_to_bytes
 
 from loki_py.logql.template.bounds import checked_size
 from loki_py.logql.template.errors import CallFailed
-from loki_py.logql.template.replacing import regexp_count, regexp_replaced, with_groups
+from loki_py.logql.template.replacing import regexp_count, regexp_replaced
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.utf8 import raw, size_of, text_of
 from loki_py.model.labels import quote
-
-__all__ = ["FUNCTIONS", "regexp_count", "regexp_replaced", "with_groups"]
 
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 _LOWER = {"\u0130": "i"}
