@@ -43,8 +43,7 @@ struct totals { u32 cells, value_bytes, names, name_bytes, is_full; };
 struct extraction {
     const struct view *line;
     u32 rows, first_row;
-    const u8 *text; /* the part of the lines' buffer from `text_start` on */
-    u32 text_start;
+    const u8 *text; /* what the views refer to */
     const u8 *given_names; /* each ends with a zero byte */
     u32 given_count;
     const struct step *steps;
@@ -319,7 +318,7 @@ for_each_line(const struct extraction *given, enum error parse(struct span line)
     }
     for (row = 0; row < job.rows && !total.is_full; row++) {
         const struct view *view = &job.line[row];
-        const u8 *at = view->size > INLINE_BYTES ? job.text + (view->start - job.text_start) : view->text;
+        const u8 *at = view->size > INLINE_BYTES ? job.text + view->start : view->text;
         first_cell = total.cells;
         job.error[row] = parse((struct span){at, at + view->size});
     }

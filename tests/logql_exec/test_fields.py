@@ -108,7 +108,11 @@ def columns_of(lines):
     arrow = pa.array(['"a":1} a=1', *lines, '"} b'], pa.large_string())[1:-1]
     halves = [pl.Series(half, dtype=pl.String) for half in (lines[:9], lines[9:])]
     spread = pl.Series(pa.array([x for line in lines for x in (line, "{" * 999)]))
-    return [arrow, pl.Series(arrow), pl.concat(halves), spread.gather_every(2)]
+    swapped = pl.Series(pa.array([*lines[70:], "{" * 999, *lines[:70]]))
+    ranges = swapped.gather(
+        [*range(len(lines) - 69, len(swapped)), *range(len(lines) - 70)]
+    )
+    return [arrow, pl.Series(arrow), pl.concat(halves), spread.gather_every(2), ranges]
 
 
 def check_seed(seed):

@@ -33,8 +33,10 @@ SLICE_BYTES = 2 << 20
 
 _ROW_BYTES = 64
 """What a row counts in a slice besides its line, for the size of its results."""
-_SPREAD_MAX = 2
-"""Lines are copied with the gaps between them if that is at most so many times more."""
+_GAP_BYTES_MAX = 512
+"""Smaller gaps between lines are copied with them."""
+_RANGE_ROWS_MIN = 32
+"""Copying one byte range costs about as much as gathering so many lines."""
 _NAMES_FIRST = 1 << 10
 """The size of the table of names in a first try; it grows if a slice needs more."""
 _NAME_BYTES = 64
@@ -110,7 +112,7 @@ class Fields:
 
     def error_details(self) -> pl.Series:
         """Return Loki's message for each line, null if there is none."""
-        details = _ERROR_DETAILS.gather(pl.Series(self.error).cast(pl.UInt32))
+        details = _ERROR_DETAILS[pl.Series(self.error.astype(np.uint32))]
         if self.error_at is None:
             return details
         position = pl.Series(self.error_at).cast(pl.String)
@@ -226,37 +228,50 @@ def _extract(
 
 
 class _Slice(NamedTuple):
-    """Some lines: their views, and the part of their one buffer from `start` on."""
+    """Some lines, as views into the concatenation of `text`."""
 
     views: Views
-    text: memoryview
-    start: int
+    text: list[memoryview]
 
     @classmethod
-    def of(cls, lines: "pa.StringViewArray") -> "_Slice":
-        """Refer to the lines where they lie; gather them if they are scattered."""
-        views = views_of(lines)
+    def of(cls, views: Views, buffers: "Sequence[pa.Buffer]") -> "_Slice":
+        """Take the byte ranges in which lines adjoin; gather scattered lines first."""
         is_long = views[:, 0] > INLINE_BYTES
-        size, _, buffer, start = (views if is_long.all() else views[is_long]).T
+        rows = slice(None) if is_long.all() else np.flatnonzero(is_long)
+        size, _, buffer, start = views[rows].T
         if not len(size):
-            return cls(views, memoryview(b""), 0)
-        first, end = int(start.min()), int((start + size).max())
-        if (buffer != buffer[0]).any() or end - first > _SPREAD_MAX * int(size.sum()):
+            return cls(views, [])
+        end = start + size
+        # The difference has no sign, so it is also large where lines go backwards.
+        breaks = (start[1:] - end[:-1] > _GAP_BYTES_MAX) | (buffer[1:] != buffer[:-1])
+        edges = np.flatnonzero(np.concatenate([[True], breaks, [True]]))
+        if len(edges) > 2 + len(size) // _RANGE_ROWS_MIN:
+            lines = pa.Array.from_buffers(
+                pa.string_view(), len(views), [None, pa.py_buffer(views), *buffers]
+            )
             gathered = as_views(lines.cast(pa.large_string()))
-            return cls(views_of(gathered), memoryview(gathered.buffers()[2]), 0)
-        return cls(views, memoryview(lines.buffers()[2 + buffer[0]])[first:end], first)
+            return cls(views_of(gathered), [memoryview(gathered.buffers()[2])])
+        low, high = start[edges[:-1]], end[edges[1:] - 1]
+        ranges = zip(
+            buffer[edges[:-1]].tolist(), low.tolist(), high.tolist(), strict=True
+        )
+        shift = high - np.cumsum(high - low, dtype=np.uint32)
+        moved = views.copy()
+        moved[rows, 3] = start - shift.repeat(np.diff(edges))
+        return cls(moved, [memoryview(buffers[i])[a:b] for i, a, b in ranges])
 
 
 def _slices_of(lines: Lines) -> Iterator[_Slice]:
     """Yield the lines in at least one slice."""
     if not len(lines):
-        yield _Slice(np.zeros((0, 4), np.uint32), memoryview(b""), 0)
+        yield _Slice(np.zeros((0, 4), np.uint32), [])
         return
     column = pl.Series(lines).rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
     ends = np.cumsum(lengths_of(column) + _ROW_BYTES)
     cuts = ends.searchsorted(np.arange(SLICE_BYTES, ends[-1], SLICE_BYTES)).tolist()
+    views, buffers = views_of(column), column.buffers()[2:]
     for start, end in pairwise(sorted({0, *cuts, len(column)})):
-        yield _Slice.of(column[start:end])
+        yield _Slice.of(views[start:end], buffers)
 
 
 def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32], bytes]:
@@ -323,7 +338,7 @@ class _Extraction:
         )
         return run(
             self._kernel,
-            *(lines.views.ravel(), rows, self._rows, lines.text, lines.start),
+            *(lines.views.ravel(), rows, self._rows, lines.text),
             *(self._names, self._names_count, *self._steps, *self._options),
             *(names_max, name_bytes, _HASH_SEED, len(self._buffers)),
             Output(np.uint32, 2 * names_max),
