@@ -34,7 +34,6 @@ from loki_py.chunks.tables import numbers_of, starts_of, texts_of_lists
 from loki_py.encoding.framing import decode_frame
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_facts import KnownRuns
 from loki_py.model.results import Floats
 from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import Columns, ReadStats
@@ -55,7 +54,6 @@ class BlockFile:
         header: where the entries came from.
         tenants: who has entries here, ascending.
         file_bytes: size of the file.
-        known_lines: what is known of each run of lines.
     """
 
     def __init__(self, buffer: "pa.Buffer", medium: Medium = _IN_MEMORY) -> None:
@@ -86,7 +84,6 @@ class BlockFile:
         self._streams: dict[str, Sequence[LabelSet]] = {}
         self._extents = {tenant: self._extent_of(tenant) for tenant in self.tenants}
         self._selections: dict[Hashable, tuple[Sequence[BlockPart], bool]] = {}
-        self.known_lines = KnownRuns(len(runs))
 
     def streams(self, tenant: str) -> Sequence[LabelSet]:
         """Return the tenant's label sets by stream number; the same object always.

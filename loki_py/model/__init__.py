@@ -1,6 +1,6 @@
 """What everything else talks about.
 
-Reading order: `labels`, `matchers`, `batch`, `views`, `words`, `line_facts`,
+Reading order: `labels`, `matchers`, `batch`, `views`, `words`,
 `label_cells`, `needles`, `line_search`, `line_fields`, `scan`, `runs`, `scopes`,
 `digests`, `range_digests`, `fragments`, `overlaps`, `duplicates`, `stream_numbers`,
 `stream_list`, `removals`, `rollups`, `components`, `results`; `json_types`; `tenants`,

@@ -10,7 +10,6 @@ import pyarrow as pa
 
 from loki_py.model import views
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_facts import LineFacts
 
 StreamIndex: TypeAlias = npt.NDArray[np.uint32]
 Timestamps: TypeAlias = npt.NDArray[np.int64]
@@ -43,7 +42,6 @@ class EntryBatch:
             At most METADATA_COLUMNS_MAX names.
         metadata_rest: map<large_string, large_string>[n] with the names beyond
             METADATA_COLUMNS_MAX; None where there are none, as almost always.
-        facts: what is known of the lines; None where the source keeps nothing.
         fields: what a parser finds in the lines, by name, where that was asked for.
             Queries ask for nothing else of lines then.
         found: a text that a search has found in each of the lines, or "".
@@ -55,7 +53,6 @@ class EntryBatch:
     line: "pa.LargeStringArray | pa.StringViewArray | None"
     metadata: Mapping[str, "pa.LargeStringArray"] = field(default_factory=dict)
     metadata_rest: "pa.MapArray | None" = None
-    facts: LineFacts | None = None
     fields: "Mapping[str, pa.LargeStringArray] | None" = None
     found: str = ""
 
@@ -124,14 +121,11 @@ class EntryBatch:
         """Return rows [start, end) without copying."""
         if start == 0 and end == len(self):
             return self
-        part = self._with_columns(
+        return self._with_columns(
             self.stream[start:end],
             self.timestamp_ns[start:end],
             lambda c: c.slice(start, end - start),
         )
-        if self.facts is None:
-            return part
-        return replace(part, facts=self.facts.slice(start, end))
 
     def with_metadata(self, name: str, values: "pa.LargeStringArray") -> "EntryBatch":
         """Return the batch with one more (or replaced) metadata column."""
@@ -262,7 +256,6 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
             for name in names
         },
         _concat_rest(batches),
-        LineFacts.joined([batch.facts for batch in batches]),
         None
         if first.fields is None
         else {

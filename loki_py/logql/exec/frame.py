@@ -232,7 +232,9 @@ class Frame:
         old = NULL if self.error is None else self.error
         self.error = pl.Series([error]).zip_with(mask, old)
         old_details = NULL if self.error_details is None else self.error_details
-        self.error_details = details.zip_with(mask & details.is_not_null(), old_details)
+        self.error_details = details.zip_with(
+            pl.Series(where & present_in(details)), old_details
+        )
 
     def has_error(self) -> Mask:
         if self.error is None:
@@ -262,6 +264,7 @@ class Frame:
 
 
 NULL = pl.Series([None], dtype=pl.String)
+_EMPTY, _FALSE = pl.Series([""]), pl.Series([False])
 
 
 def present_in(values: pl.Series) -> Mask:
@@ -269,6 +272,16 @@ def present_in(values: pl.Series) -> Mask:
         return np.ones(len(values), np.bool_)
     # Six times as fast as `is_not_null`, which plans a query.
     return ~null_mask_of(values.to_arrow(compat_level=pl.CompatLevel.newest()))
+
+
+def true_in(results: pl.Series) -> Mask:
+    """Return the results of a comparison, with False for null."""
+    return (_over(results, _FALSE) if results.null_count() else results).to_numpy()
+
+
+def or_empty(values: pl.Series) -> pl.Series:
+    """Return the values with "" for null, several times as fast as `fill_null`."""
+    return _over(values, _EMPTY) if values.null_count() else values
 
 
 def _over(upper: pl.Series, lower: pl.Series) -> pl.Series:
@@ -319,8 +332,7 @@ def frame_of(
         if at is not None:
             values = values[at]
         if has_empty(column):
-            is_empty = (values == "").fill_null(value=False)
-            values = with_nulls(values, is_empty.to_numpy())
+            values = with_nulls(values, true_in(values == ""))
         taken = frame.stream_has(name)
         if taken is None or not taken.any():
             _add_metadata(frame, name, values, metadata_wanted)

@@ -12,7 +12,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.kernels.sandbox import Output, run
-from loki_py.logql.exec.frame import Mask, present_in
+from loki_py.logql.exec.frame import Mask, present_in, true_in
 from loki_py.logql.literals import (
     NS_PER,
     SIZE_UNITS,
@@ -71,8 +71,8 @@ def floats_of(texts: pl.Series) -> Converted:
         rest = texts.filter(pl.Series(longer))
         numbers = rest.cast(pl.Float64, strict=False)
         is_plain = (rest.str.strip_chars(_NUMBER_CHARS) == "") & numbers.is_finite()
-        values[longer] = numbers.fill_null(np.nan).to_numpy()
-        plain[longer] = is_plain.fill_null(value=False).to_numpy()
+        values[longer] = numbers.to_numpy()
+        plain[longer] = true_in(is_plain)
     return _converted(texts, values, plain, parse_value)
 
 
@@ -138,7 +138,7 @@ def _converted(
         return Converted(values, bad, None)
     which = np.zeros(len(texts), np.uint32)
     which[left] = code + 1
-    details = pl.Series([None, *messages], dtype=pl.String).gather(pl.Series(which))
+    details = pl.Series([None, *messages], dtype=pl.String)[pl.Series(which)]
     return Converted(values, bad, details)
 
 

@@ -13,7 +13,16 @@ import polars as pl
 
 from loki_py.logql import ast
 from loki_py.logql.exec.codes import codes_of, combined
-from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, NULL, Frame, Mask, constant
+from loki_py.logql.exec.frame import (
+    ERROR,
+    ERROR_DETAILS,
+    NULL,
+    Frame,
+    Mask,
+    constant,
+    or_empty,
+    present_in,
+)
 from loki_py.logql.exec.frame import LINE as MADE_LINE
 from loki_py.logql.stages.stage import Apply, Names, Wants, union
 from loki_py.logql.template import bounds, nodes
@@ -171,13 +180,15 @@ class Filling:
         """
         columns = _columns_read(part, frame)
         if part.field is not None:
-            values = columns.get(part.field, constant("", len(frame)))
-            return values.fill_null(""), None
+            values = columns.get(part.field)
+            return constant("", len(frame)) if values is None else or_empty(
+                values
+            ), None
         times, back = frame.timestamp_ns, None
         if TIME_FUNCTION not in part.functions:  # else hardly two rows are alike
             first, back = combined(list(map(codes_of, columns.values())), len(frame))
             at = pl.Series(first)
-            columns = {name: values.gather(at) for name, values in columns.items()}
+            columns = {name: values[at] for name, values in columns.items()}
             times = times[first]
         lists = {name: values.to_list() for name, values in columns.items()}
         lines = lists.pop(LINE_FUNCTION, None) or [""] * len(times)
@@ -195,7 +206,7 @@ class Filling:
                 texts[row] = text if is_final else valid(text)
         found = [pl.Series(each, dtype=pl.String) for each in (texts, details)]
         if back is not None:
-            found = [each.gather(pl.Series(back)) for each in found]
+            found = [each[pl.Series(back)] for each in found]
         return found[0], found[1] if None in texts else None
 
 
@@ -263,7 +274,7 @@ def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
 
 def _set_failures(frame: Frame, filled: Filled) -> None:
     if filled.details.null_count() < len(filled.details):
-        failed: Mask = filled.details.is_not_null().to_numpy()
+        failed: Mask = present_in(filled.details)
         frame.set_error(failed, TEMPLATE_ERROR, filled.details)
 
 

@@ -6,7 +6,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.logql import ast
-from loki_py.logql.exec.frame import Frame, Mask
+from loki_py.logql.exec.frame import Frame, Mask, present_in, true_in
 from loki_py.logql.stages.addresses import addresses_in
 from loki_py.logql.stages.conversions import (
     Converted,
@@ -100,14 +100,10 @@ def value_test(matcher: Matcher) -> Callable[[pl.Series | None, int], Mask]:
     def test(values: pl.Series | None, count: int) -> Mask:
         if values is None:
             return np.full(count, empty)
-        found = (
-            values.eq_missing(value).to_numpy()
-            if regex is None
-            else regex.found_in(values)
-        )
+        found = true_in(values == value) if regex is None else regex.found_in(values)
         passed = ~found if negative else found
         if values.null_count():
-            return np.where(values.is_null().to_numpy(), empty, passed)
+            return np.where(present_in(values), passed, empty)
         return passed
 
     return test
@@ -134,7 +130,7 @@ def _numeric_test(
         if sets_errors and converted.details is not None:
             bad = rows & converted.bad & ~frame.has_error()
             frame.set_error(bad, LABEL_FILTER_ERROR, converted.details)
-        present = values.is_not_null().to_numpy()
+        present = present_in(values)
         kept: Mask = rows & present & (passed | converted.bad)
         return kept
 
@@ -163,7 +159,7 @@ def _ip_test(name: str, pattern: str, *, is_negative: bool) -> Test:
         if values is None:
             return rows & failed
         passed: Mask = found_in(values) != is_negative
-        present = values.is_not_null().to_numpy()
+        present = present_in(values)
         return rows & (failed | (present & passed))
 
     return test

@@ -17,6 +17,7 @@ from loki_py.logql.exec.frame import (
     Frame,
     Mask,
     metadata_sources,
+    or_empty,
     present_in,
     with_nulls,
 )
@@ -94,7 +95,7 @@ def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
     def apply(frame: Frame) -> None:
         fields = packed_fields(frame.lines, _useful_fields(frame, exposed))
         entries = fields.column(ENTRY)
-        frame.line = entries.zip_with(entries.is_not_null(), frame.lines)
+        frame.line = entries.zip_with(pl.Series(present_in(entries)), frame.lines)
         passed = set_cells(frame, fields.cells.without({ENTRY}), wants)
         if _reads_errors(wants):
             _set_errors(frame, fields, wants, JSON_ERROR, ignored=None)
@@ -236,7 +237,7 @@ def _set_expression(
             taken_mask(frame, name), None if old is None else present_in(old)
         )
         missing = ~present_in(values)
-        values = values.fill_null("")
+        values = or_empty(values)
         if exists is not None:
             values = with_nulls(values, missing & exists)
     for label, part in [*by_label(frame, name, values)]:

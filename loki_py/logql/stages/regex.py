@@ -8,11 +8,10 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-import numpy as np
 import polars as pl
 import pyarrow.compute as pc
 
-from loki_py.logql.exec.frame import Mask
+from loki_py.logql.exec.frame import Mask, or_empty, true_in
 
 # What may stand in a pattern that both engines read alike, after translation.
 # Everything else, such as \pN, \Q…\E, \C, nested classes or set operations in
@@ -103,9 +102,9 @@ class Regex:
                 # The engines differ in how large a compiled pattern may be.
                 self._rust = self._trimmed = None
             else:
-                return _mask(found)
+                return true_in(found)
         matched = pc.match_substring_regex(values.to_arrow(), self.pattern)
-        return np.asarray(matched.fill_null(False))
+        return true_in(pl.Series(matched))
 
     def groups_of(self, values: pl.Series, names: Sequence[str]) -> list[pl.Series]:
         """Return these groups of each value's first match; "" where unmatched."""
@@ -113,10 +112,10 @@ class Regex:
             pattern = _capturing_only(self._rust, names)
             with suppress(pl.exceptions.ComputeError):
                 found = values.str.extract_groups(pattern)
-                return [found.struct.field(name).fill_null("") for name in names]
+                return [or_empty(found.struct.field(name)) for name in names]
         pattern = _capturing_only(self.pattern, names)
         groups = pc.extract_regex(values.to_arrow(), pattern)
-        return [pl.Series(groups.field(name)).fill_null("") for name in names]
+        return [or_empty(pl.Series(groups.field(name))) for name in names]
 
 
 def _without_any_at_edges(pattern: str) -> str:
@@ -141,12 +140,6 @@ def anchored(pattern: str) -> Regex:
     return Regex(f"(?s)^(?:{pattern})$")
 
 
-def _mask(found: pl.Series) -> Mask:
-    if found.null_count():
-        found = found.fill_null(value=False)
-    return found.to_numpy()
-
-
 def contains(values: pl.Series, needle: str) -> Mask:
     """Return where the value contains the needle; null is false."""
-    return _mask(values.str.contains(needle, literal=True))
+    return true_in(values.str.contains(needle, literal=True))

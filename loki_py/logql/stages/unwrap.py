@@ -6,7 +6,7 @@ import numpy as np
 import polars as pl
 
 from loki_py.logql.ast import Unwrap, UnwrapConversion
-from loki_py.logql.exec.frame import Frame
+from loki_py.logql.exec.frame import Frame, true_in
 from loki_py.logql.stages.conversions import (
     Converted,
     durations_ns_of,
@@ -46,12 +46,10 @@ def unwrapped(unwrap: Unwrap) -> tuple[Callable[[Frame], Floats], frozenset[str]
         if texts is None:
             frame.filter(np.zeros(len(frame), dtype=np.bool_))
             return np.zeros(0)
-        present = texts != ""
-        if texts.null_count():
-            present = present.fill_null(value=False)
+        present = true_in(texts != "")
         if not present.all():
-            frame.filter(present.to_numpy())
-            texts = texts.filter(present)
+            frame.filter(present)
+            texts = texts.filter(pl.Series(present))
         converted = convert(texts)
         values = converted.values
         if converted.details is not None:
