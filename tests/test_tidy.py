@@ -48,6 +48,7 @@ MAY_DO_IO = {
     "compaction.holds", "compaction.index_jobs", "compaction.merging",
     "compaction.output", "compaction.policy", "compaction.preview",
     "compaction.reports", "compaction.rewrite", "compaction.tenant",
+    "compaction.schedule", "compaction.size_limits",
     "compaction.verify", "compaction.workspace",
     "compaction.process", "compaction.service",
     "querier.context", "querier.exec", "querier.memory",
