@@ -20,7 +20,7 @@ from loki_py.logql.exec import range_leaf, series, summaries
 from loki_py.logql.exec.grid import Grid
 from loki_py.logql.exec.label_keys import key_of
 from loki_py.logql.exec.range_plan import ranges_of, with_pushed_groupings
-from loki_py.logql.exec.table import VALUES_MAX, SlicedTable, Table, stacked
+from loki_py.logql.exec.table import VALUES_MAX, SlicedTable, Table
 from loki_py.logql.exec.tree import data_of
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
@@ -299,12 +299,14 @@ def test_groups_with_too_many_points_are_refused(monkeypatch):
 
 
 def test_a_result_of_too_many_series_is_refused_before_all_are_valued():
-    tables = many(100_000, 10_000)
+    """Clients know this error, so it comes before the one about points."""
+    expr, tables = parse(RATE), iter([*many(1_000, VALUES_MAX)])
+    leaves = {expr: SlicedTable(lambda: tables)}
 
-    with pytest.raises(LimitExceeded, match=r"maximum number of series \(500\)"):
-        stacked(tables, series_max=500)
+    with pytest.raises(LimitExceeded, match=r"maximum number of series \(50\)"):
+        data_of(expr, leaves, grid=GRID, instant=False, series_max=50)
 
-    assert len(list(tables)) > 990
+    assert len(list(tables)) == 9
 
 
 @pytest.mark.parametrize("query", ["{}", "sum by (id) ({})", "max by (id) ({})"])

@@ -139,11 +139,10 @@ def has_duplicates(cell: Ints) -> bool:
     return bool((ordered[1:] == ordered[:-1]).any())
 
 
-def stacked(tables: Iterable[Table], *, series_max: int = 0) -> Table:
+def stacked(tables: Iterable[Table]) -> Table:
     """Return the series of one or more tables, in order.
 
-    Raises: LimitExceeded for more than `series_max` series, unless that is 0, and for
-        more than VALUES_MAX runs.
+    Raises: LimitExceeded for more than VALUES_MAX runs.
     """
     parts: list[Table] = []
     keys: list[Key] = []
@@ -152,7 +151,6 @@ def stacked(tables: Iterable[Table], *, series_max: int = 0) -> Table:
         parts.append(replace(table, series=table.series + len(keys)))
         keys += table.keys
         runs_count += len(table.series)
-        check_series(len(keys), series_max)
         check_size(runs_count)
     if len(parts) == 1:
         return parts[0]

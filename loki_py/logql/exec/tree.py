@@ -16,7 +16,13 @@ from loki_py.logql.exec.grid import Grid
 from loki_py.logql.exec.label_keys import Key, key_of, labels_of
 from loki_py.logql.exec.range_leaf import ProjectedRange
 from loki_py.logql.exec.reductions import AGGREGATIONS
-from loki_py.logql.exec.table import SlicedTable, Table, stacked
+from loki_py.logql.exec.table import (
+    SlicedTable,
+    Table,
+    check_series,
+    check_size,
+    stacked,
+)
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.template.replacing import expanded, replacement_of
 from loki_py.model.results import Data, Matrix, Scalar, Vector
@@ -44,12 +50,15 @@ def data_of(
     """
     if instant and isinstance(expr, ast.Literal):
         return Scalar(grid.start_ns, expr.value)
-    slices = _slices(expr, leaves, grid)
-    if instant:
-        table = stacked(slices, series_max=series_max)
-    else:
-        # Series that label_replace or `or` left with equal labels count once.
-        table = stacked((each.distinct() for each in slices), series_max=series_max)
+    tables: list[Table] = []
+    series_count = points_count = 0
+    for table in _slices(expr, leaves, grid):
+        # Over a range, series with equal labels become one.
+        series_count += len(table.keys if instant else set(table.keys))
+        check_series(series_count, series_max)
+        check_size(points_count := points_count + int(table.length.sum()))
+        tables.append(table if instant else table.distinct())
+    table = stacked(tables)
     if not (instant and _sorts(expr)):
         table = table.sorted()
     labels = list(map(labels_of, table.keys))
