@@ -264,7 +264,7 @@ class Ingester:
         table = self._state.tables.get(tenant)
         if table is None:
             return ()
-        refs = table.select(matchers, start_ns=start_ns, end_ns=end_ns)
+        refs = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
         return table.labels_of(refs)
 
     async def labels(
@@ -280,7 +280,7 @@ class Ingester:
         table = self._state.tables.get(tenant)
         if table is None:
             return ()
-        some = table.select(matchers, start_ns=start_ns, end_ns=end_ns)
+        some = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
         refs = None if len(some) == len(table) else some
         index = table.index
         return index.names(refs) if name is None else index.values(name, refs)

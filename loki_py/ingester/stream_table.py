@@ -147,6 +147,17 @@ class StreamTable:
         touching = (self.newest_ns[rows] >= start_ns) & (self.oldest_ns[rows] < end_ns)
         return refs if touching.all() else refs[touching]
 
+    def select_held(
+        self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Refs:
+        """Like `select`, without streams whose entries have all left the ingester.
+
+        Only the object store knows whether those still exist.
+        """
+        refs = self.select(matchers, start_ns=start_ns, end_ns=end_ns)
+        is_held = self.holders[refs] > 0
+        return refs if is_held.all() else refs[is_held]
+
     def labels_of(self, refs: Refs) -> Sequence[LabelSet]:
         """Return the label sets of held refs, in order.
 

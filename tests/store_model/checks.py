@@ -128,7 +128,8 @@ class Checker:
         series = sorted(tuple(sorted(labels.items())) for labels in found)
         wanted = sorted({entry.stream for entry in visible})
         self.counts["answers compared"] += 1
-        assert series == wanted, f"{tenant.name}: series {series} instead of {wanted}"
+        wrong = set(series) ^ set(wanted)
+        assert series == wanted, f"{tenant.name}: wrong series: {some_of(wrong)}"
 
     def _result(self, tenant: TenantModel, query: Query) -> list:
         path = "/loki/api/v1/query_range"
@@ -155,8 +156,11 @@ def day_of(timestamp_ns: int) -> str:
 def _check_layout(tenant: TenantModel, contents: Contents) -> None:
     """After a compaction each entry is there once, under the day of its timestamp."""
     rows: Counter[Row] = Counter()
+    unflushed = {entry.row for entry in tenant.unflushed}
     for key in contents.live_packs():
         pack = contents.packs[key]
+        if not unflushed.isdisjoint(pack.rows):
+            continue  # a delete request, of any tenant, had it flushed during the run
         rows.update(pack.rows)
         days = {day_of(day * DAY_NS) for day in {r[1] // DAY_NS for r in pack.rows}}
         assert days <= {pack.day}, f"{key} has entries of {sorted(days)}"

@@ -15,7 +15,7 @@ from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
 from fakes.moved_clock import MovedClock
 from store_model.buckets import Directory, S3Bucket
-from store_model.entries import MINUTE_NS
+from store_model.entries import MINUTE_NS, SECOND_NS
 from store_model.model import CANCEL_PERIOD_NS, DEFAULT_RETENTION_HOURS, DELETE_DELAY_NS
 
 from bench.server import Server, tree_of
@@ -25,6 +25,9 @@ PROGRAM_VARIABLE = "LOKI_PY_PROGRAM"
 
 DELETE_SPREAD_S = 2
 """docs/deletion.md: every process of a cluster knows a request after this time."""
+
+INDEX_SPREAD_NS = 40 * SECOND_NS
+"""Queriers see the work of another process's compactor within 30 seconds."""
 
 
 def settings_of(folder: Path) -> dict[str, str]:
@@ -94,6 +97,13 @@ class Deployment:
         if self.cluster:
             time.sleep(DELETE_SPREAD_S)
 
+    def spread_index(self) -> None:
+        """Let the time pass after which every querier has listed the index again."""
+        if self.cluster:
+            now_ns = self.clock.now_ns()
+            self.clock.advance(INDEX_SPREAD_NS)
+            self.clock.set(now_ns)  # the wall clock must stay within its minutes
+
     def local_files(self) -> Iterator[Path]:
         """Yield the files of all processes that are outside the bucket."""
         for node in self.nodes:
@@ -139,7 +149,11 @@ def _program() -> Path | None:
 def one_process(folder: Path) -> Iterator[Deployment]:
     with Server(settings_of(folder), directory=folder, program=_program()) as server:
         bucket = Directory(server.data / "chunks")
-        yield Deployment(folder, MovedClock(folder, 0), [server], bucket)
+        try:
+            yield Deployment(folder, MovedClock(folder, 0), [server], bucket)
+        finally:
+            if server.process is not None:
+                kill_with_children(server)
 
 
 @contextlib.contextmanager

@@ -207,7 +207,7 @@ class Machine:
         tenant.cancel(cancelled)
         self._store.spread_deletes()
         if cancelled.matched & tenant.removable_ns.keys():
-            self._compact()  # brings back what it had taken out of the live packs
+            self._compact_and_wait()  # brings back what it had removed
         self._check(tenant)
 
     def advance_clock(self, _: TenantModel) -> None:
@@ -222,7 +222,7 @@ class Machine:
         )
         for retention in (changed, before)[: self._rng.randint(1, 2)]:
             self._set_retention(tenant, retention)
-            self._compact()
+            self._compact_and_wait()
             self._check(is_compacted=True)
 
     def kill(self, tenant: TenantModel) -> None:
@@ -277,17 +277,17 @@ class Machine:
         backup = self._store.bucket.get(key)
         self._store.bucket.delete(key)
         for run in range(2):
-            self._compact()
+            self._compact_and_wait()
             if run == restored_after_run and self._are_stored(contents.index[key]):
                 self._store.bucket.put(key, backup)
             self._pass_hours(DELAY_HOURS)
-        self._compact()
+        self._compact_and_wait()
         self._check(is_compacted=True)
 
     def limit_size(self, tenant: TenantModel) -> None:
         """A limit just below the size hides the oldest day, until it is lifted."""
         self._flush()
-        self._compact()
+        self._compact_and_wait()
         contents = self._reader.contents(tenant.name)
         sizes: Counter[str] = Counter()
         for key in contents.live_packs():
@@ -299,14 +299,14 @@ class Machine:
             entries = tenant.entries.values()
             lost = [entry for entry in entries if day_of(entry.timestamp_ns) <= oldest]
             tenant.beyond_size = set(lost)
-            self._compact()
+            self._compact_and_wait()
             self._check(tenant, is_compacted=True)
             if self._rng.random() < 0.5:
                 self._pass_hours(DELAY_HOURS)
-                self._compact()
+                self._compact_and_wait()
             self._set_retention(tenant, before)
             tenant.beyond_size = set()
-            self._compact()
+            self._compact_and_wait()
             hour_ns = lost[-1].timestamp_ns // HOUR_NS * HOUR_NS
             backfill = random_entries(self._rng, 20, service="mixed", hour_ns=hour_ns)
             self._push(tenant, backfill)
@@ -389,6 +389,11 @@ class Machine:
         for tenant in () if is_held else self._tenants:
             tenant.compact(self._now_ns(), is_complete=True, ahead_ns=self._ahead_ns)
             self._checker.requests(tenant)
+
+    def _compact_and_wait(self) -> None:
+        """For a run that may change query results, which a mere merge never does."""
+        self._compact()
+        self._store.spread_index()
 
     def _kill_during(self, node: Server, action: Callable[[], object], changes: int):
         """Kill once the bucket was seen to change so often, or the action is over."""
