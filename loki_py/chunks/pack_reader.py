@@ -112,17 +112,29 @@ def row_read(
         empty = EntryBatch(selection.streams, selection.stream, selection.rows, lines)
         return PackRead((), lambda _: empty)
     if fields is not None:
-        names = fields.needed_of(selection.streams, selection.stream)
-        layouts = [
-            each
-            if each and each.parser == fields.parser and each.cover(names)
-            else None
-            for each in map(footer.promoted.__getitem__, selection.row_groups.tolist())
-        ]
+        names, layouts = _promoted_in(selection, fields)
         if any(layouts):
             return _promoted_read(selection, columns, names, layouts)
     read = _decoded_read(selection, _names_of(footer, columns))
     return PackRead(read.ranges, lambda fetched: read.decode(fetched).batch(columns))
+
+
+def is_promoted(selection: PackSelection, fields: FieldsAsked | None) -> bool:
+    """Return whether `row_read` finds these fields in most of the row groups."""
+    layouts = _promoted_in(selection, fields)[1] if fields else []
+    return 2 * sum(map(bool, layouts)) > len(layouts)
+
+
+def _promoted_in(
+    selection: PackSelection, fields: FieldsAsked
+) -> tuple[frozenset[str], list[PromotedColumns | None]]:
+    """Return the needed fields, and by selected row group the layout that has them."""
+    names = fields.needed_of(selection.streams, selection.stream)
+    stored = map(selection.footer.promoted.__getitem__, selection.row_groups.tolist())
+    return names, [
+        each if each and each.parser == fields.parser and each.cover(names) else None
+        for each in stored
+    ]
 
 
 def _promoted_read(

@@ -77,10 +77,10 @@ class PackSelection:
         # bounds. Neighbours with one stream only narrow them, as chunks are sorted.
         is_whole = rows == (footer.row_ends - footer.row_starts)[group]
         continues = chunk[1:] == chunk[:-1]
-        after = np.flatnonzero(continues & is_whole[:-1])
-        before = np.flatnonzero(continues & is_whole[1:])
-        from_ns[after + 1] = footer.max_ns[group[after]]
-        through_ns[before] = footer.min_ns[group[before + 1]]
+        before = np.flatnonzero(continues & is_whole[:-1])
+        np.maximum.at(from_ns, before + 1, footer.max_ns[group[before]])
+        after = np.flatnonzero(continues & is_whole[1:]) + 1
+        np.minimum.at(through_ns, after - 1, footer.min_ns[group[after]])
         runs = stream[chunk], group, first, rows, from_ns, through_ns
         whole = cls(footer, streams, start_ns, end_ns, *runs)
         return whole.narrowed(start_ns=start_ns, end_ns=end_ns)

@@ -401,3 +401,14 @@ def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
     line_chunks = pack.footer.column_chunks(whole.row_groups, ["line", "timestamp"])
     assert not any(at <= line < at + size for at, size in read.ranges
                    for line, _ in line_chunks)  # fmt: skip
+
+
+def test_neighbours_narrow_the_times_of_a_row_group_with_two_streams(monkeypatch):
+    """It has the newest rows of one and the oldest of the other."""
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 4)
+    rows = [(labels, t, "x") for labels in (A, B) for t in range(0, 100, 10)]
+    selection = selection_of(opened(written(sorted_batch(rows))[0]))
+
+    bounds = list(zip(selection.from_ns, selection.through_ns, strict=True))
+
+    assert bounds == [(0, 30), (40, 70), (70, 90), (0, 20), (20, 50), (60, 90)]
