@@ -83,13 +83,13 @@ class BlockRows:
             stats.block_bytes += self._line_bytes(lines, portions)
         if lines and columns.search and self._count >= SEARCHED_ROWS_MIN:
             known = None if has_rest else names
-            sought = columns.search.sought_in(self._streams, known)
-            if sought is not None and isinstance(portions[0][1], slice):
+            needle = columns.search.needle_for(self._streams, known)
+            if needle is not None and isinstance(portions[0][1], slice):
                 spans = [
                     (lines[b].start, lines[b].offsets[rows.start : rows.stop + 1])
                     for b, rows in portions
                 ]
-                hits = sought.hits_in(self._sections.buffer, spans)
+                hits = needle.hits_in(self._sections.buffer, spans)
         stream = self._numbers.take(self._part.runs["stream"])
         if hits is None:
             stream = stream.repeat(self._rows)

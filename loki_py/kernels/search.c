@@ -1,4 +1,4 @@
-/* Find the lines that contain a text (logql/stages/search.py). Adjoining lines are
+/* Find the lines that contain a string (logql/stages/search.py). Adjoining lines are
  * searched as one text, and only a hit is looked up in their offsets. */
 #include "bytes.h"
 
@@ -7,8 +7,8 @@ struct search {
     const i64 *offset; /* for each span, one more than it has lines */
     const struct { i64 rows, start; } *span; /* `start` is where its offset 0 lies */
     u32 spans, first_row;
-    const u8 *sought;
-    u32 sought_bytes;
+    const u8 *needle;
+    u32 needle_bytes;
     u32 with_escapes; /* also find lines with a backslash or U+FFFD */
     i64 *row;         /* counted through all spans, from `first_row` on */
     struct view *view;
@@ -19,18 +19,18 @@ static inline bool is_escape(const u8 *at) {
     return at[0] == '\\' || (at[0] == 0xEF && at[1] == 0xBF && at[2] == 0xBD);
 }
 
-static inline bool begins_with(const u8 *at, const u8 *sought, u32 size) {
+static inline bool begins_with(const u8 *at, const u8 *needle, u32 size) {
     for (u32 i = 0; i < size; i++)
-        if (at[i] != sought[i])
+        if (at[i] != needle[i])
             return false;
     return true;
 }
 
-/* The first hit from `at` on, or a place at or behind `end`. Only places where the
+/* The first hit from `at` on, or a place at or after `end`. Only places where the
  * first, the middle and the last byte are right are compared. */
 __attribute__((always_inline)) static inline const u8 *
-next_hit(const u8 *at, const u8 *end, const u8 *sought, u32 size, bool with_escapes) {
-    v128_t a = all(sought[0]), b = all(sought[size / 2]), c = all(sought[size - 1]);
+next_hit(const u8 *at, const u8 *end, const u8 *needle, u32 size, bool with_escapes) {
+    v128_t a = all(needle[0]), b = all(needle[size / 2]), c = all(needle[size - 1]);
     for (; at < end; at += 4 * STEP) {
         const u8 *middle = at + size / 2, *last = at + size - 1;
         v128_t hits[4];
@@ -47,7 +47,7 @@ next_hit(const u8 *at, const u8 *end, const u8 *sought, u32 size, bool with_esca
             left |= (u64)wasm_i8x16_bitmask(hits[i]) << i * STEP;
         for (; left; left &= left - 1) {
             const u8 *hit = at + __builtin_ctzll(left);
-            if (begins_with(hit, sought, size) || (with_escapes && is_escape(hit)))
+            if (begins_with(hit, needle, size) || (with_escapes && is_escape(hit)))
                 return hit;
         }
     }
@@ -65,13 +65,13 @@ static struct view view_of(const u8 *line, u32 size, u32 start) {
 
 KERNEL(find_lines, struct search)(struct search *given) {
     struct search s = *given;
-    u32 count = 0, hit_bytes = s.with_escapes ? 1 : s.sought_bytes;
+    u32 count = 0, hit_bytes = s.with_escapes ? 1 : s.needle_bytes;
     for (; s.spans--; s.span++) {
         u32 rows = s.span->rows, row = 0;
         const u8 *at = s.text, *end = at + (s.offset[rows] - s.offset[0]);
         for (;;) {
-            const u8 *hit = s.with_escapes ? next_hit(at, end, s.sought, s.sought_bytes, true)
-                                           : next_hit(at, end, s.sought, s.sought_bytes, false);
+            const u8 *hit = s.with_escapes ? next_hit(at, end, s.needle, s.needle_bytes, true)
+                                           : next_hit(at, end, s.needle, s.needle_bytes, false);
             if (hit >= end)
                 break;
             while (s.offset[row + 1] <= s.offset[0] + (hit - s.text))

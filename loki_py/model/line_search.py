@@ -1,6 +1,6 @@
 """How a reader leaves out lines that cannot pass a query's first filters.
 
-Stored lines lie one behind the other, so many of them are searched as one text, and
+Stored lines lie one after the other, so many of them are searched as one string, and
 only lines with a hit become rows. `logql/stages/search.py` implements both protocols.
 """
 
@@ -35,7 +35,7 @@ class Hits(NamedTuple):
     found: str
 
 
-class SoughtText(Protocol):
+class Needle(Protocol):
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
         """Return the lines that may pass; None if most do."""
         ...
@@ -44,9 +44,9 @@ class SoughtText(Protocol):
 class LineSearch(Protocol):
     """The texts that lines must contain; shared by the threads of a query."""
 
-    def sought_in(
+    def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
-    ) -> SoughtText | None:
+    ) -> Needle | None:
         """Return what to search for in such entries; None if nothing is worth it.
 
         Args:

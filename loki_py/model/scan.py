@@ -3,15 +3,11 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import TypeAlias
 
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.line_search import LineSearch
 from loki_py.model.matchers import Matcher
 from loki_py.model.needles import Needles
-
-LabelNeedles: TypeAlias = tuple[tuple[str, str], ...]
-"""Pairs of a label and a string."""
 
 ALL_METADATA = None
 """Stands for "every structured-metadata name" in `Columns.metadata`."""

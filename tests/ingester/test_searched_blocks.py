@@ -185,7 +185,7 @@ def test_what_is_everywhere_is_not_sought_again(tmp_path):
 
     batch = unit.read(Columns(search=search), stats)
 
-    assert search.sought_in(STREAMS, ()) is None
+    assert search.needle_for(STREAMS, ()) is None
     assert len(batch) == len(STREAMS) * ROWS
     assert stats.blocks_searched == 0
 

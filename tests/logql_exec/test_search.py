@@ -6,9 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from loki_py.logql.exec.log_leaf import filtering, surviving
+from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.parser import parse
 from loki_py.logql.stages import search
-from loki_py.logql.stages.pipeline import label_needles
+from loki_py.logql.stages.pipeline import required_values
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
@@ -30,29 +32,65 @@ def batch_of(lines, labels=(), **metadata):
 
 @settings(max_examples=300)
 @given(st.lists(TEXTS, max_size=8), TEXTS.filter(len), st.sampled_from([3, 70, 9999]))
-def test_lines_with_the_text_are_found_wherever_pieces_end(lines, text, piece_bytes):
+def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_bytes):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(search, "PIECE_BYTES", piece_bytes)
+        patch.setattr(search, "SLICE_BYTES", slice_bytes)
         literal = LiteralSearch([text]).matching(batch_of(lines))
         value = LiteralSearch([], (("a", text),)).matching(batch_of(lines))
 
     found = literal.line.to_pylist()
     assert [x for x in found if text in x] == [x for x in lines if text in x]
     assert all(literal.found in line for line in found)
-    assert literal.found == text or len(text.encode()) > search.SOUGHT_BYTES_MAX
+    assert literal.found == text or len(text.encode()) > search.NEEDLE_BYTES_MAX
     may_have_it = {x for x in lines if text in x or "\\" in x or "\ufffd" in x}
     assert may_have_it <= set(value.line.to_pylist())
     assert len(value) <= len(lines)
 
 
 @pytest.mark.parametrize("has", [{"labels": (("level", "error"),)}, {"level": "error"}])
-def test_value_that_may_come_from_outside_the_line_is_not_sought(has):
+def test_value_that_may_come_from_outside_the_line_is_not_searched_for(has):
     batch = batch_of(["a=1"], **has)
 
     assert LiteralSearch([], (("level", "error"),)).matching(batch) is batch
 
 
-def test_tenant_of_a_federated_query_is_not_sought_in_lines():
+def test_tenant_of_a_federated_query_is_not_searched_for():
     query = parse('{a="b"} | json | __tenant_id__="one" | user="two"')
 
-    assert label_needles(query.stages) == (("user", "two"),)
+    assert required_values(query.stages) == (("user", "two"),)
+
+
+@pytest.mark.parametrize(
+    ("pipeline", "is_searched"),
+    [
+        ('json | logfmt | drop __error__, __error_details__ | user="ann"', True),
+        ('json user="who.name" | user="ann"', True),
+        ('pattern "<_>=<user>" | keep user | user="ann"', True),
+        ('unpack | logfmt | user="ann"', True),
+        ('logfmt | n > 0 |= "ann"', True),
+        ('label_format user="a{{print `nn`}}" | logfmt | user="ann"', False),
+        ('line_format "user=a{{print `nn`}}" | logfmt | user="ann"', False),
+        ('decolorize | logfmt | user="ann"', False),
+        ('unpack |= "ann"', False),
+        ('logfmt | user="ann" or n=1', False),
+    ],
+)
+def test_search_keeps_every_line_that_passes(pipeline, is_searched):
+    """Later filters narrow the search too, unless an earlier stage makes text."""
+    lines = [
+        *("user=ann", "user=bob n=1", "n=1 user=ann", "user=a\x1b[0mnn", '{"n":1}'),
+        *('{"user":"\\u0061nn"}', '{"who":{"name":"ann"}}', '{"who":{"name":"bob"}}'),
+        '{"_entry":"user=\\u0061nn"}',
+    ]
+    batch = batch_of(lines)
+    stages = filtering(parse('{a="b"} | ' + pipeline).stages)
+
+    def passing(batch):
+        return batch.take(surviving(stages, batch, StreamTable(batch.streams))).line
+
+    assert (stages.columns.search is not None) == is_searched
+    assert len(passing(batch)) > 0
+    if is_searched:
+        found = stages.columns.search.matching(batch)
+        assert len(found) < len(lines)
+        assert passing(found) == passing(batch)

@@ -20,7 +20,7 @@ from loki_py.logql.exec.series import (
     stream_labels,
 )
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
-from loki_py.logql.stages.pipeline import Pipeline, behind_line_filters, hints_of
+from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
 from loki_py.model import views
@@ -86,7 +86,7 @@ class LogEvaluator:
         self._categorize = categorize
         self._tables = StreamTables()
         self._filtering = filtering(query.stages)
-        stages = behind_line_filters(query.stages)
+        _, stages = split_line_filters(query.stages)
         hints = hints_of(query.stages, grouping=None)
         # Without stages, the result takes its lines from the batches.
         self._whole = Pipeline(

@@ -1,4 +1,4 @@
-"""IP addresses in texts: `ip("…")` of line filters and label filters."""
+"""IP addresses in strings: `ip("…")` of line filters and label filters."""
 
 import re
 from collections.abc import Callable
@@ -19,15 +19,15 @@ _MAYBE_V4 = Regex(_V4)
 
 
 def addresses_in(pattern: str) -> Callable[[pl.Series], Mask]:
-    """Return a function that tells which texts contain an address of the pattern."""
+    """Return a function that finds which strings contain an address of the pattern."""
     wanted = parse_ip_pattern(pattern)
     if wanted.version == 4:
-        return lambda texts: _v4_in(texts, wanted)
+        return lambda strings: _v4_in(strings, wanted)
 
-    def found_in(texts: pl.Series) -> Mask:
-        found = _MAYBE_V6.found_in(texts)
+    def found_in(strings: pl.Series) -> Mask:
+        found = _MAYBE_V6.found_in(strings)
         rows = np.flatnonzero(found)
-        candidates = texts.gather(pl.Series(rows))
+        candidates = strings.gather(pl.Series(rows))
         known = {text: holds(text, wanted) for text in candidates.unique().to_list()}
         found[rows] = [known[text] for text in candidates.to_list()]
         return found
@@ -35,11 +35,11 @@ def addresses_in(pattern: str) -> Callable[[pl.Series], Mask]:
     return found_in
 
 
-def _v4_in(texts: pl.Series, wanted: IpRange) -> Mask:
-    """Return which texts contain a wanted IPv4 address."""
-    found = _MAYBE_V4.found_in(texts)
+def _v4_in(strings: pl.Series, wanted: IpRange) -> Mask:
+    """Return which strings contain a wanted IPv4 address."""
+    found = _MAYBE_V4.found_in(strings)
     rows = np.flatnonzero(found)
-    runs = texts.gather(pl.Series(rows)).str.extract_all("[0-9.]{7,}")
+    runs = strings.gather(pl.Series(rows)).str.extract_all("[0-9.]{7,}")
     row = np.repeat(rows, runs.list.len().to_numpy())
     run = runs.explode()
     is_address = run.str.contains(f"^{_V4}$").to_numpy()

@@ -1,6 +1,6 @@
 """Label values as numbers: plain, durations and sizes, by column.
 
-Common spellings are converted as columns; of the rest, each distinct text is read
+Common spellings are converted as columns; of the rest, each distinct string is read
 once by the exact parsers in `logql.literals`.
 """
 
@@ -50,11 +50,11 @@ _NOISE_SHARE = 1e-15
 
 @dataclass(frozen=True, slots=True)
 class Converted:
-    """A column of texts as numbers.
+    """A column of strings as numbers.
 
     Attributes:
         values: float64[n]; meaningless where bad or missing.
-        bad: where a text is no number.
+        bad: where a string is not a number.
         details: why, per row; null elsewhere.
     """
 
@@ -63,17 +63,17 @@ class Converted:
     details: pl.Series | None
 
 
-def floats_of(texts: pl.Series) -> Converted:
-    """Return Go's strconv.ParseFloat of each text."""
-    values, plain = scaled_numbers(texts, {"": 1.0})
-    longer = ~plain & present_in(texts)
+def floats_of(strings: pl.Series) -> Converted:
+    """Return Go's strconv.ParseFloat of each string."""
+    values, plain = scaled_numbers(strings, {"": 1.0})
+    longer = ~plain & present_in(strings)
     if longer.any():
-        rest = texts.filter(pl.Series(longer))
+        rest = strings.filter(pl.Series(longer))
         numbers = rest.cast(pl.Float64, strict=False)
         is_plain = (rest.str.strip_chars(_NUMBER_CHARS) == "") & numbers.is_finite()
         values[longer] = numbers.to_numpy()
         plain[longer] = true_in(is_plain)
-    return _converted(texts, values, plain, parse_value)
+    return _converted(strings, values, plain, parse_value)
 
 
 def parse_value(text: str) -> float:
@@ -88,26 +88,28 @@ def parse_value(text: str) -> float:
         raise TextInvalid(str(error).replace(quote(plain), quote(text))) from None
 
 
-def durations_ns_of(texts: pl.Series) -> Converted:
-    """Return Go's time.ParseDuration of each text, in nanoseconds."""
-    values, plain = scaled_numbers(texts, _NS_PER_UNIT)
+def durations_ns_of(strings: pl.Series) -> Converted:
+    """Return Go's time.ParseDuration of each string, in nanoseconds."""
+    values, plain = scaled_numbers(strings, _NS_PER_UNIT)
     plain &= values < _DURATION_MAX
     whole = np.rint(values)
     is_whole = np.abs(values - whole) <= _NOISE_SHARE * values
     values = np.where(is_whole, whole, np.floor(values))
-    return _converted(texts, values, plain, parse_go_duration)
+    return _converted(strings, values, plain, parse_go_duration)
 
 
-def sizes_of(texts: pl.Series) -> Converted:
-    """Return the bytes that each text means: `5KB`, `1.5 MiB`, `42`."""
-    values, plain = scaled_numbers(texts, _SPELLED_SIZES)
+def sizes_of(strings: pl.Series) -> Converted:
+    """Return the bytes that each string means: `5KB`, `1.5 MiB`, `42`."""
+    values, plain = scaled_numbers(strings, _SPELLED_SIZES)
     plain &= values < _SIZE_MAX
-    return _converted(texts, np.floor(values), plain, parse_size)
+    return _converted(strings, np.floor(values), plain, parse_size)
 
 
-def scaled_numbers(texts: pl.Series, units: Mapping[str, float]) -> tuple[Floats, Mask]:
-    """Return number times unit of each text, and which texts `units.c` could read."""
-    column = texts.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
+def scaled_numbers(
+    strings: pl.Series, units: Mapping[str, float]
+) -> tuple[Floats, Mask]:
+    """Return number times unit of each string, and which ones `units.c` could read."""
+    column = strings.rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
     names = np.array([unit.encode() for unit in units], "S8").view(np.uint64)
     (values,) = run(
         "scale_numbers",
@@ -115,18 +117,18 @@ def scaled_numbers(texts: pl.Series, units: Mapping[str, float]) -> tuple[Floats
         *(len(units), names, np.array([*units.values()], np.float64)),
         Output(np.float64, len(column)),
     )
-    return values.copy(), ~np.isnan(values) & present_in(texts)
+    return values.copy(), ~np.isnan(values) & present_in(strings)
 
 
 def _converted(
-    texts: pl.Series, values: Floats, plain: Mask, parse: Callable[[str], float]
+    strings: pl.Series, values: Floats, plain: Mask, parse: Callable[[str], float]
 ) -> Converted:
-    """Return the values that are plain; other texts are read by the parser."""
-    bad = np.zeros(len(texts), dtype=np.bool_)
-    left = ~plain & present_in(texts)
+    """Return the values that are plain; other strings are read by the parser."""
+    bad = np.zeros(len(strings), dtype=np.bool_)
+    left = ~plain & present_in(strings)
     if not left.any():
         return Converted(values, bad, None)
-    rest = texts.filter(pl.Series(left)).to_arrow().dictionary_encode()
+    rest = strings.filter(pl.Series(left)).to_arrow().dictionary_encode()
     code = rest.indices.to_numpy()
     numbers, messages = zip(
         *(_parsed(text, parse) for text in rest.dictionary.to_pylist()), strict=True
@@ -136,14 +138,14 @@ def _converted(
     bad[left] = np.array([message is not None for message in messages])[code]
     if not bad.any():
         return Converted(values, bad, None)
-    which = np.zeros(len(texts), np.uint32)
+    which = np.zeros(len(strings), np.uint32)
     which[left] = code + 1
     details = pl.Series([None, *messages], dtype=pl.String)[pl.Series(which)]
     return Converted(values, bad, details)
 
 
 def _parsed(text: str, parse: Callable[[str], float]) -> tuple[float, str | None]:
-    """Return the number, or NaN and why the text is none."""
+    """Return the number, or NaN and why the string is none."""
     try:
         return float(parse(text)), None
     except TextInvalid as error:

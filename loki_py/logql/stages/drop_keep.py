@@ -47,7 +47,7 @@ def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
 
 
 def _matching(target: ast.LabelTarget) -> Callable[[Frame], Mask]:
-    """Return a function that tells in which rows of a frame the target matches."""
+    """Return a function that finds in which rows of a frame the target matches."""
     if target.matcher is None:
         return lambda frame: np.ones(len(frame), dtype=np.bool_)
     test = value_test(target.matcher)

@@ -88,7 +88,7 @@ def early_test_of(node: ast.LabelFilter) -> Test | None:
 
 
 def value_test(matcher: Matcher) -> Callable[[pl.Series | None, int], Mask]:
-    """Return a function that tells which values of a label column match."""
+    """Return a function that finds which values of a label column match."""
     empty = matcher.matches("")
     value = matcher.value
     negative = matcher.type in {MatchType.NOT_EQUAL, MatchType.NOT_REGEXP}
@@ -131,8 +131,8 @@ def _numeric_test(
             bad = rows & converted.bad & ~frame.has_error()
             frame.set_error(bad, LABEL_FILTER_ERROR, converted.details)
         present = present_in(values)
-        kept: Mask = rows & present & (passed | converted.bad)
-        return kept
+        passing: Mask = rows & present & (passed | converted.bad)
+        return passing
 
     return test
 

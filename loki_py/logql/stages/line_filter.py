@@ -27,7 +27,7 @@ def line_filter(stage: ast.LineFilter, wants: Wants) -> Apply:  # noqa: ARG001
 
 
 def test_of(stage: ast.LineFilter) -> Test:
-    """Return a function that tells which lines pass the filter."""
+    """Return a function that finds which lines pass the filter."""
     tests = [_term_test(stage.op, term) for term in stage.terms]
     negative = stage.op.is_negative
 
@@ -57,7 +57,7 @@ def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
 
 
 def literals_of(stages: Sequence[ast.Stage]) -> tuple[str, ...]:
-    """Return texts that every surviving line contains, of the leading filters."""
+    """Return strings that the leading filters require of every line."""
     found = []
     for stage in stages:
         if not isinstance(stage, ast.LineFilter):

@@ -1,9 +1,8 @@
-"""Pipelines: compiled stages, each told what the later ones read."""
+"""Pipelines: stages in order, each compiled for what the later ones read."""
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from itertools import dropwhile
+from itertools import takewhile
 from typing import Any
 
 import numpy as np
@@ -40,11 +39,11 @@ from loki_py.logql.stages.label_filter import test_of as filter_test
 from loki_py.logql.stages.line_filter import line_filter, literals_of, test_of
 from loki_py.logql.stages.parsers import json, logfmt, unpack
 from loki_py.logql.stages.promoted import PromotedFields
-from loki_py.logql.stages.search import LiteralSearch
+from loki_py.logql.stages.search import LabelValues, LiteralSearch
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, common, union
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, LabelNeedles
+from loki_py.model.scan import Columns
 
 Build = Callable[[Any, Wants], Apply]
 
@@ -57,7 +56,7 @@ class StageKind:
         build: the stage's function, for what later stages want.
         labels: the label names that it reads.
         line: whether it reads the line.
-        passes: the only labels that are left behind it; None for all.
+        passes: the only labels that remain after it; None for all.
         drops: labels that it removes from every row.
     """
 
@@ -94,7 +93,9 @@ STAGES: dict[type, StageKind] = {
 
 
 _EXTRACTING = ast.JsonParser | ast.LogfmtParser | ast.UnpackParser
-_PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
+_PARSERS = _EXTRACTING | ast.RegexpParser | ast.PatternParser
+_REWRITING = ast.LineFormat | ast.UnpackParser | ast.Decolorize
+"""Stages that change the line."""
 _BY_LINE = ast.LineFormat | ast.LabelFormat | ast.Decolorize | ast.RegexpParser
 """Stages that may take long for a line: they look at each one, or try a pattern."""
 
@@ -112,20 +113,15 @@ class Pipeline:
 
     def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
         self.is_empty = all(map(_only_drops_errors, stages))
-        rest = behind_line_filters(stages)
-        leading = stages[: len(stages) - len(rest)]
-        self._line_tests = [
-            (literals_of([s]), test_of(s))
-            for s in leading
-            if isinstance(s, ast.LineFilter)
-        ]
-        literals, needles = literals_of(leading), label_needles(rest)
+        leading, rest = split_line_filters(stages)
+        self._line_tests = [(literals_of([one]), test_of(one)) for one in leading]
+        literals, needles = literals_of(leading), required_values(rest)
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
         for stage in reversed(rest):
             kind = STAGES[type(stage)]
             applied.append(kind.build(stage, wants))
-            if stage is stages[0]:
+            if stage is rest[0] and not leading:
                 self.promoted = PromotedFields.of(stage, wants)
             wants = kind.wants_before(stage, wants)
         self._stages = applied[::-1]
@@ -174,7 +170,7 @@ class Pipeline:
     def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
         """Return the lines that pass the leading filters, and their rows unless all."""
         lines, rows = pl.Series(batch.line), None
-        tests = [test for texts, test in self._line_tests if batch.found not in texts]
+        tests = [test for found, test in self._line_tests if batch.found not in found]
         for test in tests:
             keep = test(lines)
             if not keep.all():
@@ -184,9 +180,14 @@ class Pipeline:
         return lines, rows
 
 
-def behind_line_filters(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
-    """Return the stages after the leading line filters."""
-    return [*dropwhile(lambda stage: isinstance(stage, ast.LineFilter), stages)]
+def split_line_filters(
+    stages: Sequence[ast.Stage],
+) -> tuple[list[ast.LineFilter], list[ast.Stage]]:
+    """Return the filters that see the stored line, which run first, and the rest."""
+    unchanged = [*takewhile(lambda stage: not isinstance(stage, _REWRITING), stages)]
+    filters = [stage for stage in unchanged if isinstance(stage, ast.LineFilter)]
+    others = [stage for stage in unchanged if not isinstance(stage, ast.LineFilter)]
+    return filters, [*others, *stages[len(unchanged) :]]
 
 
 def _only_drops_errors(stage: ast.Stage) -> bool:
@@ -196,26 +197,24 @@ def _only_drops_errors(stage: ast.Stage) -> bool:
     )
 
 
-def label_needles(stages: Sequence[ast.Stage]) -> LabelNeedles:
-    """Return (label, text) pairs that filters right after a parser ask for.
+def required_values(stages: Sequence[ast.Stage]) -> LabelValues:
+    """Return the values that filters require of labels that only parsers have set.
 
-    A line without the text, and without escapes that could spell it, does not
-    get the label with that value from the parser.
+    A parser finds a value only in a line that contains it, or escapes that spell it.
     """
-    if not stages or not isinstance(stages[0], ast.JsonParser | ast.LogfmtParser):
-        return ()
-    if stages[0].extractions:
-        return ()
-    rest: list[ast.LabelFilter] = []
-    for stage in stages[1:]:
-        if not isinstance(stage, ast.LabelFilterStage):
+    conditions: list[ast.LabelFilter] = []
+    is_parsed = False
+    for stage in stages:
+        if isinstance(stage, ast.LineFormat | ast.LabelFormat | ast.Decolorize):
             break
-        rest.append(stage.filter)
+        is_parsed |= isinstance(stage, _PARSERS)
+        if is_parsed and isinstance(stage, ast.LabelFilterStage):
+            conditions.append(stage.filter)
     found = []
-    while rest:
-        match rest.pop():
+    while conditions:
+        match conditions.pop():
             case ast.AndFilter(left, right):
-                rest += [left, right]
+                conditions += [left, right]
             case ast.StringFilter(Matcher(name, MatchType.EQUAL, value)) if value:
                 found.append((name, value))
             case _:
@@ -224,19 +223,10 @@ def label_needles(stages: Sequence[ast.Stage]) -> LabelNeedles:
     return tuple(pair for pair in found if not pair[0].endswith("__"))
 
 
-def plain_label_needles(stages: Sequence[ast.Stage]) -> tuple[tuple[str, str], ...]:
-    r"""Return those pairs behind the first line filters that lines spell in one way.
-
-    That is so but for escapes like `\u0061`, which content filters know of.
-    """
-    pairs = label_needles(behind_line_filters(stages))
-    return tuple(pair for pair in pairs if _PLAIN.fullmatch(pair[1]))
-
-
 def hints_of(
     stages: Sequence[ast.Stage], *, grouping: Names, also: frozenset[str] = frozenset()
 ) -> Hints:
-    """Return what a query's parsers are told.
+    """Return the hints for a query's parsers.
 
     Args:
         grouping: the only labels that the result shows; None for all.

@@ -1,4 +1,4 @@
-"""What a pipeline stage is told when it is made, and what it must do."""
+"""The interface of pipeline stages, and what they know about the whole query."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

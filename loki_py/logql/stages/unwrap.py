@@ -19,8 +19,8 @@ from loki_py.model.results import Floats
 SAMPLE_ERROR = "SampleExtractionErr"
 
 
-def _seconds_of(texts: pl.Series) -> Converted:
-    converted = durations_ns_of(texts)
+def _seconds_of(strings: pl.Series) -> Converted:
+    converted = durations_ns_of(strings)
     return Converted(converted.values / 1e9, converted.bad, converted.details)
 
 
@@ -42,15 +42,15 @@ def unwrapped(unwrap: Unwrap) -> tuple[Callable[[Frame], Floats], frozenset[str]
     reads = frozenset({unwrap.label}).union(*map(names_of, unwrap.filters))
 
     def samples(frame: Frame) -> Floats:
-        texts = frame.value(unwrap.label)
-        if texts is None:
+        strings = frame.value(unwrap.label)
+        if strings is None:
             frame.filter(np.zeros(len(frame), dtype=np.bool_))
             return np.zeros(0)
-        present = true_in(texts != "")
+        present = true_in(strings != "")
         if not present.all():
             frame.filter(present)
-            texts = texts.filter(pl.Series(present))
-        converted = convert(texts)
+            strings = strings.filter(pl.Series(present))
+        converted = convert(strings)
         values = converted.values
         if converted.details is not None:
             frame.set_error(converted.bad, SAMPLE_ERROR, converted.details)
