@@ -10,8 +10,6 @@ import pytest
 BENCH = Path(__file__).parents[2] / "bench" / "fairness.py"
 SCENARIOS = ("refused_pushes", "unfinished_pushes", "heavy_queries")
 
-pytestmark = pytest.mark.alone
-
 
 @pytest.fixture(scope="module")
 def measured():

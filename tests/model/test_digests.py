@@ -83,7 +83,11 @@ def test_entries_held_elsewhere_are_told():
     theirs = digests_of(batch_of([(A, 3, "x"), (A, 2, "y"), (A, 1, "x")]))
     nothing = Digests(np.zeros(0, np.uint64), np.zeros(0, np.int64))
 
-    assert mine.held_in(theirs.by_key()).tolist() == [True, False, True]
+    assert mine.held_in(theirs.take(theirs.keys.argsort())).tolist() == [
+        True,
+        False,
+        True,
+    ]
     assert mine.held_in(nothing).tolist() == [False] * 3
     assert nothing.held_in(mine).tolist() == []
 
