@@ -13,7 +13,6 @@ from stored import ARCHIVES, NS_PER_S
 from stored_formats import (
     HOUR_NS,
     START_NS,
-    TENANTS,
     WRITTEN_NS,
     alerts_of,
     compact,
@@ -27,6 +26,7 @@ from stored_formats import (
 
 FRAME_HEADER_BYTES = 16
 SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
+DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
 @pytest.fixture(params=["a370f99"])
@@ -49,17 +49,19 @@ def test_archive_has_packs_with_every_optional_part(stored):
 
 def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(stored):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
-    old_packs = sorted(stored.glob("data/chunks/shop/packs/*/*"))[:2]
+    old_packs = list(stored.glob("data/chunks/shop/packs/*/*"))
     clock = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S)
     with HttpReceiver() as receiver:
         server = Server(settings_of(stored, receiver.port), directory=stored)
         server.prefix = clock.prefix
-        server.settings["compactor.delete_request_cancel_period"] = "1d"
         with server:
             server.start()
             assert responses_of(server) == recorded["responses"]
-            for tenant in TENANTS:
-                assert delete_requests(server, tenant) == recorded["deletes"][tenant]
+            assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
+            # The request that a size limit made is ignored, or it would hide later
+            # pushes. Its day stays hidden as long as the limit is exceeded.
+            assert len(recorded["deletes"]["sized"]) == 1
+            assert delete_requests(server, "sized") == []
 
             push(server, "shop", START_NS + 9 * HOUR_NS, 100)  # a client's retry
             send(server, "shop", "POST", "/flush")
@@ -68,13 +70,16 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(stor
                 done = json.loads(compact(server).body)
                 assert [day for day in done["days"] if day["problem"]] == []
                 assert done["set_aside"] == []
-            assert responses_of(server) == recorded["responses"]
+            # A processed request takes the patterns of its streams with it.
+            assert recorded["responses"][DELETED_PATTERNS]
+            wanted = recorded["responses"] | {DELETED_PATTERNS: []}
+            assert responses_of(server) == wanted
 
             server.settings["ingester.hot_tier_size"] = "0B"
             server.restart()
-            assert responses_of(server) == recorded["responses"]
+            assert responses_of(server) == wanted
             requests = delete_requests(server, "shop")
-    assert [request["status"] for request in requests] == ["processed", "received"]
+    assert [request["status"] for request in requests] == ["processed"] * 2
     assert [pack for pack in old_packs if pack.exists()] == []
 
 
