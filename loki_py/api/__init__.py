@@ -1,20 +1,19 @@
 """HTTP: a FastAPI application over the components, with Loki's texts and shapes.
 
 To add a route, write a function with FastAPI's decorators in the file of its topic:
-`query`, `labels`, `index`, `tail`, `deletes`, `rules`, `ring`, `compactor`,
-`admin`. `parameters` has what several routes take, `dependencies` the tenant and the
-components that a function may ask for. `app/routes.py` lists the routers of a process.
+`query`, `labels`, `index`, `tail`, `deletes`, `rules`, `ring`, `compactor`, `admin`.
+`parameters` has what several routes take, `dependencies` the tenant and the components
+that a function may ask for. `app/routes.py` lists the routers of a process.
 
 Reading order: `front` is where requests arrive, with `path_prefix`, `sockets` and
-`sites`; `server` has the routes.
-`route` is what happens around each function: `context` lets the caller
-in (`access`, `tenants`, `tokens`, `audit`), `requests` reads the parameters, `errors`
-are turned into `answers`, and `sending` sends them. `encode`,
+`sites`; `server` has the routes. `route` is what happens around each function:
+`context` lets the caller in (`access`, `tenants`, `tokens`, `audit`), `requests` reads
+the parameters, `errors` are turned into `answers`, and `sending` sends them. `encode`,
 `numbers`, `stats`, `rule_status`, `legacy`, `ring_pages` and `pages` print results.
 `openapi` and `docs` describe it all. `web_page` serves the page to read logs on, which
 lies in `ui/`; `cookies` keeps its reader's token.
 
-Pushes do not go through FastAPI: `push`, `otlp` and `otlp_grpc` (served by
+Pushes do not go through FastAPI: `push`, `backfill`, `otlp` and `otlp_grpc` (served by
 `otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies` and
 `large_bodies`. `context` is what the API needs of the process.
 """

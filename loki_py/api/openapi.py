@@ -7,6 +7,7 @@ from fastapi import FastAPI
 
 from loki_py.api.access import Access
 from loki_py.api.answers import METHODS
+from loki_py.api.backfill import BACKFILL_ROUTES
 from loki_py.api.otlp import OTLP_ROUTES
 from loki_py.api.push import PUSH_ROUTES
 from loki_py.api.route import REFUSALS, LokiRoute
@@ -41,7 +42,7 @@ def _completed(described: dict[str, Any], api: FastAPI) -> dict[str, Any]:
             if route.gate.has_tenant:
                 operation.setdefault("parameters", []).append(_TENANT)
     in_order = [method.lower() for method in METHODS]
-    described["paths"] = {path: _push_of(path) for path in api.state.pushes} | {
+    described["paths"] = {path: _write_of(path) for path in api.state.pushes} | {
         path: dict(sorted(each.items(), key=lambda pair: in_order.index(pair[0])))
         for path, each in paths.items()
     }
@@ -53,6 +54,24 @@ def _security_of(access: Access) -> list[dict[str, list[str]]]:
     """Return the alternatives: nothing if security is off, else a token's scope."""
     scopes = [] if access is Access.KNOWN else [access.value]
     return [{}, {"token": scopes}, {"password": scopes}]
+
+
+def _write_of(path: str) -> dict[str, Any]:
+    if path not in BACKFILL_ROUTES:
+        return _push_of(path)
+    push = _push_of(next(iter(PUSH_ROUTES)))["post"]
+    stored = {
+        "description": "Counts of entries: `stored`, `refused` and `hidden`; `errors`.",
+        "content": {"application/json": {"schema": {"type": "object"}}},
+    }
+    operation = push | {
+        "operationId": f"post_{BACKFILL_ROUTES[path]}",
+        "summary": "Backfill",
+        "description": "Store entries of any age and order, at low priority.",
+        "security": _security_of(Access.ADMIN),
+        "responses": {"200": stored, **{str(s): text for s, text in REFUSALS.items()}},
+    }
+    return {"post": operation}
 
 
 def _push_of(path: str) -> dict[str, Any]:

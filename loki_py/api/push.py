@@ -8,10 +8,12 @@ its body is read up to a limit, and the answer is two ASGI messages. OTLP over H
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 
+from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from loki_py.api.access import Access, Gate
 from loki_py.api.audit import AdminCall
 from loki_py.api.bodies import BytesInFlight, Holding, read_body
 from loki_py.api.context import REFUSED, ApiContext
@@ -20,6 +22,7 @@ from loki_py.api.large_bodies import Decoder, LargeBodies
 from loki_py.distributor.metrics import FORMAT
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded
+from loki_py.model.batch import EntryBatch
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.wire.push import PushDecoder
 
@@ -37,6 +40,8 @@ REFUSED_S_MAX = 2.0
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
+
+_WRITERS = Gate(Access.WRITE)
 
 _log = logger_of("push")
 
@@ -63,6 +68,18 @@ ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
 """Reads the body of one request and counts its bytes in the `Holding`."""
 
 
+class Destination(Protocol):
+    """What stores decoded pushes; see `Distributor`."""
+
+    def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None: ...
+
+    async def push(
+        self, tenant: str, batch: EntryBatch, *, push_format: str, body_bytes: int
+    ) -> bytes | None:
+        """Return the JSON of the response, if it has a body."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class Acceptor:
     """Stores pushes of one format.
@@ -73,14 +90,16 @@ class Acceptor:
     """
 
     decoder: Decoder
-    distributor: Distributor
+    distributor: Destination
     context: ApiContext
     caps: PushCaps
     format: str
     how: Callable[[str, str], Mapping[str, Any]]
 
-    async def take(self, tenant: str, read: ReadPushed, *, path: str = "") -> None:
-        """Read, decode and store one push.
+    async def take(
+        self, tenant: str, read: ReadPushed, *, path: str = ""
+    ) -> bytes | None:
+        """Read, decode and store one push; return what `Destination.push` does.
 
         Raises: as `read`, `Distributor.check_rate`, the decoder and `Distributor.push`.
         """
@@ -100,7 +119,7 @@ class Acceptor:
             )
             del pushed  # so that its memory is free while the entries are stored
             holding.add(decoded.body_bytes)
-            await self.distributor.push(
+            return await self.distributor.push(
                 tenant, decoded.batch, push_format=decoded.format, body_bytes=body_bytes
             )
 
@@ -120,6 +139,7 @@ class Dialect:
     event: str
     failure_of: Callable[[Exception], Failure]
     body_of: Callable[[Failure], bytes]
+    gate: Gate = _WRITERS
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +158,7 @@ class PushRoute:
         status = 204
         try:
             with context.metrics.in_flight("POST", route):
-                await self._accept(scope, receive)
+                result = await self._accept(scope, receive)
         except Exception as error:  # noqa: BLE001  # every exception has an answer
             failure = dialect.failure_of(error)
             status = failure.status
@@ -149,8 +169,14 @@ class PushRoute:
                 _note_refused(scope, context, route=route, status=status)
             await _send_failure(failure, dialect.body_of(failure), send)
         else:
-            await send(_NO_CONTENT)
-            await send(_EMPTY)
+            if result is None:
+                await send(_NO_CONTENT)
+                await send(_EMPTY)
+            else:
+                status = 200
+                await Response(result, media_type="application/json")(
+                    scope, receive, send
+                )
         context.metrics.observe(
             method="POST",
             route=route,
@@ -158,10 +184,10 @@ class PushRoute:
             duration_ns=context.clock.monotonic_ns() - started_ns,
         )
 
-    async def _accept(self, scope: Scope, receive: Receive) -> None:
+    async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
         acceptor, headers = self.acceptor, dict(scope["headers"])
         acceptor.context.check_running()
-        tenant = acceptor.context.tenant_of_push(scope["headers"])
+        tenant = acceptor.context.caller_of(scope["headers"], self.dialect.gate).tenant
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
         await check_rate(
@@ -178,11 +204,11 @@ class PushRoute:
                 headers.get(b"content-encoding", b"").decode("latin-1"),
             )
 
-        await acceptor.take(tenant, read, path=scope["path"])
+        return await acceptor.take(tenant, read, path=scope["path"])
 
 
 async def check_rate(
-    distributor: Distributor, tenant: str, length: int, *, push_format: str
+    distributor: Destination, tenant: str, length: int, *, push_format: str
 ) -> None:
     """Refuse a body unread if its tenant is over its rate limit.
 

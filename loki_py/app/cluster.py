@@ -19,6 +19,7 @@ from loki_py.app.membership import (
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
+from loki_py.distributor.backfill import BackfillSink
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
@@ -50,6 +51,7 @@ class Cluster:
 
     Attributes:
         sink: all ingesters, for pushes.
+        backfill_sink: all ingesters, for backfills.
         source: all ingesters, for queries.
         feed: all ingesters, for tails.
         copies: all ingesters, for the compactor.
@@ -95,6 +97,7 @@ class Cluster:
         self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
         self.sink = self._sink(client_of, BusyStreams(overrides, clock.monotonic_ns))
+        self.backfill_sink = self._sink(lambda each: BackfillSink(client_of(each)))
         self.source = ReplicatedSource(
             self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
         )
@@ -171,6 +174,7 @@ class Cluster:
         limiter.distributors_count = lambda: len(self._distributors.writable())
         return {
             "replication": self.sink,
+            "backfill-replication": self.backfill_sink,
             "distributor-ring": Member(lifecycler, self._distributors),
         }
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
+from loki_py.api.backfill import backfill_route
 from loki_py.api.bodies import BytesInFlight
 from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
 from loki_py.api.otlp_grpc import OtlpCalls
@@ -21,12 +22,14 @@ from loki_py.app.membership import Shutdown
 from loki_py.app.parts import Brought, Parts
 from loki_py.app.ruler import ruler_brings
 from loki_py.config.schema import Config
+from loki_py.distributor.backfill import Backfill, BackfillSink
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
+from loki_py.model.backfill import BACKFILL_PATH
 from loki_py.model.components import EntrySink
 from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
@@ -122,11 +125,27 @@ def _distributor_brings(parts: Parts) -> Brought:
         services["otlp-grpc"] = listener
         checks.append(listener.reason_not_ready)
     push = loki_route(distributor, parts.api, caps)
+    backfill = _backfill_of(parts, distributor, metrics)
     pushes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, push),
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
+        BACKFILL_PATH: backfill_route(backfill, parts.api, caps),
     }
-    return Brought(services, checks, pushes=pushes)
+    return Brought(services, checks, {"backfill": backfill}, pushes)
+
+
+def _backfill_of(
+    parts: Parts, distributor: Distributor, metrics: DistributorMetrics
+) -> Backfill:
+    cluster = parts.cluster
+    return Backfill(
+        cluster.backfill_sink if cluster else BackfillSink(parts.own_ingester),
+        overrides=parts.overrides,
+        removals=parts.deletion.in_force if parts.deletion else None,
+        metrics=metrics,
+        clock=parts.clock,
+        live_pushes=lambda: distributor.pushes_count,
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -181,6 +181,7 @@ class Limits(Section):
         default_factory=dict
     )
     # Pushing: entries.
+    allow_backfill: bool = True
     reject_old_samples: bool = True
     sample_age_ns_max: Duration = Field(7 * DAY_NS, alias="reject_old_samples_max_age")
     creation_grace_ns: Duration = Field(10 * MINUTE_NS, alias="creation_grace_period")

@@ -2,5 +2,6 @@
 
 Reading order: `service`, `groups`, `preparation`, `validation`, `streams`, `refusals`,
 `rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`,
-`hidden`; with several ingesters `busy_streams`, `replication` and `replicated`.
+`hidden`, `backfill`; with several ingesters `busy_streams`, `replication` and
+`replicated`.
 """

@@ -116,7 +116,8 @@ class HiddenEntries(TaskService):
                 self._retry_ns = self._clock.monotonic_ns() + RETRY_NS
                 log.warning("delete requests cannot be listed", reason=str(error))
         if removals := self._removals_of(push.tenant, push.batch):
-            count = partial(_hidden_counts, push, removals)
+            batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))
+            count = partial(hidden_counts, batch, removals)
             for request, entries in await in_own_thread(count, name="hidden-entries"):
                 self._report(push.tenant, request, entries)
 
@@ -145,11 +146,10 @@ class HiddenEntries(TaskService):
         )
 
 
-def _hidden_counts(
-    push: _Stored, removals: Removals
+def hidden_counts(
+    batch: EntryBatch, removals: Removals
 ) -> list[tuple[Removal | None, int]]:
     """Return how many entries each request hides, and retention (None); each once."""
-    batch = push.batch.filter(~np.isin(push.batch.stream, push.refused))
     causes: list[tuple[Removal | None, Removals]] = [
         *((request, Removals((request,))) for request in removals.requests),
         (None, replace(removals, requests=())),

@@ -1,6 +1,7 @@
 """Turn entries as they were pushed into entries as they are stored."""
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -30,6 +31,25 @@ from loki_py.model.batch import (
 from loki_py.model.labels import normalized_name
 from loki_py.model.words import Bytes
 from loki_py.wire.text import texts_of_spans
+
+PART_ROWS_MAX = 20_000
+"""Entries that are processed at a time; larger pushes are prepared on a thread."""
+PART_BYTES_MAX = 2 << 20
+"""The same for the bytes of their lines."""
+
+
+def parts_count(batch: EntryBatch) -> int:
+    """Return in how many parts a push is worked on, some milliseconds each."""
+    by_rows = -(-len(batch) // PART_ROWS_MAX)
+    return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX), 1)
+
+
+def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
+    count = parts_count(batch)
+    if count == 1 or limits.increment_duplicate_timestamp:
+        return [batch]  # equal timestamps are separated among all rows of a push
+    rows = -(-len(batch) // count)
+    return [batch.slice(at, at + rows) for at in range(0, len(batch), rows)]
 
 
 class Preparation:

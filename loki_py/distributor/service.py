@@ -15,7 +15,7 @@ from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.groups import PushGroups, is_small
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
-from loki_py.distributor.preparation import Preparation
+from loki_py.distributor.preparation import Preparation, parts_count, parts_of
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.validation import Verdict
@@ -33,11 +33,6 @@ from loki_py.runtime.scheduler import FairThreadPool
 P = ParamSpec("P")
 
 T = TypeVar("T")
-
-PART_ROWS_MAX = 20_000
-"""Entries that are processed at a time; larger pushes are prepared on a thread."""
-PART_BYTES_MAX = 2 << 20
-"""The same for the bytes of their lines."""
 
 
 class Distributor:
@@ -67,6 +62,7 @@ class Distributor:
         self._threads = FairThreadPool(1, each_max=1, name="large-pushes")
         self._groups: PushGroups[Sender] = PushGroups(self._push_group)
         self.rate_limiter = RateLimiter()
+        self.pushes_count = 0
 
     def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None:
         """Refuse a body before it is decoded, if its tenant is over its rate limit.
@@ -103,6 +99,7 @@ class Distributor:
             RequestRejected: some or all entries were refused.
             Unavailable: nothing is promised; the client should try again.
         """
+        self.pushes_count += 1
         began_ns = self._clock.monotonic_ns()
         limits = self._overrides.limits_of(tenant)
         sender = Sender(tenant, push_format, limits.retention_period_ns)
@@ -157,10 +154,9 @@ class Distributor:
         """Store one push, a large one in parts."""
         tenant = sender.tenant
         limits = self._overrides.limits_of(tenant)
-        parts_count = _parts_count(batch)
-        work = self._small if parts_count == 1 else self._large
+        work = self._small if parts_count(batch) == 1 else self._large
         verdicts, refused = [], Refusals()
-        for part in _parts_of(batch, parts_count, limits):
+        for part in parts_of(batch, limits):
             verdict, cut_count = await self._prepared(
                 tenant, work, work.decide, tenant, part, limits, self._clock.now_ns()
             )
@@ -259,19 +255,6 @@ class Distributor:
             ),
             now_ns=self._clock.monotonic_ns(),
         )
-
-
-def _parts_count(batch: EntryBatch) -> int:
-    """Return in how many parts a push is worked on, some milliseconds each."""
-    by_rows = -(-len(batch) // PART_ROWS_MAX)
-    return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX), 1)
-
-
-def _parts_of(batch: EntryBatch, count: int, limits: Limits) -> Sequence[EntryBatch]:
-    if count == 1 or limits.increment_duplicate_timestamp:
-        return [batch]  # equal timestamps are separated among all rows of a push
-    rows = -(-len(batch) // count)
-    return [batch.slice(at, at + rows) for at in range(0, len(batch), rows)]
 
 
 def _outcomes_of(

@@ -43,12 +43,14 @@ class AdmissionRules:
         stream_idle_ns: a stream without appends for longer is not active, and its
             window starts again.
         limits: the tenant's limits, for the per-stream rate.
+        is_backfill: none of these apply, and new streams do not count as active.
     """
 
     streams_max: int
     window_ns: int
     stream_idle_ns: int
     limits: Limits
+    is_backfill: bool = False
 
 
 class Admission:
@@ -133,9 +135,10 @@ def admit(
     limits = rules.limits
     # Loki splits a stream before it reaches its limit, unless the limit is the lower.
     is_sharded = 0 < limits.shard_streams.busy_rate_bytes <= limits.stream_rate_bytes
-    if limits.stream_rate_bytes and not is_sharded:
+    if limits.stream_rate_bytes and not (is_sharded or rules.is_backfill):
         _check_rates(push, limits, now_ns=now_ns)
-    if rules.window_ns and not limits.shard_streams.accepts_any_order:
+    takes_any_order = limits.shard_streams.accepts_any_order or rules.is_backfill
+    if rules.window_ns and not takes_any_order:
         table.reset_idle(push.ref_of_stream, before_ns=now_ns - rules.stream_idle_ns)
         _check_window(push, rules.window_ns)
     kept = batch if push.keep is None else batch.filter(push.keep)
@@ -160,6 +163,8 @@ def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> 
             if ref is None and len(new) < room:
                 new.setdefault(text, labels)
         push.new_refs = table.add_all(list(new.values()), now_ns=now_ns)
+        if rules.is_backfill:
+            table.appended_ns[push.new_refs] = 0
         refs = table.find_all(texts)
         over = [position for position, ref in enumerate(refs) if ref is None]
         refs = [ref or 0 for ref in refs]
@@ -181,7 +186,7 @@ def _room_for_streams(
     table: StreamTable, rules: AdmissionRules, *, now_ns: int
 ) -> float:
     """Return how many streams may be created."""
-    if not rules.streams_max:
+    if not rules.streams_max or rules.is_backfill:
         return math.inf
     active = table.active_count(appended_since_ns=now_ns - rules.stream_idle_ns)
     return rules.streams_max - active

@@ -62,6 +62,9 @@ from loki_py.wal.records import encode_entries, encode_series
 from loki_py.wal.replay import ReplayStats, replay
 from loki_py.wal.segment_file import Disk
 
+BACKFILL_STREAMS_MAX = 500_000
+"""Bounds a tenant's streams in memory, since its own limit counts only live ones."""
+
 TICK_SECONDS = 1.0
 """How often the age of the heads and the free disk space are checked."""
 
@@ -220,6 +223,17 @@ class Ingester:
             self._patterns.offer(tenant, batch, tuple(answer.rejected))
         return answer
 
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        """Store imported entries; see `ServedIngester.backfill`."""
+        held = len(self._state.tables.get(tenant, ()))
+        if held >= BACKFILL_STREAMS_MAX:
+            raise Overloaded(
+                f"an ingester holds {held} streams of '{tenant}'; backfills wait for a "
+                f"flush from {BACKFILL_STREAMS_MAX} on"
+            )
+        rules = replace(self._rules(tenant), is_backfill=True)
+        return await self._take(tenant, batch, rules, is_news=False)
+
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store what another ingester took; see `ServedIngester.take_over`.
 
@@ -248,7 +262,13 @@ class Ingester:
         if admission.new_refs:
             self._metrics.streams_created.labels(tenant).inc(len(admission.new_refs))
         if admission.accepted is not None:
-            refs = await self._store(tenant, table, admission.accepted, now_ns=now_ns)
+            refs = await self._store(
+                tenant,
+                table,
+                admission.accepted,
+                now_ns=now_ns,
+                is_live=not rules.is_backfill,
+            )
             if is_news:
                 self._tails.publish(tenant, table, admission.accepted, refs)
         return PushAnswer(admission.rejected, tuple(admission.discards))
@@ -352,7 +372,13 @@ class Ingester:
         )
 
     async def _store(
-        self, tenant: str, table: StreamTable, piece: EntryBatch, *, now_ns: int
+        self,
+        tenant: str,
+        table: StreamTable,
+        piece: EntryBatch,
+        *,
+        now_ns: int,
+        is_live: bool,
     ) -> Refs:
         """Append to WAL and head in one step, wait for the disk; return the refs.
 
@@ -373,7 +399,8 @@ class Ingester:
             known[fresh] = True
         durable = self._wal.append(records, segment=segment)
         self._state.open.append(tenant, piece, runs, table, now_ns=now_ns)
-        table.appended_ns[runs.ref] = now_ns
+        if is_live:
+            table.appended_ns[runs.ref] = now_ns
         self._state.appended_ns[tenant] = now_ns
         if self._is_due(now_ns):
             self._cutter.seal()

@@ -301,6 +301,13 @@ class LocalCopies(Protocol):
 class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
     """All that one ingester does for others."""
 
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        """Store entries of any order at any rate, as `push` does otherwise.
+
+        Their streams do not count as active, and tails and patterns do not see them.
+        """
+        ...
+
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store what another ingester took from clients and has not flushed.
 

@@ -119,8 +119,14 @@ class GrpcIngester:
 
         Raises: InstanceLost if it is not known whether the batch was stored.
         """
+        return await self._push("Push", tenant, batch)
+
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        return await self._push("Backfill", tenant, batch)
+
+    async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushAnswer:
         data, positions = self._encoder.encode(tenant, batch)
-        answer = await self._store("Push", data, wire.PushResponse)
+        answer = await self._store(method, data, wire.PushResponse)
         rejected = {positions[told.stream]: error_of(told) for told in answer.rejected}
         discards = []
         for told in answer.discards:

@@ -51,6 +51,7 @@ class IngesterCalls(ReadCalls):
     def methods(self) -> Mapping[str, Method]:
         return {
             "Push": self.push,
+            "Backfill": self.backfill,
             "Transfer": self.transfer,
             "Select": self.select,
             "Read": self.read,
@@ -73,6 +74,10 @@ class IngesterCalls(ReadCalls):
             for d in answer.discards
         ]
         return encode_message(wire.PushResponse(_rejections(answer), discards))
+
+    async def backfill(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
+        answer = await self._stored(asked, payload, self._ingester.backfill)
+        return encode_message(wire.PushResponse(_rejections(answer), []))
 
     async def transfer(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
         """Store chunks of a leaving ingester."""

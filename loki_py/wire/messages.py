@@ -423,6 +423,7 @@ class PatternsResponse(msgspec.Struct):
 
 REQUESTS: Mapping[str, type[Any]] = {
     "Push": PushRequest,
+    "Backfill": PushRequest,
     "Transfer": TransferRequest,
     "Select": SelectRequest,
     "Read": ReadRequest,

@@ -9,7 +9,8 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.service import PART_ROWS_MAX, Distributor
+from loki_py.distributor.preparation import PART_ROWS_MAX
+from loki_py.distributor.service import Distributor
 from loki_py.errors import (
     IngestionRateExceeded,
     LimitExceeded,

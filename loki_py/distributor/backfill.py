@@ -1,0 +1,153 @@
+"""Accept entries of any age and order, at low priority.
+
+A backfill takes the path of a push, with its validation of labels and sizes, its
+replication and its WAL. No rate limits it. Instead one part is stored at a time, and
+while live pushes arrive, it pauses after each.
+
+Owns a thread; nothing to start or stop.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
+
+from loki_py.config.limits import Limits, Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.distributor.hidden import hidden_counts
+from loki_py.distributor.metrics import TENANTS_MAX, DistributorMetrics, Sender
+from loki_py.distributor.preparation import Preparation, parts_of
+from loki_py.distributor.refusals import Refusals
+from loki_py.errors import RequestRejected
+from loki_py.model.backfill import RETENTION, BackfillResult
+from loki_py.model.batch import EntryBatch
+from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
+from loki_py.model.removals import NO_REMOVALS, Removals
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.scheduler import FairSemaphore, FairThreadPool
+
+FORMAT = "backfill"
+"""Its name in metrics."""
+
+PAUSE_RATIO = 3
+"""Beside live pushes, a pause is this many times as long as the work before it."""
+
+PAUSE_S_MAX = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class BackfillSink:
+    """An ingester as an `EntrySink` without its limits on rate and order."""
+
+    ingester: ServedIngester
+
+    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        return await self.ingester.backfill(tenant, batch)
+
+
+class Backfill:
+    """The way in for imports; used on one event loop.
+
+    Args:
+        removals: None if nothing is ever deleted or expired.
+        live_pushes: returns a count that grows with every live push.
+    """
+
+    def __init__(
+        self,
+        sink: EntrySink,
+        *,
+        overrides: Overrides,
+        removals: RemovalsInForce | None,
+        metrics: DistributorMetrics,
+        clock: Clock,
+        live_pushes: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._sink = sink
+        self._overrides = overrides
+        self._removals = removals
+        self._metrics = metrics
+        self._clock = clock
+        self._live_pushes = live_pushes
+        self._live_seen = 0
+        self._preparation = Preparation()
+        self._thread = FairThreadPool(1, each_max=1, name="backfill")
+        self._slots = FairSemaphore(1, each_max=1)
+        self._of_any_age = lru_cache(TENANTS_MAX)(_of_any_age)
+
+    async def push(self, tenant: str, batch: EntryBatch) -> BackfillResult:
+        """Store the valid entries; return once they are durable.
+
+        Raises:
+            RequestRejected: 403 if the tenant may not backfill. With a status that
+                clients retry, such as 429, the same batch may succeed later.
+            Unavailable: nothing is promised; the caller should try again.
+        """
+        limits = self._overrides.limits_of(tenant)
+        if not limits.allow_backfill:
+            raise RequestRejected(
+                f"limits_config.allow_backfill is false for the tenant '{tenant}'",
+                status=403,
+            )
+        sender = Sender(tenant, FORMAT, limits.retention_period_ns)
+        self._metrics.received(sender, batch)
+        removals, result = NO_REMOVALS, BackfillResult()
+        if self._removals is not None:
+            await self._removals.prepare(tenant)
+            removals = self._removals.of(tenant)
+        for part in parts_of(batch, limits):
+            async with self._slots.slot(tenant):
+                started_ns = self._clock.monotonic_ns()
+                result.add(await self._store(sender, part, removals))
+                await self._give_way(self._clock.monotonic_ns() - started_ns)
+        for cause, count in result.hidden.items():
+            reason = RETENTION if cause == RETENTION else "delete_request"
+            self._metrics.hidden(tenant, reason, count)
+        return result
+
+    async def _store(
+        self, sender: Sender, part: EntryBatch, removals: Removals
+    ) -> BackfillResult:
+        tenant = sender.tenant
+        prepared = self._thread.of(tenant).submit(self._prepare, tenant, part, removals)
+        batch, refusals, hidden = await asyncio.wrap_future(prepared)
+        for discard, policy in refusals.discards:
+            self._metrics.discarded(sender, discard, policy)
+        error = refusals.error()
+        if error is not None and error.status != 400:
+            # Ingestion is blocked. Its usual status, 260, would pass for a success.
+            raise RequestRejected(str(error), status=max(error.status, 403))
+        if len(batch):
+            answer = await self._sink.push(tenant, batch)
+            for rejection in answer.rejected.values():
+                raise rejection
+        errors = [] if error is None else [str(error)]
+        return BackfillResult(len(batch), refusals.entries_count, hidden, errors)
+
+    def _prepare(
+        self, tenant: str, part: EntryBatch, removals: Removals
+    ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
+        """Return the entries to store, the refusals, and what is hidden. Blocking."""
+        limits = self._of_any_age(self._overrides.limits_of(tenant))
+        verdict, cut_count = self._preparation.decide(
+            tenant, part, limits, self._clock.now_ns()
+        )
+        self._metrics.truncated(tenant, cut_count)
+        batch = self._preparation.enriched(verdict, limits)
+        hidden = {
+            request.id if request else RETENTION: count
+            for request, count in hidden_counts(batch, removals)
+        }
+        return batch, verdict.refusals, hidden
+
+    async def _give_way(self, took_ns: int) -> None:
+        """Pause if live pushes have arrived since the last part."""
+        live_count = self._live_pushes()
+        if live_count != self._live_seen:
+            self._live_seen = live_count
+            await asyncio.sleep(min(PAUSE_RATIO * took_ns / NS_PER_S, PAUSE_S_MAX))
+
+
+def _of_any_age(limits: Limits) -> Limits:
+    return limits.model_copy(update={"reject_old_samples": False})
