@@ -22,6 +22,7 @@ LAYERS = [
     ["transport"],
     ["deletion"],
     ["distributor", "ingester", "querier", "compaction", "patterns", "ruler"],
+    ["importing"],
     ["api"],
     ["app"],
     ["cli"],
@@ -35,7 +36,7 @@ MAY_DO_IO = {
     "__main__", "app", "api", "cli", "client", "runtime", "storage", "kv", "transport",
     "ring.holders", "ring.lifecycler", "ring.watcher",
     "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
-    "deletion.due", "deletion.in_force",
+    "deletion.in_force",
     "deletion.service", "deletion.store",
     "distributor.groups", "distributor.hidden", "distributor.replicated",
     "distributor.service",
@@ -44,17 +45,19 @@ MAY_DO_IO = {
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
-    "compaction.catalog", "compaction.cleaning", "compaction.external_sort",
+    "compaction.cleaning", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.merging",
     "compaction.output", "compaction.policy", "compaction.preview",
     "compaction.reports", "compaction.rewrite", "compaction.tenant",
-    "compaction.schedule", "compaction.size_limits",
     "compaction.verify", "compaction.workspace",
     "compaction.process", "compaction.service",
     "querier.context", "querier.exec", "querier.memory",
     "querier.metadata.service", "querier.result_cache", "querier.service",
     "querier.sources", "querier.store_index", "querier.tail.replicated_feed",
     "querier.tail.service",
+    "distributor.backfill",
+    "importing.checkpoints", "importing.files", "importing.pipeline",
+    "importing.sources",
     "replicas",
     "patterns.querier", "patterns.scrub", "patterns.service", "patterns.store",
     "ruler.alert_store", "ruler.group_run", "ruler.group_task",
@@ -201,3 +204,18 @@ def test_packages_say_in_which_order_their_modules_are_read():
         missing += [f"{package.parent}: {n}" for n in there - {*named, "logproto_pb2"}]
 
     assert missing == []
+
+
+def test_one_module_deletes_objects():
+    """So each deletion has a reason, and is logged with it."""
+    stores = re.compile(r"(?i)(store|disk|bucket|objects)\w*\.delete$")
+    wrong = [
+        f"{name}:{node.lineno}"
+        for name, tree in modules().items()
+        if not name.startswith("storage.")
+        for node in ast.walk(tree)
+        if isinstance(node, ast.Attribute) and node.attr == "delete"
+        if stores.search(ast.unparse(node))
+    ]
+
+    assert wrong == []

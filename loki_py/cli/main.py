@@ -184,7 +184,7 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "version": version,
 }
 
-GROUPS = ["delete", "inspect", "index", "rules"]
+GROUPS = ["delete", "import", "inspect", "index", "rules"]
 """Commands with subcommands; each is the `app` of its module `…_commands`."""
 
 

@@ -48,6 +48,7 @@ To = Annotated[str, option("End, exclusive. Default: now.", "--to")]
 Timezone = Annotated[
     str, option("For times: Local, UTC, Europe/Berlin, …", "--timezone", "-z")
 ]
+Labels = Annotated[list[str] | None, option("name=value, repeatable.", "--label", "-l")]
 Coloured = Annotated[
     bool, option("Colours even without a terminal.", "--colored-output")
 ]
@@ -155,8 +156,18 @@ def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
         count = 1 if equals or not takes_value[name] else 2
         moved += rest[:count]
         del rest[:count]
-    words = 2 if rest[:1] in (["delete"], ["rules"]) else 1
+    words = 2 if rest[:1] in (["delete"], ["import"], ["rules"]) else 1
     return [*rest[:words], *moved, *rest[words:]]
+
+
+def labels_of(pairs: Sequence[str] | None) -> dict[str, str]:
+    """Return the labels of the option `--label`."""
+    labels = {}
+    for pair in pairs or ():
+        name, equals, labels[name] = pair.partition("=")
+        if not equals or not name:
+            raise typer.BadParameter(f"--label {pair!r} is not name=value")
+    return labels
 
 
 def zone_of(name: str) -> tzinfo | None:

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -20,12 +20,22 @@ import typer
 from loki_py.cli.connection import Connection
 from loki_py.cli.inert import say
 from loki_py.cli.moments import parse_moment
-from loki_py.cli.options import Quiet, argument, option, usage_errors
+from loki_py.cli.options import (
+    Labels,
+    Quiet,
+    argument,
+    labels_of,
+    option,
+    usage_errors,
+    zone_of,
+)
 from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import unix_ns_of
 from loki_py.encoding.text import in_utf8
 from loki_py.errors import ValidationFailed
+from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.unpacking import unpacked
 
 KNOWN_MOMENTS_MAX = 1_000_000
 """Timestamps that are remembered as used; beyond it the older half is forgotten."""
@@ -45,10 +55,14 @@ class LineClock:
         pattern: finds the time in a line: its first group, or the whole match. With
             None all lines get the current time.
         time_format: for strptime; "" means RFC 3339 or unix time.
+        zone: of times without an offset; None is the machine's.
+        matched: the number of lines in which the pattern found a time.
     """
 
     pattern: re.Pattern[str] | None = None
     time_format: str = ""
+    zone: tzinfo | None = UTC
+    matched: int = 0
     _last_ns: int = 0
     _used: dict[int, int] = field(default_factory=dict)
 
@@ -70,6 +84,7 @@ class LineClock:
             moment_ns = self._last_ns or now_ns
         else:
             moment_ns = self._parse(text, now_ns)
+            self.matched += 1
         self._last_ns = moment_ns
         count = self._used.get(moment_ns, 0)
         self._used[moment_ns] = count + 1
@@ -80,7 +95,7 @@ class LineClock:
 
     def _parse(self, text: str, now_ns: int) -> int:
         if not self.time_format:
-            return parse_moment(text)
+            return parse_moment(text, zone=self.zone)
         layout, year = self.time_format, time.gmtime(now_ns // 1_000_000_000).tm_year
         moment = None
         if not _YEAR.search(layout):
@@ -88,7 +103,8 @@ class LineClock:
             with contextlib.suppress(ValueError):  # raised below, in the user's format
                 moment = datetime.strptime(f"{year} {text}", f"%Y {layout}")  # noqa: DTZ007
         moment = moment or datetime.strptime(text, layout)  # noqa: DTZ007  # set below
-        return unix_ns_of(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+        moment = moment if moment.tzinfo else moment.replace(tzinfo=self.zone)
+        return unix_ns_of(moment.astimezone(UTC))
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +126,9 @@ def cut(lines: Sequence[bytes], size: BatchSize) -> Iterator[Sequence[bytes]]:
         yield lines[start:]
 
 
+HINT_LINES = 20
+_HAS_TIME = re.compile(r'[0-9]:[0-5][0-9]:[0-5][0-9]|(?:^|[":=] ?)1[0-9]{9}')
+
 READ_BYTES = 1 << 20
 RETRIES = 10
 NO_RIGHT = {401, 403}
@@ -129,15 +148,16 @@ def push(
         list[Path] | None, argument("Standard input if not given, or if -.")
     ] = None,
     *,
-    label: Annotated[
-        list[str] | None, option("name=value, repeatable.", "--label", "-l")
-    ] = None,
+    label: Labels = None,
     timestamp_regex: Annotated[
         str, option("Finds the time: its first group, or the whole match.")
     ] = "",
     timestamp_format: Annotated[
         str, option("For strptime. Default: RFC 3339 or unix time.")
     ] = "",
+    timezone: Annotated[
+        str, option("Of times without an offset. Default: UTC.", "--timezone", "-z")
+    ] = "UTC",
     encoding: Annotated[str, option(_ENCODING_HELP)] = "",
     batch_lines: Annotated[int, option("Most lines in a request.", min=1)] = 5_000,
     batch_bytes: Annotated[
@@ -155,23 +175,17 @@ def push(
         )
     with usage_errors("--encoding: {}"):
         io.TextIOWrapper(io.BytesIO(), encoding or "utf-8")  # refuses codecs of bytes
-    labels = dict(map(_label_of, label or ()))
+    labels, zone = labels_of(label), zone_of(timezone)
     paths = [None if str(path) == "-" else path for path in files or ()] or [None]
     client = connection.client(retries_max=RETRIES)
-    pusher = Pusher(client, BatchSize(batch_bytes, batch_lines), encoding)
+    pusher = Pusher(client, BatchSize(batch_bytes, batch_lines), encoding, not quiet)
     has_progress = not quiet and sys.stderr.isatty()
     with pusher.progress(paths) if has_progress else contextlib.nullcontext():
         for path in paths:
             own = {"filename": str(path)} if path and len(paths) > 1 else {}
-            pusher.push(path, own | labels, LineClock(pattern, timestamp_format))
+            clock = LineClock(pattern, timestamp_format, zone)
+            pusher.push(path, own | labels, clock)
     raise typer.Exit(1 if pusher.refused else 0)
-
-
-def _label_of(pair: str) -> tuple[str, str]:
-    name, equals, value = pair.partition("=")
-    if not equals or not name:
-        raise typer.BadParameter(f"--label {pair!r} is not name=value")
-    return name, value
 
 
 @dataclass(slots=True)
@@ -179,12 +193,14 @@ class Pusher:
     """Pushes lines, one request after the other; counts lines and refused requests.
 
     Attributes:
+        gives_hints: whether to mention `import`, once.
         advance: called with the number of bytes that were pushed.
     """
 
     client: Connections
     size: BatchSize
     encoding: str
+    gives_hints: bool = False
     advance: Callable[[int], None] = lambda _: None
     lines: int = 0
     refused: int = 0
@@ -206,6 +222,8 @@ class Pusher:
                     f"{self.encoding or 'UTF-8'}; invalid bytes are stored as "
                     "\ufffd. Set the encoding with --encoding, such as cp1252"
                 )
+            if self.lines == first and clock.pattern is None and self.gives_hints:
+                self._mention_import(name, texts)
             try:
                 stamps = clock.stamp(texts, now_ns=time.time_ns())
             except ValueError as error:
@@ -220,6 +238,17 @@ class Pusher:
                 say(f"{name}: {error}")
             self.lines += len(lines)
             self.advance(sum(map(len, lines)) + len(lines))
+        if clock.pattern is not None and self.lines > first and not clock.matched:
+            say(f"{name}: --timestamp-regex matched no line; all have the current time")
+
+    def _mention_import(self, name: object, texts: Sequence[str]) -> None:
+        sample = texts[:HINT_LINES]
+        if 2 * sum(bool(_HAS_TIME.search(text[:200])) for text in sample) > len(sample):
+            self.gives_hints = False
+            say(
+                f"{name}: the lines have times, but are stored with the current one; "
+                "`loki-py import files` keeps them"
+            )
 
     @contextlib.contextmanager
     def progress(self, paths: Sequence[Path | None]) -> Iterator[None]:
@@ -245,18 +274,27 @@ def texts_of(lines: Sequence[bytes]) -> tuple[list[str], int]:
 
 
 def lines_of_input(path: Path | None, encoding: str = "") -> Iterator[list[bytes]]:
-    """Yield lists of lines in UTF-8, without line ends.
+    """Yield lists of lines in UTF-8, without line ends; the input may be compressed.
 
     Args:
         path: None for standard input.
         encoding: "" means UTF-8, or UTF-16 with a byte order mark.
     """
     if path is None:
-        yield from _split(in_utf8(_piped(sys.stdin.buffer), encoding))
+        yield from _split(
+            in_utf8(_unpacked(_piped(sys.stdin.buffer), "standard input"), encoding)
+        )
     else:
         with path.open("rb") as file:
             chunks = iter(lambda: file.read(READ_BYTES), b"")
-            yield from _split(in_utf8(chunks, encoding))
+            yield from _split(in_utf8(_unpacked(chunks, path), encoding))
+
+
+def _unpacked(chunks: Iterator[bytes], name: object) -> Iterator[bytes]:
+    try:
+        yield from unpacked(chunks, Notes())
+    except Unreadable as error:
+        raise Unreadable(f"{name}: {error}") from None
 
 
 def _piped(file: BinaryIO) -> Iterator[bytes]:

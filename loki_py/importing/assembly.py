@@ -1,0 +1,195 @@
+"""Make entries of rows: join their parts, and keep equal times apart. Pure.
+
+Decoders deliver frames with the columns
+
+    line        text
+    time        unix ns; null takes that of the row before
+    continues   the row belongs to the entry before it (optional)
+    is_partial  the next row goes on in the middle of this line (optional)
+    label:NAME, metadata:NAME   text, or null
+
+Rows continue only entries with the same labels.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+import numpy as np
+import polars as pl
+import pyarrow as pa
+
+from loki_py.importing.options import Unreadable
+from loki_py.importing.times import Ints
+from loki_py.model.batch import (
+    METADATA_COLUMNS_MAX,
+    EntryBatch,
+    offsets_of,
+    with_names_in_rest,
+)
+from loki_py.model.labels import LabelSet
+
+LABEL, METADATA = "label:", "metadata:"
+LEVEL = f"{METADATA}detected_level"
+
+ENTRY_BYTES_MAX = 100_000
+"""A longer stack trace goes on in another entry, to stay below `max_line_size`."""
+
+TIMES_MAX = 250_000
+"""Distinct timestamps whose entries are counted; the least recent are forgotten."""
+
+
+def batches_of(
+    frames: Iterable[pl.DataFrame], labels: Mapping[str, str], given: Mapping[str, str]
+) -> Iterator[EntryBatch]:
+    """Yield the entries of one source.
+
+    Args:
+        labels: of all entries, unless a column has the label.
+        given: of all entries, whatever the columns say; "" removes a label.
+
+    Raises: what `frames` raises, after the entries before that point.
+    """
+    times = _Times()
+    for entries in _entries_of(frames):
+        if len(entries):
+            yield _batch_of(entries, times.apart(entries["time"]), labels, given)
+
+
+def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
+    """Yield whole entries; the last of each stream waits for the next frame."""
+    held = pl.DataFrame()
+    try:
+        for frame in frames:
+            if "continues" not in frame.columns:
+                yield frame
+            elif len(frame):
+                if "is_partial" not in frame.columns:
+                    frame = frame.with_columns(is_partial=False)  # noqa: PLW2901
+                new = frame.with_columns(is_new=True)
+                entries = _joined(pl.concat([held, new], how="diagonal"))
+                waits = entries["is_last"] & (entries["is_new"] | entries["is_partial"])
+                held = entries.filter(waits).drop("is_last").with_columns(is_new=False)
+                yield _trimmed(entries.filter(~waits))
+    except Unreadable:  # after an I/O error the next run reads the whole entry
+        yield _trimmed(held)
+        raise
+    yield _trimmed(held)
+
+
+def _trimmed(entries: pl.DataFrame) -> pl.DataFrame:
+    """Drop blank lines after an entry, and entries that have nothing else."""
+    if entries.is_empty():
+        return entries
+    line = pl.col("line")
+    return entries.with_columns(line.str.strip_chars_end("\n")).filter(line != "")
+
+
+def _joined(rows: pl.DataFrame) -> pl.DataFrame:
+    """Return one row for each entry, with the other columns of its first row."""
+    keys = [name for name in rows.columns if name.startswith(LABEL)]
+    is_first = np.zeros(len(rows), np.bool_)
+    if keys:
+        rows = rows.sort(keys, maintain_order=True)
+        is_first[1:] = np.diff(rows.select(pl.struct(keys).rle_id()).to_series()) > 0
+    is_first[0] = True
+    is_glued = np.append(False, rows["is_partial"].to_numpy()[:-1]) & ~is_first
+    continues = is_glued | (rows["continues"].to_numpy() & ~is_first)
+    rows = rows.with_columns(pl.col("time").forward_fill(), continues=False)
+    if not continues.any():
+        return rows.with_columns(is_last=np.append(is_first[1:], True))
+    sizes = rows["line"].str.len_bytes().to_numpy().astype(np.int64) + 1
+    continues &= ~_is_overflowing(sizes, continues)
+    breaks = pl.Series(["", "\n"]).gather((continues & ~is_glued).astype(np.uint32))
+    text = _arrow_of(breaks + rows["line"])
+    starts = np.flatnonzero(~continues)
+    ends = np.append(starts[1:], len(rows))
+    offsets = pa.py_buffer(offsets_of(text)[np.append(starts, len(rows))])
+    line = pa.LargeStringArray.from_buffers(len(starts), offsets, text.buffers()[2])
+    is_last = np.append(is_first[1:], True)[ends - 1]
+    return rows[starts].with_columns(
+        line=pl.Series(line),
+        is_partial=rows["is_partial"].gather(ends - 1),
+        is_new=rows["is_new"].gather(ends - 1),
+        is_last=is_last,
+    )
+
+
+def _is_overflowing(sizes: Ints, continues: np.ndarray) -> np.ndarray:
+    """Return the rows with which an entry passes another ENTRY_BYTES_MAX."""
+    before = np.cumsum(sizes) - sizes
+    within = before - np.maximum.accumulate(np.where(continues, 0, before))
+    found: np.ndarray = np.diff(within // ENTRY_BYTES_MAX, prepend=0) > 0
+    return found
+
+
+@dataclass(slots=True)
+class _Times:
+    """Adds a nanosecond for each earlier entry with the same time.
+
+    So equal lines stay separate entries, and all stay in the order of the file.
+    """
+
+    _times: Ints = field(default_factory=lambda: np.zeros(0, np.int64))  # ascending
+    _counts: Ints = field(default_factory=lambda: np.zeros(0, np.int64))
+    _seen: Ints = field(default_factory=lambda: np.zeros(0, np.int64))
+    _calls: int = 0
+
+    def apart(self, column: pl.Series) -> Ints:
+        times = column.to_numpy()
+        order = np.argsort(times, kind="stable")
+        distinct, first, counts = np.unique(
+            times[order], return_index=True, return_counts=True
+        )
+        at = np.searchsorted(self._times, distinct)
+        is_known = at < len(self._times)
+        is_known[is_known] = self._times[at[is_known]] == distinct[is_known]
+        before = np.zeros(len(distinct), np.int64)
+        before[is_known] = self._counts[at[is_known]]
+        steps = np.empty(len(times), np.int64)
+        steps[order] = np.arange(len(times)) + np.repeat(before - first, counts)
+        self._calls += 1
+        self._counts[at[is_known]] += counts[is_known]
+        self._seen[at[is_known]] = self._calls
+        self._add(at[~is_known], distinct[~is_known], counts[~is_known])
+        moved: Ints = times + steps
+        return moved
+
+    def _add(self, at: Ints, times: Ints, counts: Ints) -> None:
+        self._times = np.insert(self._times, at, times)
+        self._counts = np.insert(self._counts, at, counts)
+        self._seen = np.insert(self._seen, at, self._calls)
+        if len(self._times) > TIMES_MAX:
+            stays = self._seen >= np.median(self._seen)
+            self._times, self._counts = self._times[stays], self._counts[stays]
+            self._seen = self._seen[stays]
+
+
+def _batch_of(
+    entries: pl.DataFrame,
+    times: Ints,
+    labels: Mapping[str, str],
+    given: Mapping[str, str],
+) -> EntryBatch:
+    own = entries.select(pl.col(f"^{LABEL}.*$"))
+    stream, rows = np.zeros(len(entries), np.uint32), [dict[str, str | None]()]
+    if own.width:
+        distinct = own.unique(maintain_order=True)
+        numbered = distinct.with_row_index("number")
+        found = own.join(numbered, own.columns, nulls_equal=True, maintain_order="left")
+        stream, rows = found["number"].to_numpy(), distinct.to_dicts()
+    streams = []
+    for row in rows:
+        found_labels = {k.removeprefix(LABEL): v for k, v in row.items() if v}
+        pairs = {**labels, **found_labels, **given}
+        streams.append(LabelSet.of({k: v for k, v in pairs.items() if v}))
+    metadata = {
+        name.removeprefix(METADATA): _arrow_of(entries[name])
+        for name in entries.columns
+        if name.startswith(METADATA) and entries[name].null_count() < len(entries)
+    }
+    batch = EntryBatch(streams, stream, times, _arrow_of(entries["line"]), metadata)
+    return with_names_in_rest(batch, keep=list(metadata)[:METADATA_COLUMNS_MAX])
+
+
+def _arrow_of(texts: pl.Series) -> "pa.LargeStringArray":
+    return texts.rechunk().to_arrow(compat_level=pl.CompatLevel.oldest())

@@ -1,0 +1,77 @@
+"""Remember in a file how far an import has come, until it has ended.
+
+A checkpoint only saves time: without it, the import sends duplicates, which the store
+drops. So the file is not synced, and an import that cannot write it goes on. It is
+removed at the end, because the store may be a new one the next time.
+
+    file := (version-hash SPACE (entries | "all") NEWLINE)*      the last line counts
+
+Blocking.
+"""
+
+import hashlib
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Self, TextIO
+
+from loki_py.importing.pipeline import Item
+
+_ALL = "all"
+
+
+def default_folder() -> Path:
+    state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111  # never raises
+    return Path(state, "loki-py", "imports")
+
+
+class Checkpoints:
+    """A `pipeline.Progress`, and a context manager that ends the import.
+
+    Args:
+        command: what tells this import from others: store, tenant and sources.
+        resumes: whether an earlier file counts.
+    """
+
+    def __init__(self, folder: Path, command: str, *, resumes: bool = True) -> None:
+        self._path = folder / f"{_hash_of(command)}.progress"
+        self._known: dict[str, str] = {}
+        self._file: TextIO | None = None
+        with suppress(OSError):
+            if resumes:
+                # A kill may have cut the last line.
+                lines = self._path.read_text(errors="replace").split("\n")[:-1]
+                self._known = dict(line.partition(" ")[::2] for line in lines)
+        with suppress(OSError):
+            folder.mkdir(parents=True, exist_ok=True)
+            self._file = self._path.open("a" if self._known else "w", buffering=1)
+            self._file.write("\n")
+
+    def stored_of(self, item: Item) -> int | None:
+        found = self._known.get(_key_of(item), "")
+        return None if found == _ALL else int(found) if found.isdecimal() else 0
+
+    def note(self, item: Item, stored: int | None) -> None:
+        if self._file is not None:
+            with suppress(OSError):
+                self._file.write(
+                    f"{_key_of(item)} {_ALL if stored is None else stored}\n"
+                )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        with suppress(OSError):
+            if self._file is not None:
+                self._file.close()
+            if kind is None:
+                self._path.unlink()
+
+
+def _key_of(item: Item) -> str:
+    return _hash_of(f"{item.tenant}\0{item.name}\0{item.version}")
+
+
+def _hash_of(text: str) -> str:
+    return hashlib.blake2b(text.encode(errors="replace"), digest_size=16).hexdigest()

@@ -1,0 +1,100 @@
+"""What a user says about files, and what a decoder found out about one. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, tzinfo
+from enum import StrEnum
+
+from loki_py.errors import ValidationFailed
+
+RATIO_MAX = 200
+"""Real logs shrink to a hundredth at best; more suggests a decompression bomb."""
+
+PROBLEMS_MAX = 10
+"""Messages about one source; further ones are only counted."""
+
+
+class Format(StrEnum):
+    AUTO = "auto"
+    TEXT = "text"
+    LOGFMT = "logfmt"
+    JSON = "json"
+    CSV = "csv"
+    PARQUET = "parquet"
+    OTLP = "otlp"
+    DOCKER = "docker"
+    CRI = "cri"
+    JOURNAL = "journal"
+
+
+class DateOrder(StrEnum):
+    AUTO = "auto"
+    DMY = "dmy"
+    MDY = "mdy"
+    YMD = "ymd"
+
+
+@dataclass(frozen=True, slots=True)
+class FileOptions:
+    """Overrides of what would be guessed; each has an option of `import files`.
+
+    Attributes:
+        labels: for all entries; an empty value removes a label.
+        zone: of times without an offset; None is the machine's.
+        year: of the first line, if lines have none; 0 goes by the file's time.
+        time_regex: finds the time in a line: its first group, or the whole match.
+        time_format: for strptime, or `file` for the time of the file.
+        joins_lines: whether stack traces stay with their first line.
+        ratio_max: how many times its own size a file may unpack to; 0 for any.
+    """
+
+    labels: Mapping[str, str] = field(default_factory=dict)
+    format: Format = Format.AUTO
+    encoding: str = ""
+    zone: tzinfo | None = UTC
+    year: int = 0
+    date_order: DateOrder = DateOrder.AUTO
+    time_field: str = ""
+    time_regex: str = ""
+    time_format: str = ""
+    level_field: str = ""
+    message_field: str = ""
+    delimiter: str = ""
+    joins_lines: bool = True
+    ratio_max: int = RATIO_MAX
+
+
+class Unreadable(ValidationFailed):
+    """A source cannot be imported, or not beyond this point; the text says why."""
+
+
+class NotALog(Unreadable):
+    """A source is binary. It is skipped, which is no failure."""
+
+
+@dataclass(slots=True)
+class Notes:
+    """What a decoder reports about its source.
+
+    Attributes:
+        recognized: what it guessed, by topic, for a dry run.
+        read_bytes: of the source as it is stored.
+        skipped: entries that were left out.
+        problems: why; any makes the import fail in the end.
+        warnings: what was imported, but perhaps not as the user wants.
+    """
+
+    recognized: dict[str, str] = field(default_factory=dict)
+    read_bytes: int = 0
+    skipped: int = 0
+    problems: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    def skip(self, count: int, why: str) -> None:
+        self.skipped += count
+        if len(self.problems) < PROBLEMS_MAX:
+            self.problems.append(why)
+
+    def warn(self, message: str) -> None:
+        if message not in self.warnings and len(self.warnings) < PROBLEMS_MAX:
+            self.warnings.append(message)

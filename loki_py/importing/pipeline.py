@@ -1,0 +1,174 @@
+"""Decode sources one after the other, and store each batch while decoding the next.
+
+Owns a few threads during `Import.run`. Blocking.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import Protocol
+
+import numpy as np
+
+from loki_py.importing.options import NotALog, Notes, Unreadable
+from loki_py.model.backfill import BackfillResult
+from loki_py.model.batch import EntryBatch
+
+REQUESTS_MAX = 2
+"""Batches on their way at once: one is stored while the other is sent."""
+
+REQUEST_BYTES = 2 << 20
+REQUEST_ROWS_MAX = 50_000
+"""A larger batch is sent in parts."""
+
+Sink = Callable[[str, EntryBatch], BackfillResult]
+"""Stores a tenant's entries durably, or raises; "" is the connection's tenant."""
+
+
+@dataclass(frozen=True, slots=True)
+class Item:
+    """One source of an import.
+
+    Attributes:
+        name: shown to the user.
+        version: differs if the source, or how it is decoded, has changed.
+        batches: decodes it, always to the same batches; raises Unreadable or OSError.
+    """
+
+    name: str
+    version: str
+    size_bytes: int
+    batches: Callable[[Notes], Iterable[EntryBatch]]
+    tenant: str = ""
+
+
+class Progress(Protocol):
+    """Remembers how far an interrupted import had come."""
+
+    def stored_of(self, item: Item) -> int | None:
+        """Return how many of its first entries are stored; None if all are."""
+        ...
+
+    def note(self, item: Item, stored: int | None) -> None: ...
+
+
+@dataclass(slots=True)
+class Totals:
+    """What an import has done so far.
+
+    Attributes:
+        read: entries that were decoded or skipped in this run.
+        resumed: of these, the ones that an earlier run had stored.
+        skipped: entries that a decoder left out.
+        failed, binary, finished_before: numbers of sources.
+        bounds_ns: of the entries read, both included.
+        shared_labels: the pairs that all streams have.
+    """
+
+    result: BackfillResult = field(default_factory=BackfillResult)
+    read: int = 0
+    resumed: int = 0
+    skipped: int = 0
+    sources: int = 0
+    failed: int = 0
+    binary: int = 0
+    finished_before: int = 0
+    done_bytes: int = 0
+    bounds_ns: tuple[int, int] | None = None
+    shared_labels: set[tuple[str, str]] | None = None
+
+    def add(self, batch: EntryBatch) -> None:
+        self.read += len(batch)
+        times = np.append(batch.timestamp_ns, self.bounds_ns or batch.timestamp_ns[:1])
+        self.bounds_ns = int(times.min()), int(times.max())
+        for labels in batch.streams:
+            shared = self.shared_labels
+            self.shared_labels = set(labels.pairs) & (
+                set(labels.pairs) if shared is None else shared
+            )
+
+
+@dataclass(slots=True)
+class Import:
+    """Stores the entries of sources; a source that fails does not stop the others.
+
+    Attributes:
+        report: called with a source and what went wrong, or what is worth a warning.
+        on_progress: called with the bytes of all sources that are read.
+    """
+
+    sink: Sink
+    progress: Progress
+    report: Callable[[Item, str], None]
+    on_progress: Callable[[int], None] = lambda _: None
+    totals: Totals = field(default_factory=Totals)
+
+    def run(self, items: Iterable[Item]) -> Totals:
+        """Import all; raises what the sink does, since the next batch would too."""
+        with ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="import") as pool:
+            for item in items:
+                self.totals.sources += 1
+                if (stored := self.progress.stored_of(item)) is None:
+                    self.totals.finished_before += 1
+                else:
+                    self._import(item, stored, pool)
+                self.totals.done_bytes += item.size_bytes
+                self.on_progress(self.totals.done_bytes)
+        return self.totals
+
+    def _import(self, item: Item, stored: int, pool: ThreadPoolExecutor) -> None:
+        """Decode the source from its start, and send all but the first entries."""
+        totals, notes, result = self.totals, Notes(), BackfillResult()
+        sent: deque[tuple[Future[BackfillResult], int]] = deque()
+        position = 0
+
+        def wait_for(count: int) -> None:
+            while len(sent) > count:
+                future, end = sent.popleft()
+                result.add(future.result())
+                if not result.refused:
+                    self.progress.note(item, end)
+
+        try:
+            for batch in self._parts(item, notes):
+                totals.add(batch)
+                position += len(batch)
+                if position <= stored:
+                    totals.resumed += len(batch)
+                else:
+                    wait_for(REQUESTS_MAX - 1)
+                    sent.append((pool.submit(self.sink, item.tenant, batch), position))
+                self.on_progress(totals.done_bytes + notes.read_bytes)
+            wait_for(0)
+        finally:
+            totals.result.add(result)
+        totals.read += notes.skipped
+        totals.skipped += notes.skipped
+        for message in (*notes.warnings, *notes.problems, *result.errors):
+            self.report(item, message)
+        if notes.problems or result.refused:
+            totals.failed += 1
+        else:
+            self.progress.note(item, None)
+
+    def _parts(self, item: Item, notes: Notes) -> Iterator[EntryBatch]:
+        try:
+            for batch in item.batches(notes):
+                yield from parts_of(batch)
+        except NotALog as error:
+            self.totals.binary += 1
+            notes.warnings.append(f"skipped: {error}")
+        except Unreadable as error:
+            notes.problems.append(str(error))
+        except OSError as error:
+            notes.problems.append(str(error.strerror or error))
+
+
+def parts_of(batch: EntryBatch) -> Iterator[EntryBatch]:
+    """Yield the batch in parts that each fit a request."""
+    size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
+    count = max(-(-size_bytes // REQUEST_BYTES), -(-len(batch) // REQUEST_ROWS_MAX), 1)
+    rows = max(-(-len(batch) // count), 1)
+    for at in range(0, len(batch), rows):
+        yield batch.slice(at, min(at + rows, len(batch)))

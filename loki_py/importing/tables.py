@@ -1,0 +1,296 @@
+"""Decode CSV, as spreadsheets save it, and Parquet into the rows of `assembly`.
+
+The message column is the line, and the other columns are structured metadata. A table
+without such a column gets each row as a JSON object. Pure but for the reader of Parquet
+that it is given.
+"""
+
+import csv
+import io
+import json
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import BinaryIO
+
+import numpy as np
+import polars as pl
+import pyarrow as pa
+import pyarrow.csv
+import pyarrow.parquet as pq
+
+from loki_py.importing.assembly import LEVEL, METADATA
+from loki_py.importing.levels import levels_of_values
+from loki_py.importing.line_formats import (
+    LEVEL_NAMES,
+    NO_TIME_FOUND,
+    TIME_NAMES,
+    LineFile,
+    named_first,
+    time_field_of,
+)
+from loki_py.importing.lines import LINE_BYTES_MAX
+from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.times import NO_TIME, Ints, TimeReader
+from loki_py.model.labels import normalized_name
+
+MESSAGE_NAMES = ("message", "msg", "line", "log", "body", "text", "content", "event")
+
+DELIMITERS = ",;\t|"
+TITLE_ROWS_MAX = 20
+"""Rows that may precede the header."""
+
+BATCH_BYTES = 1_500_000
+BATCH_ROWS_MAX = 20_000
+
+_CLOCK_ONLY = "^[0-9]{1,2}:[0-9]{2}"
+
+
+@dataclass(frozen=True, slots=True)
+class CsvLayout:
+    """Attributes: start: the number of lines before the first row of data."""
+
+    delimiter: str
+    names: Sequence[str]
+    start: int
+
+
+def csv_layout_of(head: bytes, *, delimiter: str, is_csv: bool) -> CsvLayout | None:
+    """Return how a text with this start is laid out; None if it is no table.
+
+    Args:
+        is_csv: its name or the user says so. Otherwise a column must be named as times
+            are, because lines of a log have commas too.
+    """
+    lines = head[: 64 << 10].decode(errors="replace").split("\n")[:200]
+    said = re.match(r'"?sep=(.)"?\s*$', lines[0])
+    found = []
+    for each in delimiter or (said[1] if said else DELIMITERS):
+        reader = csv.reader(lines, delimiter=each)
+        try:
+            rows = [(row, reader.line_num) for row in reader]
+        except csv.Error:
+            continue
+        rows = [(row, end) for row, end in rows if any(map(str.strip, row))]
+        for at, (row, end) in enumerate(rows[:TITLE_ROWS_MAX]):
+            below = [len(other) for other, _ in rows[at + 1 : at + 21]]
+            fits = below.count(len(row)) >= max(0.5 * len(below), 1)
+            if fits and _is_header(row, is_csv=is_csv):
+                found.append((len(row), -end, CsvLayout(each, _distinct(row), end)))
+                break
+    return max(found, key=lambda each: each[:2])[2] if found else None
+
+
+def _is_header(row: Sequence[str], *, is_csv: bool) -> bool:
+    names = [name.strip() for name in row if name.strip()]
+    has_values = any(
+        re.search(r'^[-+.0-9]+$|[0-9]{2}:[0-9]{2}|[={"]', n) for n in names
+    )
+    is_named = is_csv or bool(named_first(names, TIME_NAMES))
+    return len(names) >= max(2, len(row) / 2) and is_named and not has_values
+
+
+def _distinct(row: Sequence[str]) -> list[str]:
+    names: list[str] = []
+    for number, cell in enumerate(row, start=1):
+        name = cell.strip() or f"column_{number}"
+        names.append(f"{name}_{number}" if name in names else name)
+    return names
+
+
+def csv_tables(
+    chunks: Iterable[bytes], layout: CsvLayout, notes: Notes
+) -> Iterator[pl.DataFrame]:
+    """Yield the rows as columns of text.
+
+    Raises: Unreadable.
+    """
+    held, to_skip = b"", layout.start
+    for chunk in chunks:
+        held += chunk
+        while to_skip and b"\n" in held:
+            held, to_skip = held.partition(b"\n")[2], to_skip - 1
+        end = _end_of_rows(held)
+        if len(held) - end > LINE_BYTES_MAX:
+            raise Unreadable(f"a row or a quote has no end in {LINE_BYTES_MAX:,} bytes")
+        if end and not to_skip:
+            yield from _parsed(held[:end], layout, notes)
+            held = held[end:]
+    if not to_skip:
+        yield from _parsed(held, layout, notes)
+
+
+def _end_of_rows(data: bytes) -> int:
+    """Return the position after the last line end that is not within quotes."""
+    text = np.frombuffer(data, np.uint8)
+    ends, quotes = (np.flatnonzero(text == ord(each)) for each in '\n"')
+    outside = ends[np.searchsorted(quotes, ends) % 2 == 0]
+    return int(outside[-1]) + 1 if len(outside) else 0
+
+
+def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFrame]:
+    def on_invalid(row: "pyarrow.csv.InvalidRow") -> str:
+        if row.text.strip(f"{layout.delimiter} \r"):
+            notes.skip(
+                1,
+                f"a row has {row.actual_columns} fields, not {row.expected_columns}: "
+                f"{row.text[:80]}",
+            )
+        return "skip"
+
+    text = data.decode(errors="replace")
+    if "\ufffd" in text:
+        notes.warn("bytes that are not UTF-8 are stored as \ufffd; see --encoding")
+    if not text.strip():
+        return
+    try:
+        table = pyarrow.csv.read_csv(
+            io.BytesIO(text.encode()),
+            pyarrow.csv.ReadOptions(
+                column_names=layout.names, use_threads=False, block_size=4 * len(data)
+            ),
+            pyarrow.csv.ParseOptions(
+                delimiter=layout.delimiter,
+                newlines_in_values=True,
+                invalid_row_handler=on_invalid,
+            ),
+            pyarrow.csv.ConvertOptions(
+                column_types=dict.fromkeys(layout.names, pa.string())
+            ),
+        )
+    except pa.ArrowInvalid as error:
+        raise Unreadable(f"it is not CSV: {error}") from None
+    frame = pl.DataFrame(table).select(pl.all().replace("", None))
+    yield frame.filter(pl.any_horizontal(pl.all().is_not_null()))
+
+
+def parquet_tables(file: BinaryIO) -> Iterator[pl.DataFrame]:
+    """Yield the rows; all columns but timestamps are text.
+
+    Raises: Unreadable.
+    """
+    try:
+        parquet = pq.ParquetFile(file, buffer_size=1 << 20, pre_buffer=False)
+        facts = parquet.metadata
+        groups = map(facts.row_group, range(facts.num_row_groups))
+        row_bytes = sum(each.total_byte_size for each in groups) / max(
+            facts.num_rows, 1
+        )
+        rows = int(np.clip(BATCH_BYTES / max(row_bytes, 1), 1, BATCH_ROWS_MAX))
+        for batch in parquet.iter_batches(rows, use_threads=False):
+            names = _distinct(batch.schema.names)
+            yield pl.DataFrame(
+                dict(zip(names, map(_plain, batch.columns), strict=True))
+            )
+    except (pa.ArrowException, OSError) as error:
+        raise Unreadable(f"its Parquet data is damaged: {error}") from None
+
+
+def _plain(column: "pa.Array") -> pl.Series:
+    if pa.types.is_timestamp(column.type):
+        return pl.Series(column)
+    if pa.types.is_nested(column.type):
+        values = column.to_pylist(maps_as_pydicts="lossy")
+        encode = json.JSONEncoder(ensure_ascii=False, default=str).encode
+        return pl.Series(
+            [(each and encode(each)) or None for each in values], dtype=pl.String
+        )
+    if pa.types.is_floating(column.type):  # without an exponent, for unix times
+        return pl.Series(column).cast(pl.Float64).cast(pl.String)
+    try:
+        return pl.Series(column.cast(pa.large_string()))
+    except pa.ArrowException:  # bytes, such as ids
+        return pl.Series(column).cast(pl.Binary).bin.encode("hex")
+
+
+def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.DataFrame]:
+    """Yield the rows of `assembly`, by the columns that the first table has.
+
+    Raises: Unreadable if they have no time; what `tables` raises.
+    """
+    columns = None
+    for table in filter(len, tables):
+        columns = columns or _Columns.of(table, file)
+        times = columns.times_of(table)
+        if missing := int(np.count_nonzero(times == NO_TIME)):
+            value = table[columns.time[0]][int(np.argmax(times == NO_TIME))]
+            file.notes.skip(missing, f"{missing} rows have no time, as {value!r}")
+        file.notes.recognized["time"] = f"in {' and '.join(columns.time)}{columns.how}"
+        frame = columns.frame_of(table).with_columns(time=times)
+        yield frame.filter(times != NO_TIME)
+
+
+@dataclass(frozen=True, slots=True)
+class _Columns:
+    """Attributes: time: one column, or that of the date and that of the time of day."""
+
+    time: Sequence[str]
+    reader: TimeReader
+    message: str | None
+    level: str | None
+
+    @classmethod
+    def of(cls, table: pl.DataFrame, file: LineFile) -> "_Columns":
+        options = file.options
+        for given in filter(None, (options.message_field, options.level_field)):
+            if given not in table.columns:
+                raise Unreadable(f"it has no column {given!r}, only {table.columns}")
+        time, reader = _time_columns(table, file)
+        others = [name for name in table.columns if name not in time]
+        message = options.message_field or next(
+            iter(named_first(others, MESSAGE_NAMES)), None
+        )
+        level = options.level_field or next(
+            iter(named_first(others, LEVEL_NAMES)), None
+        )
+        file.notes.recognized["line"] = message or "each row as JSON (--message-field)"
+        file.notes.recognized |= {"level": f"in {level}"} if level else {}
+        return cls(time, reader, message, level)
+
+    @property
+    def how(self) -> str:
+        return f", {self.reader}" if self.reader.readings else ""
+
+    def times_of(self, table: pl.DataFrame) -> Ints:
+        column = table[self.time[0]]
+        if not isinstance(column.dtype, pl.Datetime):
+            return self.reader.read(_joined(table, self.time))
+        times = column.dt.epoch("ns").fill_null(NO_TIME).to_numpy(writable=True)
+        if column.dtype.time_zone is None and (has_time := times != NO_TIME).any():
+            times[has_time] = self.reader.of_local(times[has_time])
+        return times
+
+    def frame_of(self, table: pl.DataFrame) -> pl.DataFrame:
+        table = table.select(pl.all().cast(pl.String))
+        if self.message is None:
+            found = {"line": table.to_struct().struct.json_encode()}
+        else:
+            others = table.drop(self.message, *self.time).iter_columns()
+            found = {f"{METADATA}{normalized_name(c.name)}": c for c in others}
+            found["line"] = table[self.message].fill_null("")
+        if self.level is not None:
+            found[LEVEL] = levels_of_values(table[self.level])
+        return pl.DataFrame(found)
+
+
+def _time_columns(table: pl.DataFrame, file: LineFile) -> tuple[list[str], TimeReader]:
+    given = file.options.time_field
+    typed = [c.name for c in table.iter_columns() if isinstance(c.dtype, pl.Datetime)]
+    if given in typed or (typed and not given):
+        name = given or [*named_first(typed, TIME_NAMES), *typed][0]
+        return [name], TimeReader((), file.options, file.modified_ns)
+    dates, clocks = (named_first(table.columns, [name]) for name in ("date", "time"))
+    both = given.split(",") if "," in given else [*dates[:1], *clocks[:1]]
+    if len(both) == 2 and given in {"", ",".join(both)} and {*both} <= {*table.columns}:
+        is_clock = table[both[1]].str.strip_chars().str.contains(_CLOCK_ONLY).any()
+        if is_clock and (reader := file.reader_of(_joined(table, both), is_field=True)):
+            return both, reader
+    texts = {c.name: c.clone for c in table.iter_columns() if c.name not in typed}
+    if found := time_field_of(texts, file):
+        return [found[0]], found[1]
+    raise Unreadable(NO_TIME_FOUND)
+
+
+def _joined(table: pl.DataFrame, names: Sequence[str]) -> pl.Series:
+    parts = (pl.col(name).str.strip_chars() for name in names)
+    return table.select(pl.concat_str(parts, separator=" ")).to_series()

@@ -1,0 +1,342 @@
+"""Files are recognized by their content, and nothing in them is lost."""
+
+import bz2
+import gzip
+import io
+import json
+import lzma
+import random
+import tarfile
+from datetime import UTC, datetime
+from zoneinfo import ZoneInfo
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+import zstandard
+from fakes.imports import decoded, levels, ns, timed
+from google.protobuf.json_format import ParseDict
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceRequest,
+)
+
+from loki_py.importing import assembly, lines, unpacking
+from loki_py.importing.files import batches_of
+from loki_py.importing.options import FileOptions, NotALog, Notes, Unreadable
+from loki_py.importing.sources import Source
+
+T = "2023-11-14T22:13:20"
+TRACE = f"""{T} ERROR boom
+java.lang.IllegalStateException: since 2020-01-01 00:00:00
+
+\tat Pay.charge(Pay.java:42)
+  2021-01-01 00:00:00 in a dump
+Caused by: é"""
+CODECS = {
+    "gzip": gzip.compress,
+    "bzip2": bz2.compress,
+    "xz": lzma.compress,
+    "zstd": zstandard.compress,
+}
+
+
+@pytest.fixture(params=[300, 1 << 20], ids=["small chunks", "one chunk"])
+def _any_chunks(request, monkeypatch):
+    monkeypatch.setattr(unpacking, "CHUNK_BYTES", request.param)
+
+
+@pytest.mark.usefixtures("_any_chunks")
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+def test_stack_traces_stay_with_their_line_and_equal_lines_stay_apart(end):
+    same, later = f"{T} same", "2023-11-14T22:13:21 later"
+    entries = ["a title", same, TRACE, same, later, same, TRACE]
+    text = "\n".join(entries).replace(f"é\n{same}", f"é\n\n\n{same}") + "\n\n"
+
+    found = timed(text.replace("\n", end))
+
+    nanos = [0, 1, 2, 3, 10**9, 4, 5]
+    assert found == [(ns(T, n), line) for n, line in zip(nanos, entries, strict=True)]
+
+
+def test_without_joining_each_line_is_an_entry():
+    found = timed(TRACE, joins_lines=False)
+
+    assert [line for _, line in found] == [x for x in TRACE.split("\n") if x]
+
+
+@pytest.mark.usefixtures("_any_chunks")
+def test_endless_stack_trace_goes_on_in_further_entries(monkeypatch):
+    monkeypatch.setattr(assembly, "ENTRY_BYTES_MAX", 200)
+    text = "\n".join([f"{T} boom", *(f"\tat frame {n}" for n in range(100))])
+
+    found = timed(text)
+
+    assert "\n".join(line for _, line in found) == text
+    assert max(len(line) for _, line in found) < 220
+    assert [time for time, _ in found] == [ns(T, n) for n in range(len(found))]
+
+
+def test_records_with_other_lines_between_them():
+    entries = [
+        f'{{"time":"{T}Z","level":50}}\npanic: x\n\tmain.go:1',
+        '{"msg":"no time"}',
+        "2023-11-14 22:13:21 a line of text",
+    ]
+
+    found = timed("\n".join([entries[0], *entries]))
+
+    assert found[1:] == list(
+        zip([ns(T, 1), ns(T, 2), ns(T, 10**9)], entries, strict=True)
+    )
+
+
+@pytest.mark.parametrize(
+    ("line", "level"),
+    [
+        (f'{{"time":"{T}","level":30}}', "info"),
+        (f'{{"time":"{T}","level":60,"msg":"debug"}}', "fatal"),
+        (f'{{"time":"{T}","severity":"NOTICE"}}', "info"),
+        ("2023/11/14 22:13:20 [crit] 1#1: an ERROR", "critical"),
+        ("[Tue Nov 14 22:13:20 2023] [ssl:emerg] x", "fatal"),
+        ("W1114 22:13:20.000007 1 a.go:1] no error", "warn"),
+        ("11-14 22:13:20.811  1702  2395 D x", "debug"),
+        ("<11>Nov 14 22:13:20 host x", "error"),
+        (f"{T} INFO a SEVERE case", "info"),
+        (f"{T} nothing", None),
+    ],
+)
+def test_level(line, level):
+    assert levels(line) == [level]
+
+
+@pytest.mark.usefixtures("_any_chunks")
+@pytest.mark.parametrize("runtime", ["docker", "cri"])
+def test_containers_partial_lines_and_stack_traces(runtime):
+    records = [
+        ("stdout", "one ", True),
+        ("stderr", "Traceback (most recent call last):", False),
+        ("stdout", "long ", True),
+        ("stderr", '  File "a.py", line 1', False),
+        ("stdout", "line <é>", False),
+        ("stderr", "ValueError: x", False),
+        ("stdout", '{"level":50}', False),
+    ]
+    texts = []
+    for n, (stream, text, is_partial) in enumerate(records):
+        time = f"{T}.00{n}000000Z"
+        record = {"log": text + "\n" * (not is_partial), "stream": stream, "time": time}
+        cri = f"{time} {stream} {'FP'[is_partial]} {text}"
+        texts.append(cri if runtime == "cri" else json.dumps(record))
+
+    found = decoded("\n".join(texts), name="/var/log/pods/shop/cart/0.log")
+
+    assert sorted(
+        (time, labels["stream"], line) for labels, time, line, _ in found
+    ) == [
+        (ns(T), "stdout", "one long line <é>"),
+        (ns(T, 10**6), "stderr", "\n".join(r[1] for r in records if r[0] == "stderr")),
+        (ns(T, 6 * 10**6), "stdout", '{"level":50}'),
+    ]
+    assert max(found, key=lambda row: row[1])[3] == {"detected_level": "error"}
+    assert {labels["service_name"] for labels, *_ in found} == {"cart"}
+
+
+def test_journal():
+    own = {"__REALTIME_TIMESTAMP": "1700000000000001", "_HOSTNAME": "h", "_PID": "7"}
+    records = [
+        {**own, "MESSAGE": "no error", "PRIORITY": "6", "SYSLOG_IDENTIFIER": "cron"},
+        {**own, "MESSAGE": [27, 104, 105], "PRIORITY": "2", "_COMM": "a", "ORDER": "9"},
+    ]
+
+    found = decoded("\n".join(map(json.dumps, records)), labels={"filename": ""})
+
+    assert sorted((row[0], *row[2:]) for row in found if row[2] == "no error") == [
+        (
+            {"host": "h", "service_name": "cron"},
+            "no error",
+            {"detected_level": "info", "pid": "7"},
+        )
+    ]
+    [(labels, time, line, metadata)] = (row for row in found if row[2] != "no error")
+    assert (labels["service_name"], time // 1_000, line) == (
+        "a",
+        ns(T) // 1_000 + 1,
+        "\x1bhi",
+    )
+    assert metadata == {"detected_level": "critical", "pid": "7", "order": "9"}
+
+
+@pytest.mark.parametrize(
+    ("head", "row", "encoding"),
+    [
+        ("timestamp,level,message,user id", '{T}Z,WARN,"{M}",007', "utf-8"),
+        (
+            "sep=;\r\nTime;Level;Message;user id",
+            '14.11.2023 22:13:20;WARN;"{M}";007',
+            "utf-8-sig",
+        ),
+        (
+            "Export,,,,\n,,,,\nDate,Time,Level,Message,user id",
+            '11/14/2023,10:13:20 PM,WARN,"{M}",007\n,,,,',
+            "utf-8",
+        ),
+        ("time\tlevel\tmsg\tuser id", '1700000000\tWARN\t"{M}"\t007', "utf-16"),
+    ],
+)
+def test_csv_as_spreadsheets_save_it(monkeypatch, head, row, encoding):
+    monkeypatch.setattr(unpacking, "CHUNK_BYTES", 400)
+    message = 'a, "b";\né'
+    rows = [row.format(T=T, M=message.replace('"', '""'))] * 30
+
+    found = decoded("\r\n".join([head, *rows]).encode(encoding), name="export")
+
+    assert [row[1:3] for row in found] == [(ns(T, n), message) for n in range(30)]
+    assert {(m["user_id"], m["detected_level"]) for *_, m in found} == {("007", "warn")}
+
+
+def test_csv_without_a_message_and_with_bad_rows():
+    notes = Notes()
+    text = f"when,status\n{T},200\n{T},500,more\nsoon,404\n{T},\n{T},201\n"
+
+    found = timed(text, name="a.csv", notes=notes)
+
+    assert [json.loads(line)["status"] for _, line in found] == ["200", None, "201"]
+    assert notes.skipped == 2
+    assert "3 fields, not 2" in notes.problems[0]
+    assert "'soon'" in notes.problems[1]
+
+
+@pytest.mark.parametrize("packed", [lambda data: data, gzip.compress])
+@pytest.mark.parametrize("zone", [UTC, None])
+def test_parquet(packed, zone):
+    hour = 22 if zone else 23  # in Berlin
+    table = pa.table(
+        {
+            "id": [2**63 - 1, None],
+            "ts": [datetime(2023, 11, 14, hour, 13, 20, tzinfo=zone)] * 2,
+            "body": ["a", "b"],
+            "tags": [{"k": [1]}, None],
+        }
+    )
+    file = io.BytesIO()
+    pq.write_table(table, file)
+
+    found = decoded(packed(file.getvalue()), zone=ZoneInfo("Europe/Berlin"))
+
+    assert [row[1:] for row in found] == [
+        (ns(T), "a", {"id": str(2**63 - 1), "tags": '{"k": [1]}'}),
+        (ns(T, 1), "b", {}),
+    ]
+
+
+@pytest.mark.parametrize("form", ["lines", "pretty", "framed", "single"])
+def test_otlp(form):
+    name = {"key": "service.name", "value": {"stringValue": "cart"}}
+    record = {"timeUnixNano": str(ns(T)), "body": {"stringValue": "hi"}}
+    logs = {"resource": {"attributes": [name]}, "scopeLogs": [{"logRecords": [record]}]}
+    request = {"resourceLogs": [logs]}
+    proto = ParseDict(request, ExportLogsServiceRequest()).SerializeToString()
+    data = {
+        "lines": f"{json.dumps(request)}\n" * 2,
+        "pretty": json.dumps(request, indent=2),
+        "framed": (len(proto).to_bytes(4) + proto) * 2,
+        "single": proto,
+    }[form]
+
+    found = decoded(data, labels={"env": "dev"})
+
+    entry = ({"env": "dev", "service_name": "cart"}, ns(T), "hi")
+    assert [row[:3] for row in found] == [entry] * (
+        2 if form in {"lines", "framed"} else 1
+    )
+
+
+@pytest.mark.parametrize("codec", CODECS)
+def test_compressed_streams_in_a_row(codec):
+    data = b"".join(CODECS[codec](f"{T} {word}\n".encode()) for word in "ab")
+
+    assert timed(data) == [(ns(T), f"{T} a"), (ns(T, 1), f"{T} b")]
+
+
+@pytest.mark.parametrize("codec", CODECS)
+@pytest.mark.parametrize("harm", ["cut off", "damaged"])
+def test_damaged_file_gives_what_it_has_and_then_an_error(codec, harm):
+    dice, found = random.Random(1), []
+    texts = [f"{T} {dice.randbytes(20).hex()}" for _ in range(200)]
+    first, second = (CODECS[codec]("".join(f"{x}\n" for x in texts).encode()),) * 2
+    data = first + (
+        second[:-20] if harm == "cut off" else second[:4] + bytes(range(99))
+    )
+
+    source = Source("a", len(data), 0, lambda: io.BytesIO(data))
+    with pytest.raises(Unreadable, match=f"its {codec} data is"):
+        found.extend(batches_of(source, FileOptions(), Notes()))
+
+    stored = [line for batch in found for line in batch.line.to_pylist()]
+    assert stored[:200] == texts
+    assert set(stored) == set(texts)
+
+
+@pytest.mark.parametrize("codec", ["gzip", "zstd"])
+def test_decompression_bomb_is_refused(monkeypatch, codec):
+    monkeypatch.setattr(unpacking, "RATIO_FROM_BYTES", 1 << 20)
+    data = CODECS[codec](f"{T} x\n".encode() + b"\n" * (4 << 20))
+
+    with pytest.raises(Unreadable, match=r"bomb.*--max-ratio"):
+        timed(data)
+
+
+def test_long_line_is_skipped_and_an_endless_one_ends_the_file(monkeypatch):
+    monkeypatch.setattr(lines, "ENDLESS_BYTES", 1_000)
+    notes = Notes()
+    chunks = [b"a\nb", *[b"x" * 100] * 3, b"\nc\n", *[b"x" * 100] * 99]
+    found = []
+
+    with pytest.raises(Unreadable, match="line 4 has no end"):
+        found.extend(lines.lines_of(chunks, notes, line_bytes_max=200))
+
+    assert [line for some in found for line in some] == ["a", "c"]
+    assert notes.problems == ["line 2 has 301 bytes; the limit is 200"]
+
+
+def test_binary_files_are_no_logs():
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w:gz") as tar:
+        tar.addfile(tarfile.TarInfo("a.log"))
+    samples = [random.Random(1).randbytes(5_000), bytes(5_000), archive.getvalue()]
+
+    for data in samples:
+        with pytest.raises(NotALog):
+            timed(data)
+    assert timed(b"") == []
+    assert timed(bytes(5_000) + f"{T} truncated".encode()) == [
+        (ns(T), f"{T} truncated")
+    ]
+
+
+def test_other_encodings():
+    line, notes = f"{T} größe", Notes()
+
+    assert timed(line.encode("utf-16")) == [(ns(T), line)]
+    assert timed(line.encode("cp1252"), encoding="cp1252") == [(ns(T), line)]
+    assert "\ufffd" in timed(line.encode("cp1252"), notes=notes)[0][1]
+    assert "--encoding" in notes.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "wanted"),
+    [
+        ("/l/syslog.2.gz", {}, {"service_name": "syslog"}),
+        (
+            "/l/access.log-20231114",
+            {"env": "a"},
+            {"service_name": "access", "env": "a"},
+        ),
+        ("/l/a.log", {"app": "cart"}, {"app": "cart"}),
+    ],
+)
+def test_labels(name, given, wanted):
+    assert decoded(f"{T} x", name=name, labels=given)[0][0] == {
+        "filename": name,
+        **wanted,
+    }
