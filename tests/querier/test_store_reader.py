@@ -446,3 +446,20 @@ async def test_row_groups_that_are_pruned_are_not_fetched(bucket, reader, monkey
 
     assert [task.split()[3] for task in some.listed] == ["ranges=4"]
     assert [task.split()[3] for task in every.listed] == ["ranges=1"]
+
+
+async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
+    bucket, reader, monkeypatch
+):
+    """Each split is another request, which pays only if the limit is reached soon."""
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
+    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 8_000)
+    bucket.flush(entries(2_000))
+    query = parse('{app=~".+"} |~ "[xyz]{3}"')
+    [leaf] = plan_of(query, start_ns=NOW, end_ns=NOW + 2_000 * S).leaves
+    found = await reader.select("t", leaf.scan)
+
+    run = run_leaf(found.fragments, leaf.scan, leaf.evaluator, stops_early=True)
+
+    assert run.stats.block_rows == 8_000
+    assert run.tasks_count < found.line_bytes / 4_000 + 20

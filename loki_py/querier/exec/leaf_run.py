@@ -27,8 +27,11 @@ from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPack
 from loki_py.storage.fetch import REQUESTS_MAX
 
-FETCHING_FIRST = 4
+FETCHING_FIRST = 8
 """Tasks that are fetched at once at the start of a leaf that may stop early."""
+
+TRIAL_TASKS = 4
+"""After so many tasks of such a leaf it shows whether its filters pass many lines."""
 
 EVALUATING_PER_WORKER = 3
 """Tasks per worker that are queued, running, or done and waiting for earlier ones."""
@@ -104,7 +107,6 @@ class LeafRun:
         self._evaluating: deque[_Started] = deque()
         self._fetching_bytes = 0
         self._is_over = False
-        self._checked: tuple[int, int] | None = None
         self._filters: Sequence[DuplicateFilter] = ()
         by_line = leaf.evaluator.by_line
         self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
@@ -119,7 +121,7 @@ class LeafRun:
             self._queue.add_packs(packs)
             for planner in planners:
                 self._queue.add_tasks(planner.recent_tasks(self.stats))
-            while (left := self._left_count) and not self._is_enough():
+            while (left := self._left_count) and not self._is_enough(self._bound):
                 self._step()
         except BaseException:
             self._stop()
@@ -153,17 +155,20 @@ class LeafRun:
             else self._queue.bound
         )
 
-    def _is_enough(self) -> bool:
-        """Return whether no task that is left can change the result."""
+    @property
+    def _may_end_soon(self) -> bool:
+        """Whether the leaf stops early, and its tasks find a line each on average."""
+        return self.leaf.stops_early and (
+            self.tasks_count < TRIAL_TASKS
+            or self.leaf.evaluator.rows_kept >= self.tasks_count
+        )
+
+    def _is_enough(self, bound: int) -> bool:
+        """Return whether no task from this bound on can change the result."""
         if not self.leaf.stops_early:
             return False
-        bound = self._bound
-        if self._checked == (self.tasks_count, bound):
-            return False
-        self._checked = self.tasks_count, bound
-        return bool(
-            self.leaf.evaluator.enough(-bound if self.leaf.scan.newest_first else bound)
-        )
+        bound_ns = -bound if self.leaf.scan.newest_first else bound
+        return bool(self.leaf.evaluator.enough(bound_ns))
 
     def _step(self) -> None:
         """Do what needs no waiting; if there is nothing, wait for the oldest task."""
@@ -193,13 +198,16 @@ class LeafRun:
     def _start_fetching(self) -> bool:
         """Move the next task into the window, if it should start now."""
         is_idle = not (self._fetching or self._evaluating)
+        if not is_idle and self._is_enough(self._queue.bound):
+            return False
         if self._queue.is_at_pack:
-            if not self.leaf.stops_early or self.tasks_count >= FETCHING_FIRST:
+            if not self.leaf.stops_early or self.tasks_count >= TRIAL_TASKS:
                 self._queue.open_ahead()
             if is_ready := is_idle or self._queue.is_pack_ready:
                 self._queue.open_pack()
             return is_ready
-        task, memory = self._queue.peek(), self.context.memory
+        task = self._queue.peek(may_end_soon=self._may_end_soon)
+        memory = self.context.memory
         started = _Started(task, _fetch_bytes_of(task))
         ahead_bytes = self._fetching_bytes + started.fetch_bytes
         if is_idle:

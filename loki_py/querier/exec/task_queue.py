@@ -87,10 +87,14 @@ class TaskQueue:
         self._stats.add(stats)
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
-    def peek(self) -> ScanTask:
-        """Return the next task, unless `is_at_pack`."""
+    def peek(self, *, may_end_soon: bool) -> ScanTask:
+        """Return the next task, unless `is_at_pack`.
+
+        Args:
+            may_end_soon: whether to split off the row groups that may not be needed.
+        """
         bound, sequence, task = self._tasks[0]
-        if self._splits_left and isinstance(task.fragment, RowGroups):
+        if may_end_soon and self._splits_left and isinstance(task.fragment, RowGroups):
             newest_first = self._leaf.scan.newest_first
             first, *rest = task.fragment.split_leading(newest_first=newest_first)
             if rest:

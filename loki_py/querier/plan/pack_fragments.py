@@ -157,6 +157,8 @@ class RowGroups(Fragment):
     Attributes:
         row_filter: applied to its metadata columns before the others are fetched.
         fields: promoted fields that may be read in place of lines.
+        split_from: the rows that `split_leading` divided; what lies between them was
+            not pruned, and is worth fetching to save requests.
     """
 
     reader: PackReader
@@ -164,6 +166,7 @@ class RowGroups(Fragment):
     rows: PackSelection
     row_filter: RowFilter | None = None
     fields: FieldsAsked | None = None
+    split_from: PackSelection | None = None
     _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
 
     is_local = False
@@ -218,17 +221,17 @@ class RowGroups(Fragment):
         if leads.all():
             return [self]
         leads = leads.repeat(np.diff(starts, append=len(rows.row_group)))
-        return [replace(self, rows=rows.take(some)) for some in (leads, ~leads)]
+        whole = self.split_from or rows
+        return [
+            replace(self, rows=rows.take(s), split_from=whole) for s in (leads, ~leads)
+        ]
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return the read of the row filter's columns, or else of the rows."""
         if columns not in self._reads:
-            read = filter_read(self.rows, self.row_filter)
-            self._reads[columns] = (
-                _by_request(read, self.rows)
-                if read
-                else self._row_read(self.rows, columns)
-            )
+            read: PackRead[Any] | None = filter_read(self.rows, self.row_filter)
+            read = read or row_read(self.rows, columns, fields=self.fields)
+            self._reads[columns] = self._by_request(read)
         return self._reads[columns]
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
@@ -237,9 +240,8 @@ class RowGroups(Fragment):
         if self.row_filter is not None and self.rows:
             matching = decode()
             stats.rows_filtered += self.rows_max - matching.rows_max
-            decode = self.reader.fetch(
-                self.ref, self._row_read(matching, columns), stats
-            )
+            read = row_read(matching, columns, fields=self.fields)
+            decode = self.reader.fetch(self.ref, self._by_request(read), stats)
 
         def batch() -> EntryBatch:
             found: EntryBatch = decode()
@@ -256,18 +258,16 @@ class RowGroups(Fragment):
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         return self.fetch(columns, stats)()
 
-    def _row_read(self, rows: PackSelection, columns: Columns) -> PackRead[EntryBatch]:
-        return _by_request(row_read(rows, columns, fields=self.fields), rows)
-
-
-def _by_request(read: PackRead[T], rows: PackSelection) -> PackRead[T]:
-    """Return a read of columns with its ranges coalesced."""
-    groups, footer = rows.row_groups, rows.footer
-    after_gaps = groups[1:][np.diff(groups) > 1].tolist()
-    starts = [at for at, _ in footer.column_chunks(after_gaps, footer.column_names[:1])]
-    requests = [
-        request
-        for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
-        for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
-    ]
-    return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)
+    def _by_request(self, read: PackRead[T]) -> PackRead[T]:
+        """Return a read of columns with its ranges coalesced."""
+        groups, footer = (self.split_from or self.rows).row_groups, self.rows.footer
+        after_gaps = groups[1:][np.diff(groups) > 1].tolist()
+        starts = [
+            at for at, _ in footer.column_chunks(after_gaps, footer.column_names[:1])
+        ]
+        requests = [
+            request
+            for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
+            for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
+        ]
+        return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)

@@ -37,11 +37,9 @@ from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.tasks import Access, ScanTask, TenantFragments, UnopenedPack
 from loki_py.querier.plan.tombstones import Tombstones
 
-TASK_LINE_BYTES = 4 << 20
-"""Lines in the row groups of one task: so many that its fixed cost is small."""
-
-NARROW_TASK_LINE_BYTES = 16 << 20
-"""The same for a task that does not read the lines."""
+TASK_LINE_BYTES = 8 << 20
+"""Lines in the row groups of one task: so many that its fixed cost is small. It has
+twice as many if it does not read them, and half as many if the scan may stop early."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
@@ -138,7 +136,8 @@ class Planner:
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
         reads_lines = whole.columns.line and not is_promoted(groups.rows, fields)
-        parts = groups.split(TASK_LINE_BYTES if reads_lines else NARROW_TASK_LINE_BYTES)
+        size = TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES
+        parts = groups.split(size // 2 if self._leaf.stops_early else size)
         return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
