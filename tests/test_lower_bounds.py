@@ -9,7 +9,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[1]
-TEST_TOOLS = ("httpx", "hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
+TEST_TOOLS = (
+    "googleapis-common-protos",
+    "httpx",
+    "hypothesis",
+    "pytest",
+    "pytest-asyncio",
+    "pytest-timeout",
+)
 TESTS = (
     "tests/api/test_otlp_grpc.py",
     "tests/api/test_tokens.py",
@@ -46,11 +53,13 @@ def test_store_works_with_the_lower_bounds(tmp_path):
     install = [python, "-m", "pip", "install", "--quiet", "--no-compile"]
     subprocess.run([*install, *lowest, *TEST_TOOLS, "--editable", ROOT], check=True)
 
+    # Old libraries use what their newest dependencies have deprecated.
+    options = ["--tb=short", "-p", "no:cacheprovider", "-Wignore::DeprecationWarning"]
     done = subprocess.run(
-        [python, "-m", "pytest", "--tb=short", "-p", "no:cacheprovider", *TESTS],
+        [python, "-m", "pytest", *options, *TESTS],
         cwd=ROOT,
         capture_output=True,
         text=True,
     )
 
-    assert done.returncode == 0, done.stdout[-5_000:]
+    assert done.returncode == 0, (done.stdout + done.stderr)[-5_000:]

@@ -95,7 +95,7 @@ async def export(address, message, *, metadata=(TENANT,), **options):
         try:
             answer = await channel.unary_unary(ROUTE)(message, metadata=metadata)
         except grpc.aio.AioRpcError as error:
-            details = dict(error.trailing_metadata() or ())
+            details = dict(iter(error.trailing_metadata() or ()))
             status = details.get("grpc-status-details-bin", b"")
             return error.code().name, Status.FromString(status)
     return "OK", ExportLogsServiceResponse.FromString(answer)
