@@ -463,3 +463,23 @@ async def test_a_search_without_hits_soon_stops_splitting_its_tasks(
 
     assert run.stats.block_rows == 8_000
     assert run.tasks_count < found.line_bytes / 4_000 + 20
+
+
+async def test_columns_of_a_metadata_filter_are_fetched_once(
+    bucket, reader, monkeypatch
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 1_000)
+    bucket.flush(entries(1_000))
+    query = parse(
+        'sum by (trace) (count_over_time({app=~".+"} | trace=~"t.*999" [1h]))'
+    )
+    [leaf] = plan_of(
+        query, start_ns=NOW, end_ns=NOW + 3_600 * S, step_ns=3_600 * S
+    ).leaves
+    [pack] = (await reader.select("t", leaf.scan)).fragments
+    pack.row_groups(ReadStats())
+
+    run = run_leaf([pack], leaf.scan, leaf.evaluator)
+
+    assert run.stats.block_rows == 4
+    assert run.stats.compressed_bytes < 1.1 * int(run.listed[0].rpartition("bytes=")[2])

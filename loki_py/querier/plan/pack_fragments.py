@@ -5,12 +5,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import groupby
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import PackRead, coalesce
+from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
 from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_reader import filter_read, row_read
 from loki_py.chunks.pack_selection import PackSelection
@@ -229,19 +230,17 @@ class RowGroups(Fragment):
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return the read of the row filter's columns, or else of the rows."""
         if columns not in self._reads:
-            read: PackRead[Any] | None = filter_read(self.rows, self.row_filter)
-            read = read or row_read(self.rows, columns, fields=self.fields)
+            read = self._filter_read or row_read(self.rows, columns, fields=self.fields)
             self._reads[columns] = self._by_request(read)
         return self._reads[columns]
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
         stats.chunks_read += len(run_starts(self.rows.stream))
-        decode = self.reader.fetch(self.ref, self.first_read(columns), stats)
-        if self.row_filter is not None and self.rows:
-            matching = decode()
-            stats.rows_filtered += self.rows_max - matching.rows_max
-            read = row_read(matching, columns, fields=self.fields)
-            decode = self.reader.fetch(self.ref, self._by_request(read), stats)
+        read = self.first_read(columns)
+        if self._filter_read is None:
+            decode = self.reader.fetch(self.ref, read, stats)
+        else:
+            decode = self._fetch_matching(read, columns, stats)
 
         def batch() -> EntryBatch:
             found: EntryBatch = decode()
@@ -258,6 +257,27 @@ class RowGroups(Fragment):
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         return self.fetch(columns, stats)()
 
+    @cached_property
+    def _filter_read(self) -> PackRead[Any] | None:
+        return filter_read(self.rows, self.row_filter)
+
+    def _fetch_matching(
+        self, first: PackRead[PackSelection], columns: Columns, stats: ReadStats
+    ) -> Callable[[], EntryBatch]:
+        """Apply the row filter, then fetch what the matching rows still lack."""
+        with_bytes = PackRead(first.ranges, lambda got: (first.decode(got), got))
+        matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)()
+        stats.rows_filtered += self.rows_max - matching.rows_max
+        read = row_read(matching, columns, fields=self.fields)
+        missing = [each for each in read.ranges if not _is_within(each, first.ranges)]
+
+        def decode(more: Fetched) -> EntryBatch:
+            return read.decode(_EitherFetched(first.ranges, fetched, more))
+
+        return self.reader.fetch(
+            self.ref, self._by_request(PackRead(missing, decode)), stats
+        )
+
     def _by_request(self, read: PackRead[T]) -> PackRead[T]:
         """Return a read of columns with its ranges coalesced."""
         groups, footer = (self.split_from or self.rows).row_groups, self.rows.footer
@@ -271,3 +291,20 @@ class RowGroups(Fragment):
             for request in coalesce(some, gap_bytes_max=COLUMN_GAP_BYTES_MAX)
         ]
         return PackRead(coalesce(requests, gap_bytes_max=GAP_BYTES_MAX), read.decode)
+
+
+class _EitherFetched(NamedTuple):
+    """The bytes of two fetches; the first was of `ranges`."""
+
+    ranges: Sequence[ByteRange]
+    first: Fetched
+    second: Fetched
+
+    def slice(self, offset: int, length: int, /) -> "pa.Buffer":
+        is_first = _is_within((offset, length), self.ranges)
+        return (self.first if is_first else self.second).slice(offset, length)
+
+
+def _is_within(part: ByteRange, ranges: Sequence[ByteRange]) -> bool:
+    at = bisect(ranges, part[0], key=lambda each: each[0])
+    return at > 0 and sum(part) <= sum(ranges[at - 1])
