@@ -121,9 +121,11 @@ class Machine:
         self._store.start()
         large, small = self._tenants
         self._push(small, self._some_entries())
-        self._push(large, self._bulk_entries(self._rng.choice(("api", "web"))))
+        bulk = self._bulk_entries(self._rng.choice(("api", "web")))
+        self._push(large, bulk)
         self._flush()
-        self._push(large, self._some_entries())
+        # With a second pack on its day the bulk is merged, which promotes its fields.
+        self._push(large, bulk[:10] + self._some_entries())
         checker = self._checker
         checker.dashboard = optimizations.dashboard(
             list(large.entries.values())[-1], checker.start_ns, checker.end_ns
@@ -282,6 +284,10 @@ class Machine:
                 self._store.bucket.put(key, backup)
             self._pass_hours(DELAY_HOURS)
         self._compact_and_wait()
+        for each in tenant.requests.values():
+            # A restored file may bring deleted lines back, for one more delay.
+            if each.processed_ns is not None and restored_after_run is not None:
+                each.processed_ns = self._now_ns()
         self._check(is_compacted=True)
 
     def limit_size(self, tenant: TenantModel) -> None:
