@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from loki_py.model.batch import EntryBatch, Timestamps
+from loki_py.model.batch import EntryBatch, Timestamps, null_mask_of
 
 KIND = f"2-polars-{pl.__version__}"
 """Identifies the hash function, which may change with the version of polars."""
@@ -93,12 +93,13 @@ def _pairs_of(batch: EntryBatch) -> "_Keys | None":
     if not batch.metadata and batch.metadata_rest is None:
         return None
     total = np.zeros(len(batch), np.uint64)
-    for name, column in batch.metadata.items():
-        values = pl.Series(pl.from_arrow(column))
-        found = _mixed(_hashes(pl.Series([name])), _hashes(values))
-        if column.null_count:
-            found *= values.is_not_null().to_numpy()
-        total += found
+    name_keys = _hashes(pl.Series([*batch.metadata], dtype=pl.String))
+    for name_key, column in zip(name_keys, batch.metadata.values(), strict=True):
+        rows: slice | npt.NDArray[np.intp] = slice(None)
+        if column.null_count:  # most names are in few rows
+            rows = np.flatnonzero(~null_mask_of(column))
+        values = pl.Series(pl.from_arrow(column.drop_null()))
+        total[rows] += _mixed(np.atleast_1d(name_key), _hashes(values))
     rest = batch.metadata_rest
     if rest is not None and len(rest):
         offsets = np.asarray(rest.offsets)
