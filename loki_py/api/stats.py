@@ -101,7 +101,7 @@ def stats_of(cost: QueryCost) -> dict[str, Any]:
                 decompressedLines=read.block_rows,
                 compressedBytes=read.compressed_bytes,
                 totalDuplicates=read.duplicates,
-                postFilterLines=cost.rows_kept,
+                postFilterLines=cost.rows_matched,
                 decompressedStructuredMetadataBytes=read.metadata_bytes,
             ),
             "querierExecTime": cost.exec_ns,
@@ -172,7 +172,7 @@ def _summary_of(cost: QueryCost) -> dict[str, int | float]:
         "totalEntriesReturned": cost.rows_returned,
         "splits": cost.subqueries_count,
         "shards": read.shards,
-        "totalPostFilterLines": cost.rows_kept,
+        "totalPostFilterLines": cost.rows_matched,
         "totalStructuredMetadataBytesProcessed": read.metadata_bytes,
         **estimated,
     }

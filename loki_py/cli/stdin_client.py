@@ -58,7 +58,7 @@ class StdinClient:
         cost = QueryCost(
             read,
             exec_ns=time.monotonic_ns() - began_ns,
-            rows_kept=result.rows_kept,
+            rows_matched=result.rows_matched,
             streams_matched=1,
         )
         return encode_result(result.data, stats_of(cost), result.warnings)

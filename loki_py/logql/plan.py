@@ -44,12 +44,12 @@ class Evaluator(Protocol):
     """From the batches of one scan to what they come to.
 
     Attributes:
-        rows_kept: entries added so far that survived the pipeline.
+        rows_matched: entries added so far that survived the pipeline.
         by_line: whether it may look at lines one by one, and so be slow.
         held_bytes: about what it takes in memory.
     """
 
-    rows_kept: int
+    rows_matched: int
     by_line: bool
 
     @property
@@ -126,7 +126,7 @@ class LogPlan:
         return (self.leaf,)
 
     def finish(self) -> Result:
-        return Result(self.evaluator.finish(), self.evaluator.rows_kept)
+        return Result(self.evaluator.finish(), self.evaluator.rows_matched)
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,8 +138,8 @@ class MetricPlan:
 
     def finish(self) -> Result:
         tables = [leaf.evaluator.finish() for leaf in self.leaves]
-        rows_kept = sum(leaf.evaluator.rows_kept for leaf in self.leaves)
-        return Result(self.data(tables), rows_kept)
+        rows_matched = sum(leaf.evaluator.rows_matched for leaf in self.leaves)
+        return Result(self.data(tables), rows_matched)
 
 
 def plan_of(

@@ -145,10 +145,10 @@ class Result:
 
     Attributes:
         data: the result proper.
-        rows_kept: entries that survived the pipeline (`totalPostFilterLines`).
+        rows_matched: entries that survived the pipeline (`totalPostFilterLines`).
         warnings: shown beside the result, in order.
     """
 
     data: Data
-    rows_kept: int = 0
+    rows_matched: int = 0
     warnings: tuple[str, ...] = ()

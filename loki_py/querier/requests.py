@@ -111,7 +111,7 @@ class QueryCost:
         exec_ns: duration without `queue_ns`.
         queue_ns: time in the queue.
         subqueries_count: parts that the query was split into.
-        rows_kept: entries left after the pipeline.
+        rows_matched: entries left after the pipeline.
         rows_returned: entries in the result.
         streams_matched: streams that the selectors match.
         ingesters_reached: ingesters that were queried.
@@ -124,7 +124,7 @@ class QueryCost:
     exec_ns: int = 0
     queue_ns: int = 0
     subqueries_count: int = 1
-    rows_kept: int = 0
+    rows_matched: int = 0
     rows_returned: int = 0
     streams_matched: int = 0
     ingesters_reached: int = 0

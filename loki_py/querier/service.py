@@ -272,7 +272,7 @@ class Querier:
         attempt = partial(self._evaluate, query)
         result, cost, warnings = await self.run(tenant, attempt, explain=explain)
         cost = replace(
-            cost, rows_kept=result.rows_kept, rows_returned=_rows_of(result.data)
+            cost, rows_matched=result.rows_matched, rows_returned=_rows_of(result.data)
         )
         return QueryResponse(result, cost, warnings)
 

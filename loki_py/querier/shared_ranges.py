@@ -21,7 +21,7 @@ class KnownRange:
     """Takes the place of an evaluator whose result is known."""
 
     table: SlicedTable
-    rows_kept: int
+    rows_matched: int
     by_line: bool = False
     held_bytes: int = 0
 
@@ -55,5 +55,7 @@ class SharedRanges:
         for name, leaf in zip(names, plan.leaves, strict=True):
             if name not in self._known and len(self._known) < RANGES_MAX:
                 evaluator = leaf.evaluator
-                self._known[name] = KnownRange(evaluator.finish(), evaluator.rows_kept)
+                self._known[name] = KnownRange(
+                    evaluator.finish(), evaluator.rows_matched
+                )
         return self.put_in(plan, expr)

@@ -49,7 +49,7 @@ _COLUMNS_MAX = 8
 def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[Any]]]:
     """Yield header and payload of each part of a partial result."""
     if isinstance(partial, LogPartial):
-        kept = partial.kept
+        kept = partial.matched
         for rows in pieces_of(partial.rows):
             shape, batch = encode_batch(rows, rows.stream)
             yield RowsHeader(shape, len(batch), kept), [batch]
@@ -61,7 +61,7 @@ def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[A
         failure = "" if each.failure is None else str(each.failure)
         labels = [list(pairs) for pairs in each.labels]
         rows_count = len(each.block.series)
-        header = SamplesHeader(labels, rows_count, list(desc), each.kept, failure)
+        header = SamplesHeader(labels, rows_count, list(desc), each.matched, failure)
         yield header, payload
 
 

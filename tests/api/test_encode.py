@@ -156,7 +156,7 @@ def test_series_are_label_sets():
 
 def test_stats_tell_what_was_read():
     read = ReadStats(head_rows=3, head_bytes=30, block_rows=7, block_bytes=70)
-    cost = QueryCost(read=read, exec_ns=S // 2, rows_kept=4, rows_returned=2)
+    cost = QueryCost(read=read, exec_ns=S // 2, rows_matched=4, rows_returned=2)
 
     stats = stats_of(cost)
 

@@ -100,7 +100,7 @@ def answer_of(plan, batches):
             leaf.evaluator.add(leaf.evaluator.map(batch))
     except QueryInvalid as error:
         return str(error)
-    return points_of(plan.finish().data), leaf.evaluator.rows_kept
+    return points_of(plan.finish().data), leaf.evaluator.rows_matched
 
 
 def plan_for(query):

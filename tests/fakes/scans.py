@@ -29,7 +29,7 @@ class Batches:
     """An evaluator that collects the batches."""
 
     by_line = False
-    held_bytes = rows_kept = 0
+    held_bytes = rows_matched = 0
 
     def __init__(self):
         self.added = []

@@ -74,7 +74,7 @@ def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
 
     assert counts.counts_times
     assert series_of(by_run) == series_of(by_row)
-    assert counts.rows_kept == rows.rows_kept
+    assert counts.rows_matched == rows.rows_matched
 
 
 @pytest.mark.parametrize(

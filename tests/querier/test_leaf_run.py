@@ -293,6 +293,7 @@ def test_a_large_fragment_is_evaluated_in_batches_and_in_the_order_of_ties(
     evaluator, rows = Batches(), 4 * BATCH_ROWS_FIRST_BY_LINE + 1
     evaluator.by_line = True
 
+    evaluator.limit = 10**9
     run([at(0, rows)], evaluator, scan, stops_early=stops_early)
 
     batches = evaluator.added[:: -1 if scan.newest_first and stops_early else 1]

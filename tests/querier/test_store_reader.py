@@ -420,6 +420,24 @@ async def test_a_query_with_a_limit_reads_the_leading_row_groups_of_one_pack(
     assert run.stats.block_rows <= 4 * 2 * 20
 
 
+async def test_a_query_that_cannot_reach_its_limit_splits_no_task(
+    bucket, reader, monkeypatch
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 20)
+    bucket.flush(entries(400))
+    span = {"start_ns": NOW, "end_ns": NOW + 4_000 * S}
+    counts = []
+    for stops_early in (True, False):
+        [leaf] = plan_of(parse('{app=~".+"}'), **span, limit=5_000).leaves
+        found = await reader.select("t", leaf.scan)
+        run = run_leaf(
+            found.fragments, leaf.scan, leaf.evaluator, stops_early=stops_early
+        )
+        counts.append((run.tasks_count, leaf.evaluator.rows_matched))
+
+    assert counts[0] == counts[1]
+
+
 async def test_metadata_is_filtered_before_lines_are_fetched(bucket, reader):
     bucket.flush(entries(100))
     query = parse('{app=~".+"} | trace=~"t1."')

@@ -70,7 +70,7 @@ def shown(result):
         return result
     data = result.data
     if not isinstance(data, Streams):
-        return repr(data), result.rows_kept
+        return repr(data), result.rows_matched
     return data.labels, data.timestamp_ns.tolist(), data.line.to_pylist()
 
 
@@ -154,7 +154,7 @@ async def test_rows_larger_than_a_message_come_in_pieces():
         unit = found.fragments[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
         partials = await asyncio.to_thread(unit.evaluate, [unit], question, ReadStats())
 
-    assert sum(partial.kept for partial in partials) == 9
+    assert sum(partial.matched for partial in partials) == 9
     assert len(outcome_of(question, partials).data) == 9
 
 
@@ -174,7 +174,7 @@ async def test_only_the_rows_of_the_share_are_evaluated():
             mine.read, question.planned().scan.columns, ReadStats()
         )
 
-    assert outcome_of(question, partials).rows_kept == 9 + 10
+    assert outcome_of(question, partials).rows_matched == 9 + 10
     assert len(rows) == 9 + 10
     assert unit.restrict(Scope(np.zeros_like(only_b), ALWAYS)) is None
 

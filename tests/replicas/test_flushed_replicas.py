@@ -80,4 +80,4 @@ async def test_replicas_that_missed_pushes_are_read_as_their_union(tmp_path, tex
 
     wanted = [row for row in rows if "app1" not in text or row[0]["app"] == "app1"]
     assert sorted(row for each in read for row in each) == rows_of(batch_of(wanted))
-    assert plan.finish().rows_kept == len(wanted)
+    assert plan.finish().rows_matched == len(wanted)

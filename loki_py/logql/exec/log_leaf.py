@@ -57,7 +57,7 @@ class LogPartial:
     """The surviving rows of one batch, whole entries."""
 
     rows: EntryBatch
-    kept: int
+    matched: int
 
 
 _NO_ROWS = no_rows((), Columns())
@@ -80,7 +80,7 @@ class LogEvaluator:
         interval_ns: int,
         categorize: bool,
     ) -> None:
-        self._limit = limit
+        self.limit = limit
         self._forward = forward
         self._interval_ns = interval_ns
         self._categorize = categorize
@@ -99,7 +99,7 @@ class LogEvaluator:
         self._held_rows = 0
         self._held_bytes = 0
         self._cutoff_ns: int | None = None
-        self.rows_kept = 0
+        self.rows_matched = 0
         self.keeps_all = self._filtering.is_empty
         self.by_line = self._filtering.by_line
 
@@ -110,22 +110,24 @@ class LogEvaluator:
         if len(batch) and not self.keeps_all:
             table = self._tables.of(batch.streams)
             rows = surviving(self._filtering, batch, table)
-        kept = len(rows)
-        if not kept:
+        matched = len(rows)
+        if not matched:
             return LogPartial(_NO_ROWS, 0)
-        if kept > self._limit:
+        if matched > self.limit:
             rows = rows[self._best(batch.timestamp_ns[rows])]
-        return LogPartial(batch if len(rows) == len(batch) else batch.take(rows), kept)
+        return LogPartial(
+            batch if len(rows) == len(batch) else batch.take(rows), matched
+        )
 
     def add(self, partial: LogPartial) -> None:
         """Take a partial result; one thread, in unit order."""
-        self.rows_kept += partial.kept
+        self.rows_matched += partial.matched
         if len(partial.rows) == 0:
             return
         self._held.append(partial.rows)
         self._held_rows += len(partial.rows)
         self._held_bytes += partial.rows.held_bytes
-        if self._held_rows > self._limit * _SLACK:
+        if self._held_rows > self.limit * _SLACK:
             self._cut_back()
 
     @property
@@ -159,31 +161,31 @@ class LogEvaluator:
             next_unit_edge_ns: the newest time of all unread units, or the oldest
                 where the query runs forward.
         """
-        if self._held_rows < self._limit:
+        if self._held_rows < self.limit:
             return False
         if self._forward:
             final = (b.timestamp_ns < next_unit_edge_ns for b in self._held)
         else:
             final = (b.timestamp_ns > next_unit_edge_ns for b in self._held)
-        return sum(int(np.count_nonzero(mask)) for mask in final) >= self._limit
+        return sum(int(np.count_nonzero(mask)) for mask in final) >= self.limit
 
     def collected(self) -> list[LogPartial]:
         """Return what was added and may be among the result, in few partials.
 
         Adding them elsewhere comes to the same.
         """
-        if self._held_rows > self._limit:
+        if self._held_rows > self.limit:
             self._cut_back()
         # They are turned round again where they are added.
         held = self._held if self._forward else self._held[::-1]
         batches = _joined_batches(held)
         if not self._forward:
             batches.reverse()
-        kept = [self.rows_kept, *[0] * len(batches)]
-        return [LogPartial(*each) for each in zip(batches, kept, strict=False)]
+        matched = [self.rows_matched, *[0] * len(batches)]
+        return [LogPartial(*each) for each in zip(batches, matched, strict=False)]
 
     def finish(self) -> Streams:
-        if self._held_rows > self._limit:
+        if self._held_rows > self.limit:
             self._cut_back()
         # Arrival decides between equal times, and the newest unit was read first.
         held = self._held if self._forward else self._held[::-1]
@@ -247,7 +249,7 @@ class LogEvaluator:
             labels: distinct label sets of the result.
             index: which of them each row has.
         """
-        limit = self._limit
+        limit = self.limit
         when = times if self._forward else -times
         order = when.argsort(kind="stable")
         ordered = when[order]
@@ -299,7 +301,7 @@ class LogEvaluator:
         self._cutoff_ns = edge_ns if known_ns is None else choose(edge_ns, known_ns)
 
     def _edge_of(self, timestamp_ns: npt.NDArray[np.int64]) -> int:
-        at = self._limit - 1 if self._forward else len(timestamp_ns) - self._limit
+        at = self.limit - 1 if self._forward else len(timestamp_ns) - self.limit
         return int(np.partition(timestamp_ns, at)[at])
 
     def _cut_back(self) -> None:
@@ -418,11 +420,11 @@ def _places(
 
 
 def _spaced(order: Rows, times: Rows, interval_ns: int) -> Rows:
-    """Return the rows that lie at least the interval after the last kept one."""
+    """Return the rows that lie at least the interval after the previous one."""
     distance = np.abs(times[order] - times[order[:1]])
-    kept = []
+    chosen = []
     at = 0
     while at < len(order):
-        kept.append(at)
+        chosen.append(at)
         at = int(np.searchsorted(distance, distance[at] + interval_ns))
-    return order[np.array(kept, dtype=np.int64)]
+    return order[np.array(chosen, dtype=np.int64)]

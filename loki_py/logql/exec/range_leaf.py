@@ -90,14 +90,14 @@ class RangePartial:
     Attributes:
         labels: the label sets that `block.series` refers to.
         block: what the summary takes.
-        kept: entries that survived the pipeline.
+        matched: entries that survived the pipeline.
         failure: an error to raise, where a sample has one.
         made: the bytes of the labels, where templates made some of them.
     """
 
     labels: Sequence[Labels]
     block: Block
-    kept: int
+    matched: int
     failure: QueryInvalid | None = None
     made: int = 0
 
@@ -133,9 +133,9 @@ def joined(partials: Sequence[RangePartial]) -> RangePartial:
     label_sets = _LabelSets()
     block = Block.joined([label_sets.renumbered(each) for each in partials])
     failures = (each.failure for each in partials if each.failure is not None)
-    kept = sum(each.kept for each in partials)
+    matched = sum(each.matched for each in partials)
     labels = KeyedLabels(list(label_sets.keys))
-    return RangePartial(labels, block, kept, next(failures, None))
+    return RangePartial(labels, block, matched, next(failures, None))
 
 
 Samples: TypeAlias = Callable[[Frame], Floats]
@@ -176,7 +176,7 @@ class RangeEvaluator:
         series_max: int = 0,
     ) -> None:
         self.columns = pipeline.columns
-        self.rows_kept = 0
+        self.rows_matched = 0
         self.by_line = pipeline.by_line
         self._pipeline = pipeline
         self._samples = samples
@@ -229,8 +229,8 @@ class RangeEvaluator:
             if len(runs.stream):
                 table = self._tables.of(runs.streams)
                 labels, block = counted(runs, table, names, self._windows)
-                kept = int(block.fields[0].sum())
-                partials.append(RangePartial(labels, block, kept))
+                matched = int(block.fields[0].sum())
+                partials.append(RangePartial(labels, block, matched))
         return tuple(partials)
 
     def are_alike(self, min_ns: Ints, max_ns: Ints) -> Mask:
@@ -255,8 +255,8 @@ class RangeEvaluator:
         fields: Fields = tuple(each[passed].astype(np.float64) for each in sums)
         bucket = self._windows.bucket_of(rollups.min_ns[passed])
         block = Block(series[at], bucket, fields)
-        kept = int(fields[0].sum())
-        return (RangePartial(labels, block, kept, pipeline_failure(frame)),)
+        matched = int(fields[0].sum())
+        return (RangePartial(labels, block, matched, pipeline_failure(frame)),)
 
     def _mapped(self, batch: EntryBatch) -> RangePartial:
         distinct = None
@@ -267,7 +267,7 @@ class RangeEvaluator:
         evaluated = batch if distinct is None else distinct.batch
         frame = self._pipeline.run(evaluated, self._tables.of(batch.streams))
         values = self._samples(frame)
-        kept = len(frame) if distinct is None else distinct.count(frame.row)
+        matched = len(frame) if distinct is None else distinct.count(frame.row)
         if self._windows.has_gaps:
             inside = self._windows.bucket_of(frame.timestamp_ns) >= 0
             frame.filter(inside)
@@ -292,7 +292,7 @@ class RangeEvaluator:
             samples = Block(series[at], batch.timestamp_ns[rows], fields)
         block = self._summary.block_of(samples, ranks)
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
-        return RangePartial(labels, block, kept, failure, made)
+        return RangePartial(labels, block, matched, failure, made)
 
     def add(self, partials: Sequence[RangePartial]) -> None:
         """Take the partial results of a batch; one thread, in unit order.
@@ -308,7 +308,7 @@ class RangeEvaluator:
     def _add(self, partial: RangePartial) -> None:
         if partial.failure is not None:
             raise partial.failure
-        self.rows_kept += partial.kept
+        self.rows_matched += partial.matched
         if not len(partial.block.series):
             return
         keys = self._label_sets.keys

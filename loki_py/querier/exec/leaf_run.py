@@ -157,11 +157,13 @@ class LeafRun:
 
     @property
     def _may_end_soon(self) -> bool:
-        """Whether the leaf stops early, and its tasks find a line each on average."""
-        return self.leaf.stops_early and (
-            self.tasks_count < TRIAL_TASKS
-            or self.leaf.evaluator.rows_kept >= self.tasks_count
-        )
+        """Whether the leaf can reach its limit, and finds a line a task on average."""
+        if not self.leaf.stops_early:
+            return False
+        evaluator = self.leaf.evaluator
+        if self.tasks_count >= max(TRIAL_TASKS, evaluator.rows_matched + 1):
+            return False
+        return self._queue.has_more_rows_than(evaluator.limit - evaluator.rows_matched)
 
     def _is_enough(self, bound: int) -> bool:
         """Return whether no task from this bound on can change the result."""

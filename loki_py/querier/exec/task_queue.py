@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Executor, Future
 from dataclasses import replace
-from itertools import count, islice
+from itertools import accumulate, chain, count, islice
 
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
@@ -58,6 +58,12 @@ class TaskQueue:
     def __len__(self) -> int:
         """Return how many tasks and unopened packs there are."""
         return len(self._tasks) + len(self._packs)
+
+    def has_more_rows_than(self, rows_count: int) -> bool:
+        """Return whether all that is queued may have more rows than this."""
+        in_tasks = (task.fragment.rows_max for _, _, task in self._tasks)
+        in_packs = (pack.fragment.rows_max for pack in self._packs)
+        return any(rows > rows_count for rows in accumulate(chain(in_tasks, in_packs)))
 
     @property
     def bound(self) -> int:
