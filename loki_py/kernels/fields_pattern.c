@@ -2,10 +2,33 @@
  * and captures with the number of their name or NONE. No two captures are adjacent. */
 #include "fields.h"
 
+/* Longer literals could almost match everywhere, which would take quadratic time. */
+enum { COMPARED_BYTES_MAX = 4 * STEP };
+
+/* `find_literal` with a rolling hash (Rabin and Karp). */
+static const u8 *find_long_literal(struct span rest, const u8 *literal, u32 size) {
+    if (size_of(rest) < size)
+        return rest.end;
+    u64 base = (u64)job.hash_seed << 9 | 0x103, power = 1, wanted = 0, hash = 0;
+    for (u32 i = 0; i < size; i++) {
+        power *= base;
+        wanted = wanted * base + literal[i];
+        hash = hash * base + rest.at[i];
+    }
+    for (const u8 *at = rest.at; at + size <= rest.end; at++) {
+        if (hash == wanted && same_bytes(at, literal, size))
+            return at;
+        hash = hash * base + at[size] - power * at[0];
+    }
+    return rest.end;
+}
+
 /* Where a literal first occurs, or `rest.end`. */
 static inline const u8 *find_literal(struct span rest, const struct step *step) {
     const u8 *literal = job.step_text + step->number;
     u32 size = step->size;
+    if (size > COMPARED_BYTES_MAX)
+        return find_long_literal(rest, literal, size);
     v128_t first = all(literal[0]), last = all(literal[size - 1]);
     for (const u8 *at = rest.at; at + size <= rest.end; at += STEP) {
         u32 found = bits_of(equal(at, first) & equal(at + size - 1, last));

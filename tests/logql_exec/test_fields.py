@@ -201,3 +201,9 @@ def test_names_that_multiply_a_long_key_are_refused(monkeypatch):
 
     with pytest.raises(bounds.TemplatesTooLarge, match="parsers make labels of"):
         json_fields(pl.Series([line]))
+
+
+def test_a_line_may_be_larger_than_a_slice():
+    lines = ["a=1", '{"long":"' + "x" * (24 << 20) + '","last":1}', "b=2"]
+
+    assert json_fields(pl.Series(lines)).column("last").to_list() == [None, "1", None]

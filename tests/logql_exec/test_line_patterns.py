@@ -9,7 +9,7 @@ from naive.parsers import pattern_covers, pattern_labels
 from loki_py.logql.patterns import parse_line_pattern, parse_pattern
 from loki_py.logql.stages.fields import pattern_fields
 
-LITERALS = [" ", "a", "ab", "é", '" [', "aab", "a long literal", "b="]
+LITERALS = [" ", "a", "ab", "é", '" [', "aab", "a long literal", "b=", "a" * 64 + "b"]
 PIECES = st.sampled_from([*LITERALS, "b", "=", "x" * 9, "a" * 30, "\n"])
 LINES = st.lists(st.lists(PIECES, max_size=12).map("".join), max_size=6)
 

@@ -42,6 +42,7 @@ _NAMES_FIRST = 1 << 10
 _NAME_BYTES = 64
 """Room for each name in the table, on average."""
 _CELL_BYTES = 24
+"""A row, a name and a view."""
 _HASH_SEED = hash(__name__) % 2**32
 """Differs between processes, so that nobody can prepare keys that collide."""
 
@@ -278,14 +279,14 @@ def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32],
     """Return steps as `struct step`s and their text; None is END, which is appended."""
     encoded, text = [], bytearray()
     for step in (*steps, None):
-        if isinstance(step, str):
+        if step is None:
+            encoded.append((_END, 0, 0))
+        elif isinstance(step, str):
             string = step.encode(errors="surrogatepass")
             encoded.append((_STRING, len(text), len(string)))
             text += string
         else:
-            encoded.append(
-                (_END, 0, 0) if step is None else (_NUMBER, min(step, _NONE), 0)
-            )
+            encoded.append((_NUMBER, min(step, _NONE), 0))
     return np.array(encoded, np.uint32), bytes(text)
 
 
@@ -329,13 +330,12 @@ class _Extraction:
         line_bytes = int(lines.views[:, 0].sum())
         name_bytes, value_bytes = names_max * _NAME_BYTES, line_bytes * self._copies
         cells = rows * self._names_count
+        needed = name_bytes + value_bytes + _CELL_BYTES * cells
         if self._options.adds_names:
-            cells = line_bytes // 2 + rows  # the shortest pair is a letter and a space
+            # The shortest pair is a letter and a space. Unused room costs no memory.
+            cells, needed = line_bytes // 2 + rows, name_bytes + value_bytes
         held = sum(buffer.size for buffer in self._buffers)
-        check_labels(
-            held + name_bytes + value_bytes + _CELL_BYTES * cells,
-            lines=self._rows + rows,
-        )
+        check_labels(held + needed, lines=self._rows + rows)
         return run(
             self._kernel,
             *(lines.views.ravel(), rows, self._rows, lines.text),
