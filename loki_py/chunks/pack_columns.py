@@ -57,6 +57,9 @@ class PackColumns:
             self.metadata, has_rest=self._has_rest, has_fields=has_fields
         )
 
+    def __len__(self) -> int:
+        return len(self._schema)
+
     def normalized(self, batch: EntryBatch) -> EntryBatch:
         """Return the batch with each metadata name where the pack has it.
 

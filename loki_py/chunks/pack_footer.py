@@ -202,7 +202,7 @@ class PackFooter:
 
     @cached_property
     def digests(self) -> PackDigests | None:
-        """The range digests, which only flushes of version 3 have."""
+        """The range digests, which only replicated flushes of version 3 have."""
         return decode_pack_digests(self._digests.encode())
 
     @cached_property

@@ -31,8 +31,9 @@ ROW_GROUP_ROWS_MAX = 1 << 16
 SLACK_RATIO = 4
 """A row group may differ from its size by this part of it, to end with a stream."""
 
-SHARED_RATIO = 16
-"""Segments below this part of a row group's size share one: each costs some KiB."""
+COLUMN_SHARE = 1 / 400
+"""Segments share a row group if they are smaller than this part of its size for each
+column, because even an empty column chunk takes some 150 bytes."""
 
 
 def pack_order_of(
@@ -60,9 +61,11 @@ class RowGroupCutter:
 
     Attributes:
         size_bytes: the size to aim at.
+        columns_count: the columns of the pack.
     """
 
     size_bytes: int
+    columns_count: int
     _open_bytes: int = 0
     _open_rows: int = 0
 
@@ -79,7 +82,7 @@ class RowGroupCutter:
         if starts[:1] != [0]:
             walk.fill(0, starts[0] if starts else len(weights))
         for start, end in pairwise([*starts, len(weights)]):
-            walk.begin_segment(start, end)
+            walk.begin_segment(start, end, COLUMN_SHARE * self.columns_count)
             walk.fill(start, end)
         self._open_bytes = int(offsets[-1]) - walk.first_byte
         self._open_rows = len(weights) - walk.first_row
@@ -103,10 +106,10 @@ class _Walk:
         self.first_row, self.first_byte = first_row, 0
         self.cuts: list[int] = []
 
-    def begin_segment(self, start: int, end: int) -> None:
+    def begin_segment(self, start: int, end: int, share_min: float) -> None:
         before = self._offsets.item(start) - self.first_byte
         own = self._offsets.item(end) - self._offsets.item(start)
-        if max(before, own) * SHARED_RATIO >= self._size_bytes:
+        if max(before, own) >= share_min * self._size_bytes:
             self._cut(start)
 
     def fill(self, start: int, end: int) -> None:

@@ -76,8 +76,8 @@ class PackWriter:
         writer: the instance that writes, for people who look into the file.
         metadata_names: every metadata name that will occur as a column.
         has_rest: whether any batch has `metadata_rest`.
-        is_merged: whether the compactor writes it. Then row groups end with segments;
-            otherwise the pack gets range digests.
+        is_merged: whether the compactor writes it. Then row groups end with segments.
+        has_digests: whether to store range digests, by which replicas are compared.
         parser: finds fields to promote; None to promote nothing.
         row_group_bytes: where to cut; smaller in tests.
     """
@@ -91,6 +91,7 @@ class PackWriter:
         metadata_names: Sequence[str],
         has_rest: bool = False,
         is_merged: bool = False,
+        has_digests: bool = True,
         parser: LineParser | None = None,
         row_group_bytes: int = ROW_GROUP_BYTES,
     ) -> None:
@@ -102,15 +103,20 @@ class PackWriter:
         self._sink = _CheckedSink(sink)
         self._parquet = self._columns.parquet_writer(self._sink)
         self._sink.drain()
-        self._cutter = RowGroupCutter(row_group_bytes)
+        self._cutter = RowGroupCutter(row_group_bytes, len(self._columns))
         self._segment: tuple[str, int] | None = None
         self._open: list[EntryBatch] = []
         self._row_groups: list[dict[str, int]] = []
         self._filters: list[Bytes] = []
-        self._digests: list[PackDigests] = []
+        self._digests: list[PackDigests] | None = [] if has_digests else None
         self._chunks = _ChunkList()
         self._rollups = RollupWriter()
         self._promoter = FieldPromoter(parser)
+
+    @property
+    def column_chunks_count(self) -> int:
+        """About how many column chunks were written; the footer grows with them."""
+        return len(self._row_groups) * len(self._columns)
 
     def append(self, batch: EntryBatch, slices: Rows | None = None) -> None:
         """Write rows that follow all earlier ones in the order of `pack_order`.
@@ -129,6 +135,7 @@ class PackWriter:
             segments = self._segment_starts(batch, slices)
         else:
             segments = np.zeros(0, np.int64)  # full row groups cost less CPU
+        if self._digests is not None:
             self._digests.append(pack_digests_of(batch))
         weights = line_bytes + metadata_bytes // METADATA_WEIGHT_RATIO
         start = 0
@@ -161,7 +168,7 @@ class PackWriter:
             pack_format.KEY_CHUNKS: text_of_table(chunks),
             pack_format.KEY_ROW_GROUPS: text_of_table(groups),
         }
-        if not self._is_merged:
+        if self._digests is not None:
             properties[pack_format.KEY_DIGESTS] = encode_pack_digests(self._digests)
         footer_bytes = self._sink.write_end(self._parquet, properties)
         return PackSummary(

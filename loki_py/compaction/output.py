@@ -14,6 +14,9 @@ from loki_py.model.batch import EntryBatch, Rows
 PACK_BYTES = 128 << 20
 """After this many compressed bytes another pack begins."""
 
+COLUMN_CHUNKS_MAX = 50_000
+"""The same for column chunks, each of which takes 1 KB in a querier's memory."""
+
 NewWriter: TypeAlias = Callable[[ByteSink], PackWriter]
 Upload: TypeAlias = Callable[[Path, int], str]
 """Stores a pack, given its file and a timestamp of its day; returns its key."""
@@ -75,7 +78,8 @@ class SpanPacks:
             file = path.open("wb")
             pack = self._open[span] = _OpenPack(path, file, self.new_writer(file))
         pack.writer.append(batch, slices)
-        if pack.file.tell() >= self.pack_bytes:
+        is_wide = pack.writer.column_chunks_count >= COLUMN_CHUNKS_MAX
+        if is_wide or pack.file.tell() >= self.pack_bytes:
             self._finish(span)
 
     def _finish(self, span: int) -> None:

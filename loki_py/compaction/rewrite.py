@@ -137,6 +137,7 @@ class Rewriter:
             metadata_names=names,
             has_rest=has_rest,
             is_merged=True,
+            has_digests=False,
             parser=parse_lines,
             row_group_bytes=MERGED_ROW_GROUP_BYTES,
         )

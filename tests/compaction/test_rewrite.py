@@ -12,7 +12,7 @@ from fakes.memory_store import MemoryStore
 from fakes.packs import released_packs, selection_of
 
 from loki_py.chunks.pack_reader import Pack, row_read
-from loki_py.compaction import external_sort, merge, rewrite
+from loki_py.compaction import external_sort, merge, output, rewrite
 from loki_py.compaction.plan import Merge, stored_of
 from loki_py.compaction.rewrite import Rewriter
 from loki_py.config.units import DAY_NS
@@ -193,3 +193,23 @@ def test_packs_of_all_versions_merge(tmp_path):
     assert [version for version, _ in groupby(p.footer.version for p in old)] == [1, 2]
     assert distinct(found) == distinct(entries_of(old))
     assert len(found) == len(distinct(found))
+
+
+def test_many_small_services_make_neither_tiny_row_groups_nor_huge_footers(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(rewrite, "MERGED_ROW_GROUP_BYTES", 20_000)
+    monkeypatch.setattr(external_sort, "RUN_BYTES", 1)
+    monkeypatch.setattr(external_sort, "STEP_BYTES", 20_000)
+    monkeypatch.setattr(output, "COLUMN_CHUNKS_MAX", 500)
+    store = MemoryStore()
+    rows = [({"service_name": str(n)}, START, "x" * 2000, {f"m{n}": "1"})
+            for n in range(90)]  # fmt: skip
+    flush(store, rows, now_ns=START)
+
+    packs, _ = merged(store, tmp_path)
+
+    counts = [len(pack.footer.row_groups) for pack in packs]
+    assert distinct(entries_of(packs)) == distinct(rows)
+    assert sum(counts) < 40
+    assert max(counts) < 10
