@@ -38,6 +38,7 @@ CLUSTERED = (
     "security.jwt.audience=a",
     "common.ring.kvstore.etcd.tls_ca_path=ca.pem",
     "pattern_ingester.enabled=true",
+    "feeder.sources=[{bucket: logs}]",
 )
 
 

@@ -40,6 +40,7 @@ _ACCESS_OF_PATH = {
     "/loki/api/v1/status/buildinfo": Access.KNOWN,
     "/metrics": Access.METRICS,
     "/loki/api/v1/delete": Access.ADMIN,
+    "/feeder/events": Access.WRITE,
     "/loki/api/v1/backfill": Access.ADMIN,
 }
 

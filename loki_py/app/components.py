@@ -17,20 +17,16 @@ from loki_py.api.otlp_grpc import OtlpCalls
 from loki_py.api.otlp_grpc_listener import OtlpGrpc
 from loki_py.api.push import PUSH_ROUTES, PushCaps, PushRoute, loki_route
 from loki_py.app.compactor import compactor_brings
+from loki_py.app.feeder import feeder_brings
 from loki_py.app.member_settings import check_cluster, is_clustered
 from loki_py.app.membership import Shutdown
 from loki_py.app.parts import Brought, Parts
 from loki_py.app.ruler import ruler_brings
 from loki_py.config.schema import Config
-from loki_py.distributor.backfill import Backfill, BackfillSink
-from loki_py.distributor.hidden import HiddenEntries
-from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.distributor.service import Distributor
 from loki_py.errors import ConfigInvalid
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
 from loki_py.model.backfill import BACKFILL_PATH
-from loki_py.model.components import EntrySink
 from loki_py.patterns.querier import OneInstance, PatternQuerier
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.metadata.service import IndexQuerier
@@ -96,17 +92,10 @@ def _pattern_querier_of(parts: Parts) -> PatternQuerier:
 
 
 def _distributor_brings(parts: Parts) -> Brought:
-    config, metrics = parts.config, DistributorMetrics(parts.registry)
+    config, distributor = parts.config, parts.distributor
     services: dict[str, Service] = {}
-    sink: EntrySink = parts.cluster.sink if parts.cluster else parts.own_ingester
     if parts.deletion is not None:
-        sink = hidden = HiddenEntries(
-            sink, parts.deletion.in_force, metrics, parts.clock
-        )
-        services |= {**parts.deletion.services, "hidden-entries": hidden}
-    distributor = Distributor(
-        sink, overrides=parts.overrides, clock=parts.clock, metrics=metrics
-    )
+        services |= {**parts.deletion.services, "hidden-entries": parts.hidden_entries}
     checks: list[ReadinessCheck] = []
     if parts.cluster is not None:
         services |= parts.cluster.distributor_services(distributor.rate_limiter)
@@ -125,27 +114,12 @@ def _distributor_brings(parts: Parts) -> Brought:
         services["otlp-grpc"] = listener
         checks.append(listener.reason_not_ready)
     push = loki_route(distributor, parts.api, caps)
-    backfill = _backfill_of(parts, distributor, metrics)
     pushes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, push),
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
-        BACKFILL_PATH: backfill_route(backfill, parts.api, caps),
+        BACKFILL_PATH: backfill_route(parts.backfill, parts.api, caps),
     }
-    return Brought(services, checks, {"backfill": backfill}, pushes)
-
-
-def _backfill_of(
-    parts: Parts, distributor: Distributor, metrics: DistributorMetrics
-) -> Backfill:
-    cluster = parts.cluster
-    return Backfill(
-        cluster.backfill_sink if cluster else BackfillSink(parts.own_ingester),
-        overrides=parts.overrides,
-        removals=parts.deletion.in_force if parts.deletion else None,
-        metrics=metrics,
-        clock=parts.clock,
-        live_pushes=lambda: distributor.pushes_count,
-    )
+    return Brought(services, checks, pushes=pushes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +142,7 @@ COMPONENTS: Mapping[str, Component] = {
     "distributor": Component(frozenset({"write"}), _distributor_brings),
     "compactor": Component(frozenset({"backend"}), compactor_brings),
     "ruler": Component(frozenset({"backend"}), ruler_brings),
+    "feeder": Component(frozenset(), feeder_brings),
 }
 """In the order in which they start."""
 
@@ -175,10 +150,10 @@ TARGET_NAMES = (
     "all", "write", "read", "backend", "distributor", "ingester", "querier",
     "query-frontend", "bloom-builder", "bloom-gateway", "bloom-planner", "compactor",
     "index-gateway", "overrides-exporter", "pattern-ingester", "query-scheduler",
-    "ruler", "ui",
+    "ruler", "ui", "feeder",
 )  # fmt: skip
-"""Loki's targets. Those that run no component here start all the same, so that
-deployments made for Loki work."""
+"""Loki's targets, and `feeder`. Those that run no component here start all the same,
+so that deployments made for Loki work."""
 
 TARGETS: Mapping[str, frozenset[str]] = {
     target: frozenset(

@@ -19,10 +19,14 @@ from loki_py.config.schema import Config
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
+from loki_py.distributor.backfill import Backfill, BackfillSink
+from loki_py.distributor.hidden import HiddenEntries
+from loki_py.distributor.metrics import DistributorMetrics
+from loki_py.distributor.service import Distributor
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.kv.news import TenantNews
-from loki_py.model.components import LocalCopies
+from loki_py.model.components import EntrySink, LocalCopies
 from loki_py.patterns.scrub import PatternScrubber
 from loki_py.patterns.service import PatternService
 from loki_py.patterns.store import PatternStore, UnstoredCounts
@@ -118,6 +122,44 @@ class Parts:
             clock=self.clock,
             metrics=IngesterMetrics(self.registry),
             patterns=self._patterns if config.pattern_ingester.enabled else None,
+        )
+
+    @property
+    def _sink(self) -> EntrySink:
+        return self.cluster.sink if self.cluster else self.own_ingester
+
+    @cached_property
+    def _push_metrics(self) -> DistributorMetrics:
+        return DistributorMetrics(self.registry)
+
+    @cached_property
+    def hidden_entries(self) -> HiddenEntries:
+        assert self.deletion is not None
+        return HiddenEntries(
+            self._sink, self.deletion.in_force, self._push_metrics, self.clock
+        )
+
+    @cached_property
+    def distributor(self) -> Distributor:
+        return Distributor(
+            self.hidden_entries if self.deletion else self._sink,
+            overrides=self.overrides,
+            clock=self.clock,
+            metrics=self._push_metrics,
+        )
+
+    @cached_property
+    def backfill(self) -> Backfill:
+        """The way in for the backfill route and for the feeder."""
+        cluster = self.cluster
+        live = self.distributor if "distributor" in self.roles else None
+        return Backfill(
+            cluster.backfill_sink if cluster else BackfillSink(self.own_ingester),
+            overrides=self.overrides,
+            removals=self.deletion.in_force if self.deletion else None,
+            metrics=self._push_metrics,
+            clock=self.clock,
+            live_pushes=lambda: live.pushes_count if live else 0,
         )
 
     @property

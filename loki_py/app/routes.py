@@ -12,6 +12,7 @@ from loki_py.api import (
     admin,
     compactor,
     deletes,
+    feeder,
     index,
     labels,
     query,
@@ -32,6 +33,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "compactor": [compactor.router, compactor.actions],
     "ruler": [rules.router, rules.trials],
     "rule-changes": [rules.changes],
+    "feeder": [feeder.events, feeder.actions, feeder.router],
     "process": [admin.router, ring.router],
     "page": [web_page.router],
 }

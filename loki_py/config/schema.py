@@ -18,6 +18,7 @@ from pydantic import (
     model_validator,
 )
 
+from loki_py.config.feeder_schema import FeederConfig
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.config.limits import Limits
 from loki_py.config.otlp import DefaultOtlpRules
@@ -338,11 +339,17 @@ class Config(Section):
     pattern_ingester: PatternsConfig = PatternsConfig.model_construct()
     ruler: RulerConfig = RulerConfig.model_construct()
     ruler_storage: RulerStorageConfig = RulerStorageConfig.model_construct()
+    feeder: FeederConfig = FeederConfig.model_construct()
     ui: UiConfig = UiConfig.model_construct()
     limits: LimitsSection = Field(Limits.model_construct(), alias="limits_config")
     runtime: RuntimeConfig = Field(
         RuntimeConfig.model_construct(), alias="runtime_config"
     )
+
+    @model_validator(mode="after")
+    def _check_feeder(self) -> Self:
+        self.feeder.check_tenants(None if self.auth_enabled else self.no_auth_tenant)
+        return self
 
     @property
     def wal_directory(self) -> str:

@@ -7,6 +7,7 @@
     <tenant>/rules/…                                           see `ruler.store`
     <tenant>/alerts/…                                          see `ruler.alert_store`
     @compactor/…                                               see `compaction.holds`
+    @feeder/…                                                  see `feeder.ledger`
 
 Tenant and writer are percent-encoded, so that neither can add a part or hide one. The
 day (UTC) is that of the newest entry that an object is about, whatever the writer's

@@ -28,6 +28,8 @@ class Reason(Enum):
     """A user asked to delete what newer objects do not hold of it."""
     FAILED_WRITE = "failed_write"
     """The caller wrote it for an operation that is known to have failed."""
+    SOURCE_GONE = "source_gone"
+    """It is the feeder's record of a source object that is gone or no longer read."""
 
 
 def remove_object(

@@ -41,7 +41,8 @@ def config_of(*assignments, target="all"):
         ("index-gateway", set()),
         ("compactor", {"compactor"}),
         ("ruler", {"ruler"}),
-        ("write, backend,read", set(COMPONENTS)),
+        ("feeder", {"feeder"}),
+        ("write, backend,read,feeder", set(COMPONENTS)),
     ],
 )
 def test_target_runs_its_components(target, roles):
@@ -53,6 +54,7 @@ def test_one_process_may_have_more_or_less_to_do():
     assert roles_of(config_of(target="all,ui")) == set(COMPONENTS)
     assert roles_of(config_of(target="read,write")) == set(COMPONENTS) - {
         "compactor",
+        "feeder",
         "ruler",
     }
 

@@ -1,0 +1,101 @@
+"""Only the configured objects are read, with the tenant and labels of their keys."""
+
+import dataclasses
+import json
+from typing import get_args
+
+import pytest
+
+from loki_py.config.feeder_schema import FeederSource
+from loki_py.config.loader import parse_config, print_config
+from loki_py.errors import ConfigInvalid
+from loki_py.feeder.events import ObjectRef
+from loki_py.feeder.routing import Router
+from loki_py.importing.options import DateOrder, FileOptions, Format
+from loki_py.model.object_keys import pack_key
+
+PACK = pack_key("a", now_ns=0, ulid="0" * 26, writer="w")
+
+
+def config_of(sources, *assignments):
+    given = [f"feeder.sources={json.dumps(sources)}", *assignments]
+    return parse_config("", assignments=given)
+
+
+def route_of(config, key, bucket="logs"):
+    router = Router(config.feeder.sources, config.common.storage, "fake")
+    return router.route_of(ObjectRef(bucket, key))
+
+
+def test_first_matching_source_gives_tenant_and_labels():
+    pattern = r"(?P<tenant>[^/]+)/((?P<env>dev)/)?(?P<app>\w+)\.log"
+    first = {"prefix": "in/", "key_pattern": pattern, "labels": {"env": "prod"}}
+    sources = [first, {"prefix": "in/", "tenant": "rest"}]
+    config = config_of([{"bucket": "logs"} | s for s in sources], "auth_enabled=true")
+
+    route = route_of(config, "in/a/api.log")
+    assert route.tenant == "a"
+    assert route.options.labels == {"filename": "", "env": "prod", "app": "api"}
+    assert route_of(config, "in/a/dev/api.log").options.labels["env"] == "dev"
+    assert route_of(config, "in/a/api.log.tmp").tenant == "rest"
+    assert route_of(config, "in/a/api.log", bucket="other") is None
+    for key in ("out/a/api.log", "in/folder/", "in/../out/a.log", ""):
+        assert route_of(config, key) is None
+
+
+@pytest.mark.parametrize(
+    ("prefix", "ours", "others"),
+    [
+        ("", ["@feeder/done/a", "a/rules/b.json", "/a//index/b"], ["a/b/c", "a/index"]),
+        ("loki", ["loki/anything", "/loki/a"], ["loki2/a", "a/index/b", "@a/b"]),
+    ],
+)
+def test_our_own_objects_are_never_read(prefix, ours, others):
+    store = "common.storage.s3.bucketnames=logs", f"common.storage.prefix='{prefix}'"
+    config = config_of([{"bucket": "logs"}], *store)
+
+    assert not any(route_of(config, key) for key in [*ours, PACK, f"backup/{PACK}"])
+    assert all(route_of(config, key) for key in others)
+
+
+def test_sources_have_the_options_and_defaults_of_the_import():
+    fields = FeederSource.model_fields
+    options = route_of(config_of([{"bucket": "logs"}]), "a").options
+
+    assert dataclasses.replace(options, labels={}) == FileOptions()
+    assert set(get_args(fields["format"].annotation)) == set(Format)
+    assert set(get_args(fields["date_order"].annotation)) == set(DateOrder)
+
+
+def test_s3_is_the_stores_unless_any_key_is_set():
+    store = "common.storage.s3.bucketnames=b", "common.storage.s3.region=ours"
+
+    def s3_of(*assignments):
+        config = parse_config(print_config(config_of([], *store, *assignments)))
+        return config.feeder.s3.instead_of(config.common.storage.s3)
+
+    assert s3_of().region == "ours"
+    assert (s3_of("feeder.s3.endpoint=e").region, s3_of().endpoint) == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("source", "assignments", "why"),
+    [
+        ({"bucket": "s3://logs"}, [], "bucket"),
+        ({"key_pattern": "("}, [], "not a regular expression"),
+        ({"labels": {"a-b": "c"}}, [], "not the name of a label"),
+        ({"timezone": "Mars/Olympus"}, [], "not a time zone"),
+        ({"encoding": "zip"}, [], "not an encoding"),
+        ({"delimiter": ";;"}, [], "delimiter"),
+        ({"prefixes": "a"}, [], "prefixes"),
+        ({"tenant": "a/b"}, ["auth_enabled=true"], "unsupported character"),
+        ({}, ["auth_enabled=true"], "needs a tenant"),
+        ({"key_pattern": "(?P<tenant>.+)"}, [], "needs auth_enabled"),
+        ({"key_pattern": "(?P<tenant>.+)", "tenant": "a"}, [], "exclude each other"),
+        ({}, ["feeder.sqs.queue_url=logs"], "queue_url"),
+        ({}, ["feeder.sqs.visibility_timeout=0s"], "visibility_timeout"),
+    ],
+)
+def test_settings_that_cannot_work_are_refused(source, assignments, why):
+    with pytest.raises(ConfigInvalid, match=why):
+        config_of([{"bucket": "logs"} | source], *assignments)

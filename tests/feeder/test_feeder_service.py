@@ -1,0 +1,348 @@
+"""One process imports from a real MinIO, and from moto's S3 through its SQS."""
+
+import asyncio
+import gzip
+import io
+import json
+import time
+from collections import Counter
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+
+import boto3
+import httpx
+import polars as pl
+import pytest
+from fakes.feeders import WEBHOOK, event_of, feeder_settings
+from fakes.minio_server import ACCESS_KEY, REGION, SECRET_KEY, MinioServer
+from fakes.s3_servers import MotoServer
+
+from loki_py.app.wiring import wire
+from loki_py.config.loader import parse_config
+from loki_py.distributor.backfill import Backfill
+from loki_py.errors import NotReady, Unavailable
+from loki_py.feeder import buckets, reader, service, sqs
+from loki_py.feeder.routing import Prefix
+from loki_py.runtime.logs import LogLevel
+
+pytestmark = pytest.mark.slow
+
+TIME = "2024-03-01T10:00:00Z"
+DAY = {"start": "2024-03-01T00:00:00Z", "end": "2024-03-02T00:00:00Z"}
+NO_LISTING = {"feeder.list_interval": "0s"}
+
+
+@pytest.fixture(scope="module")
+def minio(tmp_path_factory):
+    with MinioServer(tmp_path_factory.mktemp("minio")) as server:
+        yield server
+
+
+@dataclass
+class Bucket:
+    """A bucket with log files."""
+
+    client: object
+    name: str
+    store_settings: dict
+
+    def put(self, key, body):
+        self.client.put_object(Bucket=self.name, Key=key, Body=body)
+
+    def settings(self, **source):
+        return feeder_settings(self.store_settings, {"bucket": self.name, **source})
+
+
+@pytest.fixture
+def bucket(minio):
+    name = minio.new_bucket()
+    with closing(minio.client()) as client:
+        yield Bucket(client, name, minio.settings(name))
+
+
+@dataclass
+class Store:
+    """A running process."""
+
+    http: httpx.AsyncClient
+    services: dict
+
+    async def notify(self, bucket, *keys):
+        response = await self.http.post(WEBHOOK, json=event_of(bucket.name, *keys))
+        return response.status_code
+
+    async def status(self):
+        return (await self.http.get("/feeder")).raise_for_status().json()
+
+    async def retry(self, **params):
+        return (await self.http.post("/feeder/retry", params=params)).json()
+
+    async def get(self, route, tenant="fake", **params):
+        response = await self.http.get(
+            f"/loki/api/v1/{route}",
+            params=DAY | params,
+            headers={"X-Scope-OrgID": tenant},
+        )
+        return response.raise_for_status().json()["data"]
+
+    async def lines(self, tenant="fake"):
+        """Count the entries by the key of their object and their line."""
+        query = '{service_name=~".+"}'
+        found = await self.get("query_range", tenant, query=query, limit=5000)
+        return Counter(
+            (each["stream"]["s3_object"].split("/", 3)[3], line.removeprefix(TIME))
+            for each in found["result"]
+            for _, line in each["values"]
+        )
+
+    async def list(self, bucket):
+        listing = await self.services["feeder-listing"].run_once(
+            Prefix(bucket.name, "")
+        )
+        assert not listing.error
+        return listing.outcomes
+
+
+@asynccontextmanager
+async def running(folder, settings):
+    own = {"common.path_prefix": folder, "otlp.grpc_listen_port": 0, **settings}
+    config = parse_config("", assignments=[f"{k}={v}" for k, v in own.items()])
+    wired = wire(config, LogLevel())
+    await wired.lifecycle.start()
+    transport = httpx.ASGITransport(wired.app)
+    try:
+        async with httpx.AsyncClient(transport=transport, base_url="http://t") as http:
+            yield Store(http, wired.lifecycle.services)
+    finally:
+        await wired.lifecycle.stop()
+
+
+async def until(fact):
+    deadline_s = time.monotonic() + 30
+    while not await fact():
+        assert time.monotonic() < deadline_s
+        await asyncio.sleep(0.05)
+
+
+def text_of(*lines):
+    return "".join(f"{TIME}{line}\n" for line in lines).encode()
+
+
+async def test_equal_lines_of_objects_stay_apart_in_one_stream(tmp_path, bucket):
+    keys = ["a.log", "ü b+c.log.gz"]
+    bucket.put(keys[0], text_of(" same", " same"))
+    bucket.put(keys[1], gzip.compress(text_of(" same", " same")))
+    bucket.put("empty", b"")
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        sent = [store.notify(bucket, *keys, "empty", "missing") for _ in range(3)]
+        assert await asyncio.gather(*sent) == [204] * 3
+
+        assert await store.lines() == {(key, " same"): 2 for key in keys}
+        series = await store.get("series", **{"match[]": '{service_name=~".+"}'})
+        assert series == [{"service_name": bucket.name}]
+        objects = (await store.status())["objects"]
+        assert (objects["stored"], objects["known"], objects["gone"]) == (3, 6, 3)
+        assert (await store.http.post(WEBHOOK, content=b"{}")).status_code == 400
+
+
+async def test_keys_give_tenants_and_labels_of_any_format(tmp_path, bucket):
+    parquet = io.BytesIO()
+    pl.DataFrame({"time": [TIME], "message": ["row"]}).write_parquet(parquet)
+    bucket.put("in/a/api/1.parquet", parquet.getvalue())
+    bucket.put("in/b/web/1.csv", f"time,message\n{TIME},cell\n".encode())
+    bucket.put("in/no tenant/web/1.log", text_of(" x"))
+    bucket.put("out/a/api/1.log", text_of(" x"))
+    pattern = "(?P<tenant>[^/]+)/(?P<app>[^/]+)/.*"
+    settings = bucket.settings(prefix="in/", key_pattern=pattern)
+    async with running(tmp_path, settings | {"auth_enabled": "true"}) as store:
+
+        async def is_listed():
+            listings = (await store.status())["listings"]
+            return listings and not listings[0]["is_running"]
+
+        await until(is_listed)
+        assert await store.notify(bucket, "out/a/api/1.log") == 204
+
+        assert await store.lines("a") == {("in/a/api/1.parquet", "row"): 1}
+        assert await store.lines("b") == {("in/b/web/1.csv", "cell"): 1}
+        assert await store.get("label/service_name/values", "b") == ["web"]
+        status = await store.status()
+        assert status["listings"][0]["outcomes"] == {"stored": 2, "quarantined": 1}
+        assert "unsupported character" in status["quarantined"][0]["reason"]
+
+
+async def test_listing_adds_only_what_is_new_even_in_our_own_bucket(
+    tmp_path, bucket, monkeypatch
+):
+    monkeypatch.setattr("loki_py.feeder.listing.RECEIPTS_MAX", 2)
+    sources = {"feeder.sources": json.dumps([{"bucket": bucket.name}])}
+    settings = bucket.store_settings | sources | NO_LISTING
+
+    def receipts():
+        found = bucket.client.list_objects_v2(Bucket=bucket.name, Prefix="@feeder/")
+        return found["KeyCount"]
+
+    for key in "abc":
+        bucket.put(key, text_of(" first"))
+    async with running(tmp_path, settings) as store:
+        assert await store.list(bucket) == {"stored": 3}
+        await store.http.post("/flush")
+        assert await store.list(bucket) == {"known": 1}  # beyond RECEIPTS_MAX
+    monkeypatch.undo()
+    bucket.put("a", text_of(" first", " second"))
+    bucket.client.delete_object(Bucket=bucket.name, Key="b")
+    async with running(tmp_path, settings) as store:
+        assert await store.list(bucket) == {"stored": 1}
+        assert await store.list(bucket) == {}
+
+        expected = {(key, " first"): 1 for key in "abc"} | {("a", " second"): 1}
+        assert await store.lines() == expected
+        assert receipts() == 2
+
+
+async def test_unreadable_objects_are_quarantined_and_can_be_retried(tmp_path, bucket):
+    bucket.put("binary", bytes(range(32)) * 9)
+    bucket.put("cut.gz", gzip.compress(text_of(" before"))[:-4])
+    bucket.put("long", text_of(" short", " " + "x" * 200))
+    bucket.put("timeless", b"no time\n")
+    limit = {"limits_config.max_line_size": "100B"}
+    async with running(tmp_path, bucket.settings() | NO_LISTING | limit) as store:
+        assert await store.notify(bucket, "binary", "cut.gz", "long", "timeless") == 204
+        assert await store.list(bucket) == {"known": 4}
+
+        found = {each["key"]: each for each in (await store.status())["quarantined"]}
+        assert "binary file" in found["binary"]["reason"]
+        assert "cut off" in found["cut.gz"]["reason"]
+        assert "time" in found["timeless"]["reason"]
+        assert found["long"]["stored"] == 1
+        assert await store.lines() == {("cut.gz", " before"): 1, ("long", " short"): 1}
+    bucket.client.delete_object(Bucket=bucket.name, Key="binary")
+    bucket.put("timeless", text_of(" repaired"))
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        assert await store.notify(bucket, "timeless") == 204
+        assert await store.retry(prefix=f"s3://{bucket.name}/lo") == {"stored": 1}
+        assert await store.retry() == {"gone": 1, "quarantined": 1}
+
+        assert list((await store.lines()).values()) == [1] * 4
+        assert [e["key"] for e in (await store.status())["quarantined"]] == ["cut.gz"]
+        metrics = (await store.http.get("/metrics")).text
+        assert "loki_py_feeder_quarantined_objects 1.0" in metrics
+
+
+async def test_refused_object_is_read_once_the_rights_are_there(tmp_path, bucket):
+    bucket.put("a", text_of(" line"))
+    settings = bucket.settings() | NO_LISTING
+    wrong = {"feeder.s3.secret_access_key": "wrong"}
+    async with running(tmp_path, settings | wrong) as store:
+        assert await store.notify(bucket, "a") == 204
+        assert "403" in (await store.status())["quarantined"][0]["reason"]
+    async with running(tmp_path, settings) as store:
+        assert await store.list(bucket) == {"stored": 1}
+        assert (await store.status())["quarantined_count"] == 0
+
+
+async def test_interrupted_object_is_not_acknowledged_and_resumes(
+    tmp_path, bucket, monkeypatch
+):
+    count = 40_000
+    bucket.put("a", text_of(*(f" {n:080}\n\tat frame" for n in range(count))))
+    monkeypatch.setattr(buckets, "RANGE_BYTES", 1 << 20)
+    monkeypatch.setattr(reader, "CHECKPOINT_BYTES", 1)
+    range_of, offsets_max = buckets.Buckets.range_of, [3 << 20]
+
+    def breaking(self, version, offset):
+        if offset > offsets_max[0]:
+            raise Unavailable("connection reset")
+        return range_of(self, version, offset)
+
+    monkeypatch.setattr(buckets.Buckets, "range_of", breaking)
+    async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
+        entries = store.services["feeder"].metrics.entries._value
+        assert await store.notify(bucket, "a") == 503
+        assert 0 < entries.get() < count
+        assert "connection reset" in (await store.status())["last_error"]
+        offsets_max[0] = 1 << 30
+        assert await store.notify(bucket, "a") == 204
+
+        assert entries.get() == count
+        query = 'sum(count_over_time({service_name=~".+"} |= "at frame" [1d]))'
+        [total] = (await store.get("query", query=query, time=DAY["end"]))["result"]
+        assert total["value"][1] == str(count)
+        assert not list(tmp_path.glob("chunks/@feeder/partial/*/*"))
+
+
+async def test_without_sources_the_routes_say_so(tmp_path):
+    async with running(tmp_path, {}) as store:
+        response = await store.http.post(WEBHOOK, json=event_of("logs", "a"))
+
+        assert response.status_code == 404
+        assert "feeder.sources" in response.text
+
+
+@pytest.fixture
+def queued(monkeypatch):
+    """Yield a bucket of moto that notifies a queue, a client of SQS, and the URL."""
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setattr(sqs, "WAIT_S", 1)
+    moto = MotoServer()
+    settings = {
+        "endpoint": f"http://127.0.0.1:{moto.port}",
+        "region": REGION,
+        "access_key_id": ACCESS_KEY,
+        "secret_access_key": SECRET_KEY,
+        "s3forcepathstyle": "true",
+    }
+    session = boto3.session.Session(ACCESS_KEY, SECRET_KEY, region_name=REGION)
+    s3, queues = (
+        session.client(name, endpoint_url=settings["endpoint"])
+        for name in ("s3", "sqs")
+    )
+    try:
+        url = queues.create_queue(QueueName="events")["QueueUrl"]
+        found = queues.get_queue_attributes(QueueUrl=url, AttributeNames=["QueueArn"])
+        queue = {**found["Attributes"], "Events": ["s3:ObjectCreated:*"]}
+        s3.create_bucket(Bucket="logs")
+        s3.put_bucket_notification_configuration(
+            Bucket="logs", NotificationConfiguration={"QueueConfigurations": [queue]}
+        )
+        own = {f"common.storage.s3.{key}": value for key, value in settings.items()}
+        yield Bucket(s3, "logs", own), queues, url
+    finally:
+        s3.close()
+        queues.close()
+        moto.stop()
+
+
+async def test_message_is_deleted_only_after_its_lines_are_durable(
+    tmp_path, queued, monkeypatch
+):
+    bucket, queues, url = queued
+    push, pushes, may_store = Backfill.push, [], asyncio.Event()
+
+    async def failing_then_slow(self, tenant, batch):
+        pushes.append(batch)
+        if len(pushes) == 1:
+            raise NotReady("the ingester restarts")
+        await may_store.wait()
+        return await push(self, tenant, batch)
+
+    def messages():
+        counts = queues.get_queue_attributes(QueueUrl=url, AttributeNames=["All"])
+        name = "ApproximateNumberOfMessages"
+        return sum(int(counts["Attributes"][name + end]) for end in ("", "NotVisible"))
+
+    monkeypatch.setattr(Backfill, "push", failing_then_slow)
+    monkeypatch.setattr(service, "PUSH_TRIES_MAX", 1)
+    queue = {"feeder.sqs.queue_url": url, "feeder.sqs.visibility_timeout": "1s"}
+    bucket.put("a b.log", text_of(" line"))
+    queues.send_message(QueueUrl=url, MessageBody="not an event")
+    async with running(tmp_path, bucket.settings() | NO_LISTING | queue) as store:
+        await until(lambda: asyncio.to_thread(lambda: len(pushes) == 2))
+        await asyncio.sleep(1.5)  # longer than the message would stay hidden
+        assert messages() >= 2
+        assert (await store.status())["reading"][0]["object"] == "s3://logs/a b.log"
+        may_store.set()
+        await until(lambda: asyncio.to_thread(lambda: messages() == 1))
+
+        assert await store.lines() == {("a b.log", " line"): 1}
+        assert len(pushes) == 2
