@@ -238,6 +238,23 @@ frontend:
 pattern_ingester:
   enabled: false
 
+# Imports the log files that appear in buckets: docs/feeder.md.
+feeder:
+  sources: []                       # [{bucket: logs, prefix: apps/}]
+  list_interval: 10m                # 0s: events only
+  concurrency: 2
+  s3:                               # if nothing is set here, common.storage.s3
+    endpoint: ""
+    region: ""
+    access_key_id: ""
+    secret_access_key: ""
+    session_token: ""
+    s3forcepathstyle: false
+    insecure: false
+  sqs:
+    queue_url: ""
+    visibility_timeout: 1m
+
 # The page to read logs on, at /.
 ui:
   enabled: true

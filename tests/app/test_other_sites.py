@@ -15,6 +15,8 @@ CHANGED_BY_GET = {
     "/compactor/run",
     "/compactor/plan",
     "/compactor/confirm",
+    "/feeder/events",
+    "/feeder/retry",
     "/flush",
     "/ingester/shutdown",
     "/ingester/prepare_shutdown",
