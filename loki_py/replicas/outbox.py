@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
@@ -118,19 +119,21 @@ async def responses(
     tenant: str, slots: FairSemaphore, work: Callable[[Take], Awaitable[ReadStats]]
 ) -> AsyncIterator[bytes]:
     """Run `work` once it is admitted, and yield its partial results as messages."""
-    outbox = Outbox(asyncio.get_running_loop())
+    outbox, until_sent = Outbox(asyncio.get_running_loop()), AsyncExitStack()
 
     async def run() -> ReadStats:
+        await until_sent.enter_async_context(slots.slot(tenant))
         with Job(tenant):  # so that it runs on the tenant's threads
             return await work(outbox.take)
 
-    async with slots.slot(tenant):
-        task = asyncio.create_task(run())
-        task.add_done_callback(outbox.end)
-        try:
-            while (message := await outbox.next()) is not None:
-                yield message
-            yield outbox.cut(encode_counts(await task))
-        finally:
-            outbox.close()
-            task.cancel()
+    # Heartbeats start at once: a call that is queued here is not a lost ingester.
+    task = asyncio.create_task(run())
+    task.add_done_callback(outbox.end)
+    try:
+        while (message := await outbox.next()) is not None:
+            yield message
+        yield outbox.cut(encode_counts(await task))
+    finally:
+        outbox.close()
+        task.cancel()
+        await until_sent.aclose()

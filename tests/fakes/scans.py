@@ -62,7 +62,7 @@ def run_leaf(
     recent = [each for each in fragments if not isinstance(each, PackFragment)]
     leaf = LeafScan(scan, evaluator, **how)
     context = context or QueryContext("t", explain=True)
-    run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), 2))
+    run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), Inline(), 2))
     planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)
     run.scan([planner], map(planner.unopened, planner.packs))
     return run

@@ -11,12 +11,15 @@ from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of, run_leaf
 from fakes.sums import points_of
 
+from loki_py.chunks import pack_order
 from loki_py.errors import DataUnreadable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.removals import Removal, Removals
 from loki_py.model.scan import ReadStats, Scan
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.plan import planner as planner_module
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
@@ -138,3 +141,37 @@ async def test_a_damaged_copy_fails_only_the_queries_that_reach_it():
     assert len((await result_of(store, QUERIES[3]))[0]) == 200
     with pytest.raises(DataUnreadable, match=oldest):
         await result_of(store, QUERIES[0])
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_a_limit_over_differing_replicas_on_real_threads(seed, monkeypatch):
+    """Tasks claim entries in any order, and some of them are never added."""
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 40)
+    monkeypatch.setattr(planner_module, "TASK_LINE_BYTES", 2_000)
+    dice = random.Random(seed)
+    rows = [
+        (labels, START + n * S, *rest)
+        for n, (labels, _, *rest) in enumerate(ROWS[:900])
+    ]
+    store = store_of(
+        *([r for r in rows if r[1] // S % 5 != n] for n in range(3)), seed=seed
+    )
+    limit, forward, word = (
+        dice.choice([7, 90, 400]),
+        seed % 2 == 0,
+        ["n=", "m=3"][seed // 2],
+    )
+    query = parse(f'{{app=~".+"}} |= "{word}"' if seed // 2 else '{app=~".+"}')
+    plan = plan_of(
+        query, start_ns=START, end_ns=START + HOUR, limit=limit, forward=forward
+    )
+    [leaf] = plan.leaves
+    executor = QueryExecutor(threads_count=4, concurrent_max=1, outstanding_max=1)
+
+    packs, threads = await packs_of(store, leaf.scan), executor.threads_of("t")
+    run_leaf(packs, leaf.scan, leaf.evaluator, threads=threads, stops_early=True)
+    found = sorted(plan.finish().data.line.to_pylist())
+    executor.close()
+
+    matching = [row[2] for row in rows if word in row[2]]
+    assert found == sorted(matching[:limit] if forward else matching[-limit:])

@@ -18,7 +18,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import TIMES_ONLY, ReadStats, Scan
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import (
     BATCH_ROWS_FIRST_BY_LINE,
     INLINE_ROWS_MAX,
@@ -172,8 +172,8 @@ class InFlight:
         return [at(n * 10, kind=Far) for n in range(count)]
 
 
-def test_dozens_of_fetches_are_in_flight_although_two_workers_compute(run):
-    flight = InFlight(together=24)
+def test_several_peers_are_called_at_once_although_two_workers_compute(run):
+    flight = InFlight(together=CALLS_MIN)
 
     run(flight.fragments(100), flight.evaluator)
 

@@ -501,3 +501,36 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
 
     assert run.stats.block_rows == 4
     assert run.stats.compressed_bytes < 1.1 * int(run.listed[0].rpartition("bytes=")[2])
+
+
+async def test_dozens_of_requests_are_in_flight(bucket, reader, monkeypatch):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
+    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 1)
+    bucket.flush(entries(60))
+    at_once, fetch = threading.Barrier(24, timeout=60), reader.fetch
+    monkeypatch.setattr(reader, "fetch", lambda *a: (at_once.wait(), fetch(*a))[1])
+    found, batches = await reader.select("t", scan()), Batches()
+    executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
+
+    run_leaf(found.fragments, scan(), batches, threads=executor.threads_of("t"))
+    executor.close()
+
+    assert sum(map(len, batches.added)) == 240
+
+
+@pytest.mark.parametrize("forward", [False, True])
+async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
+    bucket, reader, monkeypatch, forward
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
+    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 2)
+    batch = entries(50, streams=STREAMS[:1])
+    bucket.flush(replace(batch, timestamp_ns=np.full(50, NOW)))
+    span = {"start_ns": NOW, "end_ns": NOW + S}
+    plan = plan_of(parse('{app=~".+"} | drop trace'), **span, limit=15, forward=forward)
+    [leaf], [pack] = plan.leaves, (await reader.select("t", scan())).fragments
+    stored = pack.read(Columns(), ReadStats()).line.to_pylist()
+
+    run_leaf([pack], leaf.scan, leaf.evaluator, stops_early=True)
+
+    assert plan.finish().data.line.to_pylist() == stored[:: 1 if forward else -1][:15]

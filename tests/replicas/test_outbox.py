@@ -13,10 +13,12 @@ from loki_py.replicas.outbox import (
     WAITING_BYTES_MAX,
     Outbox,
     ReaderStalled,
+    responses,
 )
 from loki_py.replicas.partials import leaf_desc_of
 from loki_py.replicas.serving import ReadCalls, Session
 from loki_py.runtime.clock import SystemClock
+from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import MapResponse, decode_message
 
@@ -131,3 +133,15 @@ async def test_work_for_a_reader_that_went_away_ends():
 
     await leaves.ended.wait()
     assert leaves.error is None
+
+
+async def test_a_call_that_waits_for_admission_sends_heartbeats():
+    """Else a busy ingester would be taken for a lost one."""
+    slots = FairSemaphore(1)
+
+    async with slots.slot("t"):
+        messages = responses("t", slots, None)
+        heartbeat = await anext(messages)
+        await messages.aclose()
+
+    assert wire.decode_message(heartbeat, wire.MapResponse)[0].partials == []

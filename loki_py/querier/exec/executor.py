@@ -1,8 +1,8 @@
 """The threads and the admission of queries, shared fairly among tenants.
 
-Each tenant has three kinds of threads. Coordinators wait for the other two, fetchers
-wait for other machines, and workers only compute. None waits for its own kind, so a
-full pool cannot deadlock. Threads start when they are needed; `close` waits for them.
+Each tenant has four kinds of threads. Coordinators wait for the others, fetchers for
+the object store, callers for other processes, and workers only compute. None waits for
+its own kind, so a full pool cannot deadlock. Threads start when they are needed.
 """
 
 import asyncio
@@ -24,6 +24,10 @@ from loki_py.storage.fetch import REQUESTS_MAX
 
 T = TypeVar("T")
 
+CALLS_MIN = 8
+"""Calls of one tenant to ingesters at once, or one per worker if that is more. They
+cost CPU there, so more would only queue up."""
+
 LEAVES_MIN = 8
 """Leaves of one tenant that may run at once, or twice its queries if that is more."""
 
@@ -43,6 +47,7 @@ class QueryExecutor:
         self._workers_count = threads_count or os.cpu_count() or 1
         self._coordinators = _pool("leaf", max(LEAVES_MIN, 2 * concurrent_max))
         self._fetchers = _pool("fetch", REQUESTS_MAX)
+        self._callers = _pool("call", max(CALLS_MIN, self._workers_count))
         self._workers = _pool("querier", self._workers_count)
         self.slots = FairSemaphore(
             concurrent_max * TENANTS_AT_ONCE,
@@ -61,8 +66,9 @@ class QueryExecutor:
                 yield
 
     def threads_of(self, tenant: str) -> Threads:
-        fetchers, workers = self._fetchers.of(tenant), self._workers.of(tenant)
-        return Threads(fetchers, workers, self._workers_count)
+        pools = self._fetchers, self._callers, self._workers
+        fetchers, callers, workers = (pool.of(tenant) for pool in pools)
+        return Threads(fetchers, callers, workers, self._workers_count)
 
     async def coordinate(self, tenant: str, function: Callable[[], T]) -> T:
         """Call a function that waits for fetchers and workers."""
@@ -78,7 +84,7 @@ class QueryExecutor:
 
     def close(self) -> None:
         """Wait for running work; queries that need more threads then fail."""
-        for pool in (self._coordinators, self._fetchers, self._workers):
+        for pool in (self._coordinators, self._fetchers, self._callers, self._workers):
             pool.close()
 
 

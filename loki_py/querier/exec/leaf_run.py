@@ -53,9 +53,10 @@ _Decode = Callable[[], EntryBatch]
 
 
 class Threads(NamedTuple):
-    """A tenant's threads: those that may wait, and the `workers_count` that compute."""
+    """A tenant's threads: for the store, for peers, and `workers_count` to compute."""
 
     fetchers: Executor
+    callers: Executor
     workers: Executor
     workers_count: int
 
@@ -219,8 +220,9 @@ class LeafRun:
         ):
             return False
         self._queue.pop()
-        is_local = task.fragment.is_local and task.access is not Access.REMOTE
-        if task.partial is None and not is_local:
+        if task.access is Access.REMOTE or isinstance(task.fragment, PeerFragment):
+            started.future = self._threads.callers.submit(self._fetch, started)
+        elif task.partial is None and not task.fragment.is_local:
             started.future = self._threads.fetchers.submit(self._fetch, started)
         self._fetching.append(started)
         self._fetching_bytes = ahead_bytes

@@ -138,6 +138,8 @@ class Planner:
         reads_lines = whole.columns.line and not is_promoted(groups.rows, fields)
         size = TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES
         parts = groups.split(size // 2 if self._leaf.stops_early else size)
+        if self._leaf.stops_early and self._leaf.scan.newest_first:
+            parts.reverse()  # of rows with equal timestamps, the last comes first
         return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
