@@ -132,13 +132,7 @@ class Cluster:
         """Return what starts after our ingester, and lets others reach it."""
         assert self.membership is not None
         assert self._ingester is not None
-        self._grpc.calls.append(
-            IngesterCalls(
-                self._ingester,
-                clock=self._clock,
-                leaves=ServedLeaves(),
-            )
-        )
+        self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
         return {"grpc": self._grpc, "ring-membership": self.membership}
 
     def querier_services(self, calls: ShardCalls) -> dict[str, Service]:

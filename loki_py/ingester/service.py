@@ -24,7 +24,6 @@ from loki_py.errors import NotReady, Overloaded
 from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.block_fragments import fragment_size_of, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore
-from loki_py.ingester.cells import DigestCache, Snapshot
 from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.eviction import Eviction
@@ -38,6 +37,7 @@ from loki_py.ingester.handover import Successors
 from loki_py.ingester.head import runs_of
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
+from loki_py.ingester.range_digests import DigestCache, Snapshot
 from loki_py.ingester.recovery import Replay
 from loki_py.ingester.selection import fragments_of_head, skipped_of_head, wanted_of
 from loki_py.ingester.stream_table import Refs, StreamTable

@@ -38,7 +38,6 @@ from loki_py.model.scopes import Scope
 from loki_py.replicas.assignment import are_few
 from loki_py.replicas.outbox import Take, responses
 from loki_py.replicas.partials import encode_counts, leaf_spec_of
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
 from loki_py.runtime.scheduler import (
     TENANTS_AT_ONCE,
@@ -173,16 +172,9 @@ class ReadCalls:
         sessions: by name.
     """
 
-    def __init__(
-        self,
-        ingester: ServedIngester,
-        *,
-        clock: Clock,
-        leaves: LeafRunner,
-    ) -> None:
+    def __init__(self, ingester: ServedIngester, *, leaves: LeafRunner) -> None:
         self.sessions: Lru[Session] = Lru(SESSIONS_MAX, idle_s_max=IDLE_S_MAX)
         self._ingester = ingester
-        self._clock = clock
         self._leaves = leaves
         self._reads = FairSemaphore(READS_MAX)
         self._threads = FairThreadPool(

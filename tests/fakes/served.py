@@ -15,7 +15,7 @@ from loki_py.transport.pool import IngesterPool
 @contextlib.asynccontextmanager
 async def served(ingester, *, client=None, tls=None, name="i-1"):
     """Yield a client of the ingester, over a real connection."""
-    calls = IngesterCalls(ingester, clock=SystemClock(), leaves=ServedLeaves())
+    calls = IngesterCalls(ingester, leaves=ServedLeaves())
     given = ServerConfig(
         grpc_listen_port=0,
         grpc_message_bytes_max=4 << 20,

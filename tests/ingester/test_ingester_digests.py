@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
-from loki_py.ingester import cells as module
+from loki_py.ingester import range_digests as module
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.model.matchers import Matcher, MatchType

@@ -17,7 +17,6 @@ from loki_py.replicas.outbox import (
 )
 from loki_py.replicas.partials import leaf_desc_of
 from loki_py.replicas.serving import ReadCalls, Session
-from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import MapResponse, decode_message
@@ -113,7 +112,7 @@ class FullLeaves:
 
 
 def reads_of(ingester, leaves):
-    return ReadCalls(ingester, clock=SystemClock(), leaves=leaves)
+    return ReadCalls(ingester, leaves=leaves)
 
 
 async def test_work_for_a_reader_that_went_away_ends():

@@ -12,7 +12,6 @@ from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import Scan
 from loki_py.replicas.serving import READS_MAX, ReadCalls, Session
-from loki_py.runtime.clock import SystemClock
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import decode_message
 
@@ -38,7 +37,7 @@ class NoLeaves:
 
 
 async def test_reads_of_one_tenant_do_not_hold_up_another():
-    calls = ReadCalls(None, clock=SystemClock(), leaves=NoLeaves())
+    calls = ReadCalls(None, leaves=NoLeaves())
     slow = Slow(BATCH)
 
     async def ask(tenant, unit):
