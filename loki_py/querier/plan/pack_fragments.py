@@ -211,7 +211,10 @@ class RowGroups(Fragment):
         return [replace(self, rows=part) for part in parts]
 
     def split_leading(self, *, newest_first: bool) -> "list[RowGroups]":
-        """Return the row groups that a scan needs first, then the rest if any."""
+        """Return the row groups that a scan needs first, then the rest if any.
+
+        Neither is split again: a query that needs the rest is not about to end.
+        """
         rows, reach_ns = self.rows, (self.max_ns - self.min_ns) // LEADING_RATIO
         if newest_first:
             leads = rows.through_ns >= self.max_ns - reach_ns
@@ -219,12 +222,11 @@ class RowGroups(Fragment):
             leads = rows.from_ns <= self.min_ns + reach_ns
         starts = run_starts(rows.row_group)
         leads = np.logical_or.reduceat(leads, starts)
-        if leads.all():
+        if leads.all() or self.split_from:
             return [self]
         leads = leads.repeat(np.diff(starts, append=len(rows.row_group)))
-        whole = self.split_from or rows
         return [
-            replace(self, rows=rows.take(s), split_from=whole) for s in (leads, ~leads)
+            replace(self, rows=rows.take(s), split_from=rows) for s in (leads, ~leads)
         ]
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
