@@ -268,7 +268,8 @@ static inline void add_cell(u32 name, const u8 *end) {
     u32 size = end - value_start(), cell = total.cells;
     v128_t positions = wasm_u8x16_const(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
     v128_t head = wasm_v128_load(value_start()) & wasm_u8x16_lt(positions, all(least(size, STEP)));
-    wasm_v128_store(&job.cell_value[cell], wasm_i32x4_shuffle(wasm_u32x4_splat(size), head, 0, 4, 5, 6));
+    v128_t size_and_head = wasm_i32x4_shuffle(wasm_u32x4_splat(size), head, 0, 4, 5, 6);
+    wasm_v128_store(&job.cell_value[cell], size_and_head);
     if (size > INLINE_BYTES) {
         job.cell_value[cell].buffer = job.buffer;
         job.cell_value[cell].start = total.value_bytes;

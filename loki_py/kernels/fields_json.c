@@ -89,7 +89,8 @@ static inline bool is_word(struct span token, const char *word, u32 size) {
 }
 
 /* Read the next value. An unknown one is consumed too, so that a caller may skip it. */
-__attribute__((always_inline)) static inline enum error read_value(struct span *rest, value *found) {
+__attribute__((always_inline)) static inline enum error
+read_value(struct span *rest, value *found) {
     if (!has_more(rest))
         return MALFORMED;
     const u8 *at = rest->at, *end;
@@ -139,7 +140,7 @@ struct key {
     bool is_plain;
 };
 
-/* Read a key. If it has escapes, it is decoded at `scratch`. */
+/* Read a key. Unless it is plain, it is decoded at `scratch`. */
 __attribute__((always_inline)) static inline enum error
 read_key(struct span *rest, u8 *scratch, struct key *key) {
     if (!accept(rest, '"'))
@@ -261,7 +262,9 @@ static inline enum error unpack_member(const struct member *member, u32 depth) {
 static enum error unpack_line(struct span line) {
     if (!size_of(line))
         return OK;
-    enum error error = *line.at == '{' ? for_each_member(line, job.path, 0, unpack_member) : NOT_OBJECT;
+    if (*line.at != '{')
+        return NOT_OBJECT;
+    enum error error = for_each_member(line, job.path, 0, unpack_member);
     if (error || !is_in_row(ENTRY))
         discard_row();
     return error;
@@ -303,6 +306,12 @@ static bool go_to_member(struct span *rest, const u8 *wanted, u32 size) {
     return false;
 }
 
+static bool follow(struct span *rest, const struct step *step) {
+    if (step->kind == NUMBER)
+        return go_to_element(rest, step->number);
+    return go_to_member(rest, job.step_text + step->number, step->size);
+}
+
 /* Objects are copied as they are; arrays lose their escapes, as in Loki. */
 static u8 *write_any(value found) {
     switch (*found.at) {
@@ -325,9 +334,7 @@ static enum error read_paths(struct span line) {
         struct span rest = line;
         bool is_found = true;
         for (; step->kind != END; step++)
-            is_found = is_found
-                && (step->kind == NUMBER ? go_to_element(&rest, step->number)
-                                         : go_to_member(&rest, job.step_text + step->number, step->size));
+            is_found = is_found && follow(&rest, step);
         if (!is_found)
             continue;
         value found;

@@ -69,8 +69,10 @@ static inline enum error unexpected(u8 byte) {
 static inline enum error read_pair(struct span *rest, struct pair *pair) {
     const u8 *key_end = plain_end(rest->at, rest->end, '=');
     bool is_plain = key_end == rest->end || *key_end < 0x80;
-    *pair = (struct pair){.key = {rest->at, is_plain ? key_end : word_end(key_end, rest->end, false)}};
-    rest->at = pair->key.end;
+    if (!is_plain)
+        key_end = word_end(key_end, rest->end, false);
+    *pair = (struct pair){.key = {rest->at, key_end}};
+    rest->at = key_end;
     u8 stop = rest->at < rest->end ? *rest->at : ' ';
     if (stop == '"' || !size_of(pair->key))
         return unexpected(stop);

@@ -49,14 +49,17 @@ static enum error read_captures(struct span rest) {
     if (!size_of(rest))
         return step->kind == END ? OK : NO_MATCH;
     if (step->kind == STRING) {
-        if (size_of(rest) < step->size || !same_bytes(rest.at, job.step_text + step->number, step->size))
+        const u8 *first = job.step_text + step->number;
+        if (size_of(rest) < step->size || !same_bytes(rest.at, first, step->size))
             return NO_MATCH;
         rest.at += step++->size;
     }
     bool matches = true;
     for (; step->kind != END; step += 2) {
         const struct step *literal = step + 1;
-        struct span capture = {rest.at, literal->kind == END ? rest.end : find_literal(rest, literal)};
+        struct span capture = rest;
+        if (literal->kind != END)
+            capture.end = find_literal(rest, literal);
         if (step->number != NONE)
             add_cell(step->number, copy_value(capture));
         matches &= size_of(capture) > 0;

@@ -50,7 +50,9 @@ struct otlp {
 };
 
 static inline struct range range_of(const struct otlp *otlp, struct span span) {
-    return span.at ? (struct range){span.at - otlp->body, span.end - otlp->body} : (struct range){0};
+    if (!span.at)
+        return (struct range){0};
+    return (struct range){span.at - otlp->body, span.end - otlp->body};
 }
 
 static u8 *write_decimal(u8 *to, i64 number) {
@@ -76,7 +78,8 @@ static u8 *write_id(u8 *to, struct span id) {
 }
 
 /* Add the text of an AnyValue; return false if the caller has to supply it. */
-static inline bool add_value(struct otlp *otlp, struct texts *texts, u32 position, struct span value) {
+static inline bool
+add_value(struct otlp *otlp, struct texts *texts, u32 position, struct span value) {
     static const u8 BOOLS[2][STEP] = {"false", "true"};
     struct field last = {0};
     for (struct field field; next_field(&otlp->state->outcome, &value, &field);)
@@ -109,7 +112,8 @@ static void read_attribute(struct otlp *otlp, struct span attribute) {
     otlp->pair_row[pair] = otlp->state->count.rows;
     add_text(&otlp->name, pair, copy_to(&otlp->name, name));
     if (!add_value(otlp, &otlp->value, pair, value))
-        otlp->other_value[otlp->state->other_values++] = (struct other){pair, range_of(otlp, value)};
+        otlp->other_value[otlp->state->other_values++] =
+            (struct other){pair, range_of(otlp, value)};
 }
 
 /* The number in a field, 0 if it is not set. Times beyond 63 bits become the largest. */
