@@ -58,6 +58,7 @@ MAY_DO_IO = {
     "querier.tail.service",
     "distributor.backfill",
     "importing.checkpoints", "importing.files", "importing.pipeline",
+    "importing.loki_bucket", "importing.loki_catalog", "importing.loki_days",
     "importing.sources",
     "feeder.buckets", "feeder.ledger", "feeder.listing", "feeder.reader",
     "feeder.service", "feeder.sqs", "feeder.status",

@@ -3,13 +3,14 @@
 from dataclasses import dataclass
 
 import msgspec
+from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api.access import Access, Gate
 from loki_py.api.context import ApiContext
 from loki_py.api.errors import failure_of
 from loki_py.api.push import Acceptor, Dialect, PushCaps, PushRoute, text_of
 from loki_py.distributor.backfill import FORMAT, Backfill
-from loki_py.model.backfill import BACKFILL_PATH
+from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
 from loki_py.model.batch import EntryBatch
 from loki_py.wire.push import PushDecoder
 
@@ -23,20 +24,29 @@ _DIALECT = Dialect(
 @dataclass(frozen=True, slots=True)
 class _Destination:
     backfill: Backfill
+    is_verbatim: bool
 
     def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None:
         """Accept any rate."""
 
     async def push(self, tenant: str, batch: EntryBatch, **_: object) -> bytes:
-        return msgspec.json.encode(await self.backfill.push(tenant, batch))
+        result = await self.backfill.push(tenant, batch, is_verbatim=self.is_verbatim)
+        return msgspec.json.encode(result)
 
 
-def backfill_route(
-    backfill: Backfill, context: ApiContext, caps: PushCaps
-) -> PushRoute:
+def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> ASGIApp:
     """Return what answers on the path of `BACKFILL_ROUTES`."""
-    destination = _Destination(backfill)
-    acceptor = Acceptor(
-        PushDecoder(), destination, context, caps, FORMAT, lambda *_: {}
-    )
-    return PushRoute(acceptor, _DIALECT)
+    decoder = PushDecoder()
+
+    def route_of(*, is_verbatim: bool) -> PushRoute:
+        destination = _Destination(backfill, is_verbatim)
+        acceptor = Acceptor(decoder, destination, context, caps, FORMAT, lambda *_: {})
+        return PushRoute(acceptor, _DIALECT)
+
+    usual, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
+
+    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+        is_verbatim = VERBATIM.encode() in scope["query_string"].split(b"&")
+        await (verbatim if is_verbatim else usual)(scope, receive, send)
+
+    return answer

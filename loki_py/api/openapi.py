@@ -64,10 +64,17 @@ def _write_of(path: str) -> dict[str, Any]:
         "description": "Counts of entries: `stored`, `refused` and `hidden`; `errors`.",
         "content": {"application/json": {"schema": {"type": "object"}}},
     }
+    verbatim = {
+        "name": "verbatim",
+        "in": "query",
+        "description": "`true`: add no `service_name`, level or field. Default: false.",
+        "schema": {"type": "boolean"},
+    }
     operation = push | {
         "operationId": f"post_{BACKFILL_ROUTES[path]}",
         "summary": "Backfill",
         "description": "Store entries of any age and order, at low priority.",
+        "parameters": [*push.get("parameters", ()), verbatim],
         "security": _security_of(Access.ADMIN),
         "responses": {"200": stored, **{str(s): text for s, text in REFUSALS.items()}},
     }

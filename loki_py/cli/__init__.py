@@ -5,7 +5,7 @@ server stand on `loki_py.client`: `options`, `connection`, `client_commands` and
 `query_commands` take them, `ask` asks the server or the `stdin_client`, `parts` asks
 for long ranges, `follow` and `live` show a tail, `push` pushes; `printing`, `moments`
 and `inert` make the text. `inspect_commands` and `inspect_wal` show files,
-`index_commands` checks a store and repairs its index, `import_commands` and `importer`
-import logs, `delete_commands` delete lines, `rules_commands` manage rules, `new_token`
-makes tokens, `explain` prints the plan of a query.
+`index_commands` checks a store and repairs its index, `import_commands`, `importer` and
+`loki_import` import logs, `delete_commands` delete lines, `rules_commands` manage
+rules, `new_token` makes tokens, `explain` prints the plan of a query.
 """

@@ -1,6 +1,7 @@
 """`loki-py import`: bring existing logs into the store."""
 
 import io
+import sys
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
@@ -9,12 +10,14 @@ import typer
 
 from loki_py.cli.connection import Connection
 from loki_py.cli.options import (
+    From,
     Labels,
     Quiet,
     Timezone,
     argument,
     group_of,
     labels_of,
+    moment_of,
     option,
     usage_errors,
     zone_of,
@@ -25,6 +28,7 @@ DryRun = Annotated[
     bool, option("Show what is recognized, and the first entries.", "--dry-run")
 ]
 Restart = Annotated[bool, option("Do not resume an interrupted import.", "--restart")]
+S3Endpoint = Annotated[str, option("Of an S3 other than AWS's.")]
 
 
 def _guess(text: str, *names: str, **more: object) -> object:
@@ -93,7 +97,7 @@ def files(
     timezone: Timezone = "Local",
     dry_run: DryRun = False,
     restart: Restart = False,
-    s3_endpoint: Annotated[str, option("Of an S3 other than AWS's.")] = "",
+    s3_endpoint: S3Endpoint = "",
     guesses: Guesses,
     quiet: Quiet = False,
     connection: Connection,
@@ -120,4 +124,57 @@ def files(
     raise typer.Exit(status)
 
 
-app = group_of("Bring existing logs into the store.", files=files)
+@dataclass(frozen=True, slots=True)
+class LokiPart:
+    """The options that say what of Loki's bucket is imported."""
+
+    tenant: Annotated[list[str] | None, option("Repeatable. Default: all.")] = None
+    start: From = ""
+    end: Annotated[str, option("End, exclusive.", "--to")] = ""
+    timezone: Timezone = "Local"
+    index_prefix: Annotated[str, option("The index's `path_prefix`.")] = "index/"
+    chunks_only: Annotated[
+        bool, option("Ignore the index: deleted lines may come back.", "--chunks-only")
+    ] = False
+
+    def bounds(self) -> tuple[int, int]:
+        zone = zone_of(self.timezone)
+        start_ns = moment_of(self.start, "--from", zone) if self.start else 0
+        end_ns = moment_of(self.end, "--to", zone) if self.end else sys.maxsize
+        if start_ns >= end_ns:
+            raise typer.BadParameter("--from must be before --to")
+        return start_ns, end_ns
+
+
+def loki(
+    source: Annotated[str, argument("Loki's directory, or s3://bucket/prefix.")],
+    *,
+    part: LokiPart,
+    dry_run: Annotated[bool, option("List tenants and days.", "--dry-run")] = False,
+    restart: Restart = False,
+    s3_endpoint: S3Endpoint = "",
+    quiet: Quiet = False,
+    connection: Connection,
+) -> None:
+    """Import what Loki has stored, each tenant under its name; Loki's files stay."""
+    from loki_py.cli import importer, loki_import  # noqa: PLC0415  # quick start
+    from loki_py.importing.loki_catalog import Selection  # noqa: PLC0415
+
+    found = loki_import.find(
+        source,
+        Selection(frozenset(part.tenant or ()), *part.bounds()),
+        index_prefix=None if part.chunks_only else part.index_prefix,
+        s3_endpoint=s3_endpoint,
+    )
+    status = 0
+    if dry_run:
+        print(*found.overview(), sep="\n")
+    else:
+        items = found.items(connection.org_id)
+        status = importer.run_import(
+            items, connection, quiet=quiet, resumes=not restart, is_verbatim=True
+        )
+    raise typer.Exit(status or int(found.has_problems))
+
+
+app = group_of("Bring existing logs into the store.", files=files, loki=loki)

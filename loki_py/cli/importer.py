@@ -4,7 +4,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlencode
 
@@ -20,7 +20,7 @@ from loki_py.config.units import NS_PER_S, print_time
 from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.options import NotALog, Notes, Unreadable
 from loki_py.importing.pipeline import Import, Item, Totals
-from loki_py.model.backfill import BACKFILL_PATH, RETENTION, BackfillResult
+from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
 from loki_py.model.batch import EntryBatch
 from loki_py.wire.push_encoding import encode_push
 
@@ -32,17 +32,19 @@ PROGRESS_S = 10
 PREVIEW_ENTRIES = 3
 PREVIEW_CHARS = 300
 
+_NO_ENTRIES = b'{"streams":[{"stream":{"job":"import"},"values":[]}]}'
+
 
 @dataclass(frozen=True, slots=True)
 class HttpSink:
     """A `pipeline.Sink` for the backfill route of a store."""
 
     client: Connections
+    is_verbatim: bool = False
 
     def __call__(self, tenant: str, batch: EntryBatch) -> BackfillResult:
-        headers = JSON_HEADERS | ({"X-Scope-OrgID": tenant} if tenant else {})
         try:
-            answer = self.client.post(BACKFILL_PATH, encode_push(batch), headers)
+            return self._post(tenant, encode_push(batch))
         except RequestFailed as error:
             if error.status == 413 and len(batch) > 1:  # a proxy may have a low limit
                 half = len(batch) // 2
@@ -51,6 +53,23 @@ class HttpSink:
                 return result
             if error.status in {400, 413}:
                 return BackfillResult(refused=len(batch), errors=[str(error)])
+            raise
+
+    def check_apart(self, tenants: Collection[str]) -> None:
+        """Raise RequestFailed if the store refuses a tenant, or would mix them."""
+        found = {self._post(tenant, _NO_ENTRIES).tenant for tenant in tenants}
+        if len(found) < len(tenants):
+            raise RequestFailed(
+                f"the store would mix the tenants {', '.join(sorted(tenants))}; start "
+                "it with `--set auth_enabled=true`, or choose one with --tenant"
+            )
+
+    def _post(self, tenant: str, body: bytes) -> BackfillResult:
+        headers = JSON_HEADERS | ({"X-Scope-OrgID": tenant} if tenant else {})
+        path = f"{BACKFILL_PATH}?{VERBATIM}" if self.is_verbatim else BACKFILL_PATH
+        try:
+            answer = self.client.post(path, body, headers)
+        except RequestFailed as error:
             if error.status == 404:
                 message = f"{error}; imports need a loki_py that has {BACKFILL_PATH}"
                 raise RequestFailed(message, status=404) from None
@@ -59,7 +78,12 @@ class HttpSink:
 
 
 def run_import(
-    items: Sequence[Item], connection: Connection, *, quiet: bool, resumes: bool
+    items: Sequence[Item],
+    connection: Connection,
+    *,
+    quiet: bool,
+    resumes: bool,
+    is_verbatim: bool = False,
 ) -> int:
     """Import the items and print the counts; return the exit status.
 
@@ -68,6 +92,7 @@ def run_import(
     client = connection.client(retries_max=RETRIES)
     if connection.retries < 0:
         _check_reachable(client)
+    sink = HttpSink(client, is_verbatim)
     command = json.dumps(
         [client.server.url, connection.org_id, [i.name for i in items]]
     )
@@ -76,8 +101,9 @@ def run_import(
         Checkpoints(default_folder(), command, resumes=resumes) as checkpoints,
         _progress(sum(item.size_bytes for item in items), quiet=quiet) as on_progress,
     ):
+        sink.check_apart({item.tenant for item in items} - {""})
         report = lambda item, message: say(f"{item.name}: {message}")  # noqa: E731
-        totals = Import(HttpSink(client), checkpoints, report, on_progress).run(items)
+        totals = Import(sink, checkpoints, report, on_progress).run(items)
     tenants = sorted({item.tenant or connection.org_id for item in items})
     for line in _summary_of(totals, client.server.url, tenants):
         print(line)

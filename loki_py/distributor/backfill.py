@@ -35,6 +35,13 @@ PAUSE_RATIO = 3
 
 PAUSE_S_MAX = 5.0
 
+_VERBATIM: dict[str, object] = {
+    "discover_service_name": (),
+    "discover_log_levels": False,
+    "discover_generic_fields": {},
+    "increment_duplicate_timestamp": False,
+}
+
 
 @dataclass(frozen=True, slots=True)
 class BackfillSink:
@@ -74,17 +81,24 @@ class Backfill:
         self._preparation = Preparation()
         self._thread = FairThreadPool(1, each_max=1, name="backfill")
         self._slots = FairSemaphore(1, each_max=1)
-        self._of_any_age = lru_cache(TENANTS_MAX)(_of_any_age)
+        self._limits_for = lru_cache(TENANTS_MAX)(_limits_for)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> BackfillResult:
+    async def push(
+        self, tenant: str, batch: EntryBatch, *, is_verbatim: bool = False
+    ) -> BackfillResult:
         """Store the valid entries; return once they are durable.
+
+        Args:
+            is_verbatim: no labels, levels or fields are added, and no time is moved.
 
         Raises:
             RequestRejected: 403 if the tenant may not backfill. With a status that
                 clients retry, such as 429, the same batch may succeed later.
             Unavailable: nothing is promised; the caller should try again.
         """
-        limits = self._overrides.limits_of(tenant)
+        limits = self._limits_for(
+            self._overrides.limits_of(tenant), is_verbatim=is_verbatim
+        )
         if not limits.allow_backfill:
             raise RequestRejected(
                 f"limits_config.allow_backfill is false for the tenant '{tenant}'",
@@ -92,14 +106,14 @@ class Backfill:
             )
         sender = Sender(tenant, FORMAT, limits.retention_period_ns)
         self._metrics.received(sender, batch)
-        removals, result = NO_REMOVALS, BackfillResult()
+        removals, result = NO_REMOVALS, BackfillResult(tenant=tenant)
         if self._removals is not None:
             await self._removals.prepare(tenant)
             removals = self._removals.of(tenant)
         for part in parts_of(batch, limits):
             async with self._slots.slot(tenant):
                 started_ns = self._clock.monotonic_ns()
-                result.add(await self._store(sender, part, removals))
+                result.add(await self._store(sender, part, limits, removals))
                 await self._give_way(self._clock.monotonic_ns() - started_ns)
         for cause, count in result.hidden.items():
             reason = RETENTION if cause == RETENTION else "delete_request"
@@ -107,10 +121,12 @@ class Backfill:
         return result
 
     async def _store(
-        self, sender: Sender, part: EntryBatch, removals: Removals
+        self, sender: Sender, part: EntryBatch, limits: Limits, removals: Removals
     ) -> BackfillResult:
         tenant = sender.tenant
-        prepared = self._thread.of(tenant).submit(self._prepare, tenant, part, removals)
+        prepared = self._thread.of(tenant).submit(
+            self._prepare, tenant, part, limits, removals
+        )
         batch, refusals, hidden = await asyncio.wrap_future(prepared)
         for discard, policy in refusals.discards:
             self._metrics.discarded(sender, discard, policy)
@@ -126,10 +142,9 @@ class Backfill:
         return BackfillResult(len(batch), refusals.entries_count, hidden, errors)
 
     def _prepare(
-        self, tenant: str, part: EntryBatch, removals: Removals
+        self, tenant: str, part: EntryBatch, limits: Limits, removals: Removals
     ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
         """Return the entries to store, the refusals, and what is hidden. Blocking."""
-        limits = self._of_any_age(self._overrides.limits_of(tenant))
         verdict, cut_count = self._preparation.decide(
             tenant, part, limits, self._clock.now_ns()
         )
@@ -149,5 +164,6 @@ class Backfill:
             await asyncio.sleep(min(PAUSE_RATIO * took_ns / NS_PER_S, PAUSE_S_MAX))
 
 
-def _of_any_age(limits: Limits) -> Limits:
-    return limits.model_copy(update={"reject_old_samples": False})
+def _limits_for(limits: Limits, *, is_verbatim: bool) -> Limits:
+    changes = {"reject_old_samples": False} | (_VERBATIM if is_verbatim else {})
+    return limits.model_copy(update=changes)

@@ -127,7 +127,8 @@ class Import:
             while len(sent) > count:
                 future, end = sent.popleft()
                 result.add(future.result())
-                if not result.refused:
+                # After a gap, another run may number the entries differently.
+                if not result.refused and not notes.problems:
                     self.progress.note(item, end)
 
         try:

@@ -1,6 +1,7 @@
 """Find the files and objects that paths, globs and `s3://` prefixes name. Blocking."""
 
 import contextlib
+import errno
 import glob
 import os
 import stat
@@ -69,6 +70,8 @@ def s3_errors() -> Iterator[None]:
     try:
         yield
     except (BotoCoreError, ClientError, HTTPError, ValueError) as error:
+        if isinstance(error, ClientError) and "(NoSuchKey)" in str(error):
+            raise FileNotFoundError(errno.ENOENT, str(error)) from error
         raise OSError(str(error)) from error
 
 

@@ -6,6 +6,9 @@ import msgspec
 
 BACKFILL_PATH = "/loki/api/v1/backfill"
 
+VERBATIM = "verbatim=true"
+"""The parameter with which entries are stored as they are."""
+
 RETENTION = "retention"
 """The key of `BackfillResult.hidden` that is not the id of a delete request."""
 
@@ -21,12 +24,14 @@ class BackfillResult(msgspec.Struct):
         refused: entries that break a rule, and would again.
         hidden: how many stored entries retention, or each delete request, hides.
         errors: why entries were refused.
+        tenant: whose entries they have become.
     """
 
     stored: int = 0
     refused: int = 0
     hidden: dict[str, int] = {}
     errors: list[str] = []
+    tenant: str = ""
 
     def add(self, other: "BackfillResult") -> None:
         self.stored += other.stored

@@ -48,7 +48,13 @@ async def test_no_limit_of_live_pushes_applies_and_none_is_used_up(tmp_path):
         result = await send(store, a={"new": 0, "old": 40}, b={long: 30}, c={"c": 2})
         await store.push("live", live=0)
 
-        assert result == {"stored": 4, "refused": 0, "hidden": {}, "errors": []}
+        assert result == {
+            "stored": 4,
+            "refused": 0,
+            "hidden": {},
+            "errors": [],
+            "tenant": "fake",
+        }
     async with Store(tmp_path) as store:
         assert await store.lines() == ["c", "live", "new", "old", long]
 

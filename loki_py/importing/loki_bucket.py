@@ -1,0 +1,153 @@
+"""Read the objects of Loki's directory or bucket; nothing is written. Blocking.
+
+A chunk's key is `tenant/fingerprint/from:through:checksum`, in hex. Up to schema v11 a
+colon follows the fingerprint. On a filesystem the last part is in base64, and up to
+v11 the whole key.
+"""
+
+import base64
+import contextlib
+import errno
+import os
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Protocol
+
+from loki_py.encoding.checksum import crc32c
+from loki_py.importing.loki_index import ChunkRef
+from loki_py.importing.options import Unreadable
+from loki_py.importing.sources import S3_SCHEME, open_object, s3_client, s3_errors
+
+OBJECT_BYTES_MAX = 1 << 30
+
+_KEY = re.compile(
+    "([^/]+)/([0-9a-f]{1,16})[/:]([0-9a-f]{1,12}):([0-9a-f]{1,12}):([0-9a-f]{1,8})"
+)
+_ABSENT = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
+
+
+class Objects(Protocol):
+    """Keys with slashes, and their bytes; both methods raise OSError."""
+
+    def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
+        """Yield key and size of all below a folder, which is "" or ends in a slash."""
+        ...
+
+    def read(self, key: str) -> bytes: ...
+
+
+class _Directory:
+    def __init__(self, path: str) -> None:
+        self._root = Path(path).expanduser()
+        self._root.stat()
+
+    def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
+        def fail(error: OSError) -> None:
+            if error.errno not in _ABSENT:
+                raise error
+
+        for parent, _, names in os.walk(self._root / folder, onerror=fail):
+            for name in sorted(names):
+                path = Path(parent, name)
+                yield path.relative_to(self._root).as_posix(), path.stat().st_size
+
+    def read(self, key: str) -> bytes:
+        path = self._root / key
+        if path.stat().st_size > OBJECT_BYTES_MAX:
+            raise _too_large()
+        return path.read_bytes()
+
+
+class _S3Prefix:
+    def __init__(self, address: str, endpoint: str) -> None:
+        self._bucket, _, prefix = address.removeprefix(S3_SCHEME).partition("/")
+        self._prefix = prefix and f"{prefix.rstrip('/')}/"
+        self._client = s3_client(endpoint)
+
+    def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
+        with s3_errors():
+            pages = self._client.get_paginator("list_objects_v2")
+            prefix = self._prefix + folder
+            for page in pages.paginate(Bucket=self._bucket, Prefix=prefix):
+                for each in page.get("Contents", ()):
+                    if not each["Key"].endswith("/"):
+                        yield each["Key"].removeprefix(self._prefix), each["Size"]
+
+    def read(self, key: str) -> bytes:
+        body = open_object(self._client, self._bucket, self._prefix + key)
+        data = bytearray()
+        with contextlib.closing(body):
+            while part := body.read(8 << 20):
+                data += part
+                if len(data) > OBJECT_BYTES_MAX:
+                    raise _too_large()
+        return bytes(data)
+
+
+def _too_large() -> Unreadable:
+    return Unreadable(f"it is larger than {OBJECT_BYTES_MAX >> 20} MiB")
+
+
+def objects_of(source: str, *, s3_endpoint: str = "") -> Objects:
+    """Return a directory or an `s3://` prefix; raises OSError."""
+    if source.startswith(S3_SCHEME):
+        return _S3Prefix(source, s3_endpoint)
+    chunks = Path(source, "chunks").expanduser()  # below Loki's `path_prefix`
+    return _Directory(str(chunks) if (chunks / "index").is_dir() else source)
+
+
+class ChunkReader:
+    """Finds chunks under any form of key, the one that worked last first."""
+
+    def __init__(self, objects: Objects) -> None:
+        self._objects = objects
+        self._form = 0
+
+    def read(self, tenant: str, ref: ChunkRef) -> bytes:
+        """Return the object; may be called on several threads.
+
+        Raises: Unreadable if it is missing or damaged; OSError.
+        """
+        keys = keys_of(tenant, ref)
+        for form in dict.fromkeys([self._form, *range(len(keys))]):
+            try:
+                data = self._objects.read(keys[form])
+            except OSError as error:
+                if error.errno not in _ABSENT:
+                    raise
+                continue
+            self._form = form
+            if crc32c(data) != ref.checksum:
+                raise Unreadable("it is damaged: its checksum is wrong")
+            return data
+        raise Unreadable("it is missing")
+
+
+def keys_of(tenant: str, ref: ChunkRef) -> tuple[str, ...]:
+    """Return the keys that a chunk may have; the first is that of today's buckets."""
+    stream = f"{tenant}/{ref.fingerprint:x}"
+    last = f"{ref.from_ms:x}:{ref.through_ms:x}:{ref.checksum:x}"
+    old = f"{stream}:{last}"
+    return f"{stream}/{last}", f"{stream}/{_base64_of(last)}", old, _base64_of(old)
+
+
+def chunk_of_key(key: str, size_bytes: int) -> tuple[str, ChunkRef] | None:
+    """Return the tenant and the chunk, if the key is that of a chunk."""
+    folder, slash, last = key.rpartition("/")
+    for plain in (key, folder + slash + _text_of(last), _text_of(key)):
+        if found := _KEY.fullmatch(plain):
+            fingerprint, first, through, crc = (int(n, 16) for n in found.groups()[1:])
+            return found[1], ChunkRef(fingerprint, first, through, crc, size_bytes)
+    return None
+
+
+def _base64_of(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def _text_of(encoded: str) -> str:
+    try:
+        return base64.b64decode(encoded, validate=True).decode()
+    except ValueError:
+        return ""

@@ -1,0 +1,98 @@
+"""`loki-py import loki` from a directory and from MinIO gives Loki's answers."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from fakes import minio_server
+from fakes.loki_buckets import entry, expected, unpacked
+from harness import Api, Server
+
+from loki_py.config.units import DAY_NS
+
+KEYS = {
+    "AWS_ACCESS_KEY_ID": minio_server.ACCESS_KEY,
+    "AWS_SECRET_ACCESS_KEY": minio_server.SECRET_KEY,
+    "AWS_DEFAULT_REGION": minio_server.REGION,
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
+
+
+@pytest.fixture(scope="module")
+def server():
+    with Server({"auth_enabled": "true"}) as found:
+        found.start()
+        yield found
+
+
+def run(port, state, *arguments):
+    command = [sys.executable, "-m", "loki_py", "import", "loki", *map(str, arguments)]
+    return subprocess.run(
+        [*command, f"--addr=http://127.0.0.1:{port}"],
+        capture_output=True,
+        text=True,
+        env=os.environ | KEYS | {"XDG_STATE_HOME": str(state)},
+    )
+
+
+def answers(port, tenant, *, around_ns):
+    params = {
+        "query": '{service_name=~".+"}',
+        "start": around_ns - 10 * DAY_NS,
+        "end": around_ns + 10 * DAY_NS,
+        "limit": 5_000,
+    }
+    headers = {"X-Loki-Response-Encoding-Flags": "categorize-labels"}
+    with Api(port, tenant) as api:
+        path = "/loki/api/v1/query_range"
+        found = api.request("GET", path, params=params, headers=headers).data()
+    return sorted(
+        entry(tenant, s["stream"], int(ns), line, more.get("structuredMetadata", {}))
+        for s in found["result"]
+        for ns, line, more in s["values"]
+    )
+
+
+def test_all_tenants_of_an_s3_bucket_and_nothing_twice(server, tmp_path):
+    root, wanted = unpacked("v13-zstd-s3keys", tmp_path), expected("v13-zstd-s3keys")
+    with minio_server.MinioServer(tmp_path / "minio") as minio:
+        bucket, client = minio.new_bucket(), minio.client()
+        for path in filter(os.path.isfile, root.rglob("*")):
+            key = f"old/{path.relative_to(root)}"
+            client.put_object(Bucket=bucket, Key=key, Body=path.read_bytes())
+        client.close()
+        source = f"s3://{bucket}/old", f"--s3-endpoint=http://{minio.endpoint}"
+
+        runs = [run(server.port, tmp_path, *source, "--quiet") for _ in range(2)]
+
+    counts = f"{len(wanted)} entries read, {len(wanted)} stored, 0 skipped"
+    for each in runs:
+        assert (each.returncode, each.stderr) == (0, "")
+        assert each.stdout.startswith(counts)
+    found = [
+        answers(server.port, t, around_ns=wanted[0][2]) for t in ("shop", "team-b")
+    ]
+    assert found[0] + found[1] == wanted
+
+
+def test_one_tenant_under_another_name_gets_no_level_added(server, tmp_path):
+    root = unpacked("v12-gzip", tmp_path)
+    wanted = [("new", *each[1:]) for each in expected("v12-gzip") if each[0] == "shop"]
+
+    done = run(server.port, tmp_path, root, "--tenant=shop", "--org-id=new")
+
+    assert done.returncode == 0
+    assert answers(server.port, "new", around_ns=wanted[0][2]) == wanted
+
+
+def test_tenants_are_never_mixed(tmp_path):
+    root = unpacked("v12-gzip", tmp_path)
+    with Server({}) as single:
+        single.start()
+
+        refused = run(single.port, tmp_path, root)
+
+        assert refused.returncode == 1
+        assert "would mix the tenants shop, team-b" in refused.stderr
+        assert answers(single.port, "fake", around_ns=expected("v12-gzip")[0][2]) == []

@@ -1,0 +1,31 @@
+"""Buckets that Loki wrote, and its answers."""
+
+import gzip
+import json
+import tarfile
+from pathlib import Path
+
+FOLDER = Path(__file__).parents[1] / "importing" / "loki_buckets"
+NAMES = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*.tar.gz"))
+
+
+def unpacked(name, folder):
+    """Return the directory that has `index/`."""
+    with tarfile.open(FOLDER / f"{name}.tar.gz") as archive:
+        archive.extractall(folder, filter="data")
+    return next(folder.rglob("index")).parent
+
+
+def entry(tenant, labels, time_ns, line, metadata):
+    """Return an entry in a form that can be sorted."""
+    pairs = tuple(sorted(pair for pair in metadata.items() if pair[1]))
+    return tenant, tuple(sorted(labels.items())), time_ns, line, pairs
+
+
+def expected(name):
+    with gzip.open(FOLDER / f"{name}.expected.jsonl.gz") as file:
+        rows = map(json.loads, file)
+        return sorted(
+            entry(r["tenant"], r["labels"], r["ns"], r["line"], r["metadata"] or {})
+            for r in rows
+        )
