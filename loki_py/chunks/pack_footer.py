@@ -6,7 +6,8 @@ Differences between the format's versions end here, as far as possible. Pure.
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, reduce
+from operator import or_
 from typing import NamedTuple
 
 import numpy as np
@@ -127,6 +128,8 @@ class PackFooter:
         self.column_names: list[str] = schema.to_arrow_schema().names
         self.metadata_columns = _metadata_columns_of(values, self.column_names)
         self.has_rest = REST in self.column_names
+        used = json.loads(values.get(pack_format.KEY_METADATA_USED, "[]"))
+        self._metadata_used = [int(bits, 16) for bits in used]
         if self.version == pack_format.FORMAT_VERSION:
             self._read_layout(values)
         else:
@@ -209,6 +212,14 @@ class PackFooter:
     def metadata_names(self) -> frozenset[str]:
         """The metadata names that have a column."""
         return frozenset(self.metadata_columns)
+
+    def metadata_columns_in(self, row_groups: Iterable[int]) -> Mapping[str, str]:
+        """Return `metadata_columns` without those known to be null in these groups."""
+        if not self._metadata_used:
+            return self.metadata_columns
+        bits = reduce(or_, map(self._metadata_used.__getitem__, row_groups), 0)
+        columns = enumerate(self.metadata_columns.items())
+        return dict(pair for at, pair in columns if bits >> at & 1)
 
     def may_have_metadata(self, name: str) -> bool:
         return self.has_rest or name in self.metadata_columns

@@ -45,6 +45,7 @@ KEY_FILTERS = "loki_py.bloom_filters"
 KEY_ROLLUPS = "loki_py.rollups"
 KEY_FIELDS = "loki_py.promoted_fields"
 KEY_DIGESTS = "loki_py.digests"
+KEY_METADATA_USED = "loki_py.metadata_used"
 KEY_MERGED = "loki_py.merged"
 
 ROW_GROUP_COLUMNS: dict[str, type[pl.DataType]] = {

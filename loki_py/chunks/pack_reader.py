@@ -84,7 +84,7 @@ def filter_read(
     if row_filter is None or not selection:
         return None
     columns = Columns(line=False, metadata=row_filter.metadata)
-    read = _decoded_read(selection, _metadata_names_of(selection.footer, columns))
+    read = _decoded_read(selection, _metadata_names_of(selection, columns))
 
     def decode(fetched: Fetched) -> PackSelection:
         decoded = read.decode(fetched)
@@ -106,7 +106,6 @@ def row_read(
             has dictionary-encoded `fields`, and its `line` is null in the rows that
             they describe.
     """
-    footer = selection.footer
     if not selection:
         lines = pa.nulls(0, _TEXT_TYPE) if columns.line else None
         empty = EntryBatch(selection.streams, selection.stream, selection.rows, lines)
@@ -115,7 +114,7 @@ def row_read(
         names, layouts = _promoted_in(selection, fields)
         if any(layouts):
             return _promoted_read(selection, columns, names, layouts)
-    read = _decoded_read(selection, _names_of(footer, columns))
+    read = _decoded_read(selection, _names_of(selection, columns))
     return PackRead(read.ranges, lambda fetched: read.decode(fetched).batch(columns))
 
 
@@ -145,7 +144,7 @@ def _promoted_read(
 ) -> PackRead[EntryBatch]:
     """Return the read of fields, and of lines in the row groups without a layout."""
     edges = [*run_starts(selection.row_group).tolist(), len(selection.rows)]
-    shared = _names_of(selection.footer, replace(columns, line=False))
+    shared = _names_of(selection, replace(columns, line=False))
     parts = []
     at = 0
     for layout, same in groupby(layouts):
@@ -174,22 +173,22 @@ def _promoted_read(
     return PackRead([each for read, _, _ in parts for each in read.ranges], decode)
 
 
-def _metadata_columns(footer: PackFooter, columns: Columns) -> Mapping[str, str]:
+def _metadata_columns(selection: PackSelection, columns: Columns) -> Mapping[str, str]:
     wanted = columns.metadata
-    stored = footer.metadata_columns.items()
+    stored = selection.metadata_columns.items()
     return {name: column for name, column in stored if wanted is None or name in wanted}
 
 
-def _names_of(footer: PackFooter, columns: Columns) -> list[str]:
+def _names_of(selection: PackSelection, columns: Columns) -> list[str]:
     """Return the columns of the file that hold these columns of a batch."""
-    names = ["timestamp", "nanos"] if footer.version > 1 else ["timestamp"]
+    names = ["timestamp", "nanos"] if selection.footer.version > 1 else ["timestamp"]
     names += ["line"] if columns.line else []
-    return names + _metadata_names_of(footer, columns)
+    return names + _metadata_names_of(selection, columns)
 
 
-def _metadata_names_of(footer: PackFooter, columns: Columns) -> list[str]:
-    names = list(_metadata_columns(footer, columns).values())
-    if footer.has_rest and columns.metadata != frozenset():
+def _metadata_names_of(selection: PackSelection, columns: Columns) -> list[str]:
+    names = list(_metadata_columns(selection, columns).values())
+    if selection.footer.has_rest and columns.metadata != frozenset():
         names.append(REST)
     return names
 
@@ -240,7 +239,7 @@ class _Decoded:
         footer = self.selection.footer
         metadata = {
             name: values
-            for name, column in _metadata_columns(footer, columns).items()
+            for name, column in _metadata_columns(self.selection, columns).items()
             if (values := self._unless_null(column)) is not None
         }
         has_rest = footer.has_rest and columns.metadata != frozenset()

@@ -1,6 +1,6 @@
 """The rows of a pack that a scan wants, narrowed down step by step. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import pairwise
@@ -92,6 +92,11 @@ class PackSelection:
     def row_groups(self) -> Rows:
         """The row groups that have runs, ascending."""
         return self.row_group[run_starts(self.row_group)]
+
+    @cached_property
+    def metadata_columns(self) -> Mapping[str, str]:
+        """The column of each metadata name that those row groups may have."""
+        return self.footer.metadata_columns_in(self.row_groups.tolist())
 
     @property
     def rows_max(self) -> int:

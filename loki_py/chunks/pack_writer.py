@@ -107,6 +107,7 @@ class PackWriter:
         self._segment: tuple[str, int] | None = None
         self._open: list[EntryBatch] = []
         self._row_groups: list[dict[str, int]] = []
+        self._metadata_used: list[str] = []
         self._filters: list[Bytes] = []
         self._digests: list[PackDigests] | None = [] if has_digests else None
         self._chunks = _ChunkList()
@@ -164,6 +165,7 @@ class PackWriter:
             pack_format.KEY_FILTERS: self._write_filters(),
             pack_format.KEY_ROLLUPS: self._write_rollups(),
             pack_format.KEY_FIELDS: self._promoter.encode(),
+            pack_format.KEY_METADATA_USED: json.dumps(self._metadata_used),
             pack_format.KEY_MERGED: json.dumps(self._is_merged),
             pack_format.KEY_CHUNKS: text_of_table(chunks),
             pack_format.KEY_ROW_GROUPS: text_of_table(groups),
@@ -203,6 +205,9 @@ class PackWriter:
         self._sink.drain()
         checkpoint()
         self._filters.append(filter_of(parts))
+        columns = enumerate(self._columns.metadata.values())
+        used = (1 << at for at, name in columns if table[name].null_count < len(table))
+        self._metadata_used.append(f"{sum(used):x}")
         self._row_groups.append(
             {
                 "rows": len(table),

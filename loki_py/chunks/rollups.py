@@ -230,8 +230,10 @@ def _have_metadata(selection: PackSelection, wanted: frozenset[str] | None) -> b
     if footer.version == 2:
         split_by = () if footer.has_rest else ROLLUP_NAMES[:1]
     if wanted is None:
-        return not footer.has_rest and footer.metadata_names.issubset(split_by)
-    names = list(filter(footer.may_have_metadata, wanted.difference(split_by)))
+        return not footer.has_rest and {*selection.metadata_columns} <= {*split_by}
+    names = wanted.difference(split_by)
+    if not footer.has_rest:
+        names = names.intersection(selection.metadata_columns)
     used = np.unique(selection.stream).tolist() if names else []
     # Metadata that is named like a label of its stream becomes `<name>_extracted`.
     return all(

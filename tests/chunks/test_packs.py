@@ -412,3 +412,14 @@ def test_neighbours_narrow_the_times_of_a_row_group_with_two_streams(monkeypatch
     bounds = list(zip(selection.from_ns, selection.through_ns, strict=True))
 
     assert bounds == [(0, 30), (40, 70), (70, 90), (0, 20), (20, 50), (60, 90)]
+
+
+def test_metadata_columns_are_not_read_where_they_are_null():
+    rows = [(A, 1, "x" * 99, {"trace": "1"}), (A, 2, "y" * 99, {"user": "2"})]
+    pack = opened(written(sorted_batch(rows), row_group_bytes=100)[0])
+
+    parts = selection_of(pack).split(1)
+
+    assert [list(part.metadata_columns) for part in parts] == [["trace"], ["user"]]
+    found = [rows_of(pack.run(row_read(part, Columns())))[0][3] for part in parts]
+    assert found == [row[3] for row in rows]
