@@ -7,7 +7,7 @@ RE2; short texts go to the first and long ones to the second.
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -39,7 +39,7 @@ def regexp_count(pattern: str, text: str) -> int:
     regexp, text = _compiled(pattern), valid(text)
     if len(text) <= _SHORT_CHARS_MAX:
         return sum(1 for _ in _matches(regexp, text))
-    return _checked_count(pattern, text, [])
+    return _checked_count(pattern, text, count_max=MATCHES_MAX, bytes_each=0)
 
 
 def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) -> str:
@@ -50,10 +50,11 @@ def regexp_replaced(pattern: str, text: str, new: str, *, expands: bool = True) 
     regexp, text = _compiled(pattern), valid(text)
     parts = replacement_of(new, regexp) if expands else [new]
     if len(text) * len(parts) > _SHORT_CHARS_MAX:
-        # Below this, no limit can be reached: each byte of `new` adds one per match,
-        # or at most the whole text.
-        if (size_of(text) + 1) * (size_of(new) + 1) > MATCHES_MAX:
-            _checked_count(pattern, text, parts)
+        # At most a match for each character, each with all literals; and each group's
+        # matches are together at most the text.
+        most = (size_of(text) + 1) * (size_of(new) + 1)
+        if len(text) >= MATCHES_MAX or most > TEXT_BYTES_MAX:
+            _check_size(pattern, text, parts)
         if valid(new) == new and all(_is_for_arrow(part) for part in parts):
             return text_of(_by_arrow(pattern, text, parts))
     return collected(_replaced(regexp, text, parts))
@@ -103,31 +104,38 @@ def _matches(regexp: "re2._Regexp", text: str) -> "Iterator[re2._Match]":
             end = match.end()
 
 
-def _checked_count(pattern: str, text: str, parts: Replacement) -> int:
-    """Return the number of matches; raise CallFailed if replacing them costs too much.
+def _checked_count(pattern: str, text: str, *, count_max: int, bytes_each: int) -> int:
+    """Return the number of matches, each of which will make at least `bytes_each`.
 
-    Longer and longer prefixes are measured, so a refusal does not read all of the text.
+    Longer and longer prefixes are searched, so a refusal does not read all of the text.
+
+    Raises: CallFailed if they are too many, or will make too much.
     """
-    literal_bytes = sum(size_of(part) for part in parts if isinstance(part, str))
-    groups = Counter(part for part in parts if part in range(_ARROW_GROUP_MAX + 1))
-    count_max = min(MATCHES_MAX, TEXT_BYTES_MAX // max(len(parts), 1))
-    end = 2 * MATCHES_MAX
+    end = MATCHES_MAX + 1
     while True:
-        replace = partial(_by_arrow, pattern, text[:end])
-        unmatched_bytes = len(replace([]))
-        count = len(replace(["x"])) - unmatched_bytes
-        size = checked_size(unmatched_bytes + count * literal_bytes)
+        count = len(_by_arrow(pattern, text[:end], [0, "x"])) - size_of(text[:end])
+        checked_size(count * bytes_each)
         if count > count_max:
             raise CallFailed(
                 f"text of {size_of(text)} bytes is longer than allowed: expression "
                 f"matches more than {count_max} times"
             )
         if end >= len(text):
-            break
+            return count
         end *= 2
+
+
+def _check_size(pattern: str, text: str, parts: Replacement) -> None:
+    """Raise CallFailed if replacing the matches would cost too much."""
+    literal_bytes = sum(size_of(part) for part in parts if isinstance(part, str))
+    count_max = min(MATCHES_MAX, TEXT_BYTES_MAX // len(parts))
+    count = _checked_count(pattern, text, count_max=count_max, bytes_each=literal_bytes)
+    unmatched_bytes = len(_by_arrow(pattern, text, []))
+    size = checked_size(unmatched_bytes + count * literal_bytes)
+    groups = Counter(part for part in parts if part in range(_ARROW_GROUP_MAX + 1))
     for group, uses in groups.items():
-        size = checked_size(size + uses * (len(replace([group])) - unmatched_bytes))
-    return count
+        group_bytes = len(_by_arrow(pattern, text, [group])) - unmatched_bytes
+        size = checked_size(size + uses * group_bytes)
 
 
 def _is_for_arrow(part: str | int) -> bool:
