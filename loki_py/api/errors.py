@@ -30,7 +30,7 @@ TIMEOUT_TEXT = (
     " matchers (prefer exact match over regex match) to reduce the amount of data"
     " processed"
 )
-INTERNAL_TEXT = "internal error; the server's log says more"
+INTERNAL_TEXT = "internal error; see the server's log"
 
 Headers: TypeAlias = tuple[tuple[str, str], ...]
 TEXT_HEADERS: Headers = (

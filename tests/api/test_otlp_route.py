@@ -61,7 +61,7 @@ def test_records_are_pushed_and_answered_with_nothing(path):
         (ValidationFailed("too old"), 400, "too old", None),
         (LimitExceeded("too much"), 429, "too much", b"1"),
         (DurabilityFailed("disk"), 503, "disk", None),
-        (ValueError("bug"), 503, "internal error; the server's log says more", None),
+        (ValueError("bug"), 503, "internal error; see the server's log", None),
     ],
 )
 def test_failures_are_protobuf_statuses(error, status, text, retry):

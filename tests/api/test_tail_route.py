@@ -237,7 +237,7 @@ async def test_frames_are_sent_until_the_reader_leaves(cell):
         ),
         (TailEnded("only log selector is supported"), "only log selector is supported"),
         (DataUnreadable("ü" * 100), "ü" * 61),
-        (KeyError("secret"), "internal error; the server's log says more"),
+        (KeyError("secret"), "internal error; see the server's log"),
     ],
 )
 async def test_end_of_a_tail_is_told(cell, end, reason):

@@ -123,7 +123,7 @@ async def test_what_the_store_left_out_is_counted(store):
         (1011, "reached tail max duration limit"),
         (1011, "slow reader: a frame waited 15 s"),
         (1011, "keepalive ping timeout"),
-        (1011, "internal error; the server's log says more"),
+        (1011, "internal error; see the server's log"),
         (1011, ""),
         (1001, "going away"),
         (1012, "restart"),
