@@ -72,4 +72,7 @@ def workspace_of(config: "Config", instance_id: str) -> "Workspace":
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except BrokenPipeError:  # the parent was killed during a job
+        os._exit(1)

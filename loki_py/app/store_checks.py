@@ -2,16 +2,17 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import store_of
-from loki_py.compaction.verify import Finding, findings_of, rebuild_index
+from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid, NotReady
@@ -25,8 +26,8 @@ from loki_py.storage.inventory import tenants_in
 
 def verify_all(
     config: Config, tenants: Collection[str], on_pack: Callable[[str, int, int], None]
-) -> Iterator[tuple[str, Sequence[Finding]]]:
-    """Yield each of these tenants, or each of the store, with its findings.
+) -> Iterator[Finding]:
+    """Yield the findings of these tenants; if none is named, of all and of local files.
 
     Args:
         on_pack: called with the tenant, and the arguments of `verify.OnPack`.
@@ -41,16 +42,20 @@ def verify_all(
         )
     # Opening a directory would tidy it, and it may be a read-only backup.
     with _store_of(config, opened=not is_local) as store:
-        for tenant in _chosen(store, tenants):
-            yield tenant, findings_of(store, tenant, partial(on_pack, tenant))
+        chosen = _chosen(store, tenants)
+        if not chosen and not is_local:
+            raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
+        for tenant in chosen:
+            yield from findings_of(store, tenant, partial(on_pack, tenant))
+    if not tenants:
+        folders = config.wal_directory, config.block_directory
+        yield from local_findings(*map(Path, folders))
 
 
 def rebuild_all(
     config: Config, tenants: Collection[str]
-) -> Iterator[tuple[str, str, int, Sequence[str]]]:
+) -> Iterator[tuple[str, RebuiltDay]]:
     """Repair the index of these tenants, or of all if none is named.
-
-    Yields tenant, day, the number of packs, and the problems of unreadable packs.
 
     Raises: NotReady if a server uses the data directory or the store; Unavailable.
     """
@@ -64,7 +69,7 @@ def rebuild_all(
             space = Workspace(store, "rebuild", folder, clock)
             for tenant in _chosen(store, tenants):
                 for found in rebuild_index(space, tenant):
-                    yield tenant, *found
+                    yield tenant, found
     finally:
         asyncio.run(lock.stop())
 

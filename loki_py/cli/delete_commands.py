@@ -8,7 +8,7 @@ import typer
 from loki_py.cli.connection import Connection
 from loki_py.cli.inspect_commands import print_rows
 from loki_py.cli.options import From, Span, Timezone, To, group_of, option
-from loki_py.client.connection import path_of
+from loki_py.client.connection import RequestFailed, path_of
 from loki_py.config.units import print_time
 
 PATH = "/loki/api/v1/delete"
@@ -64,7 +64,13 @@ def cancel(
 ) -> None:
     """Cancel a delete request: its lines are back."""
     asked = [("request_id", request_id)] + ([("force", "true")] if force else [])
-    connection.client().request("DELETE", path_of(PATH, asked))
+    try:
+        connection.client().request("DELETE", path_of(PATH, asked))
+    except RequestFailed as error:
+        if error.status != 400 or force:
+            raise
+        hint = "--force lifts the request, but lines that it has destroyed stay lost"
+        raise RequestFailed(f"{error}\n{hint}", status=400) from None
     print("Cancelled.")
 
 

@@ -51,10 +51,9 @@ def verify(
             )
 
     settings, count = _settings_of(config, data_dir, assignments), 0
-    for _, findings in verify_all(settings, tenants or (), show_progress):
-        count += len(findings)
-        for each in findings:
-            print(f"{shown(each.problem)}\n  repair: {each.repair}")
+    for each in verify_all(settings, tenants or (), show_progress):
+        count += 1
+        print(f"{shown(each.problem)}\n  repair: {each.repair}")
     print(
         f"tenants: {len(sizes)}, packs: {sum(sizes.values()) / 1e6:,.1f} MB, "
         f"problems: {count}"
@@ -75,12 +74,14 @@ def rebuild(
     from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
     settings, has_problems = _settings_of(config, data_dir, assignments), False
-    for tenant, day, packs_count, problems in rebuild_all(settings, tenants or ()):
-        for problem in problems:
-            has_problems = True
-            print(shown(f"{tenant} {day}: left as it is: {problem}"))
-        if not problems:
-            print(shown(f"{tenant} {day}: {packs_count} packs"))
+    for tenant, found in rebuild_all(settings, tenants or ()):
+        has_problems |= bool(found.problems)
+        for line in (
+            *(f"missing, and no longer in the index: {key}" for key in found.lost),
+            *(f"left as it is: {problem}" for problem in found.problems),
+            *([] if found.problems else [f"{found.packs_count} packs"]),
+        ):
+            print(shown(f"{tenant} {found.day}: {line}"))
     if has_problems:
         raise typer.Exit(1)
 

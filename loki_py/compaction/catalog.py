@@ -49,8 +49,7 @@ class FileSummary:
 
     @property
     def written_ns(self) -> int:
-        """When it was written, by the clock of its writer."""
-        return made_ns_of(self.key.rpartition("/")[2])
+        return written_ns_of(self.key)
 
     @property
     def size_bytes(self) -> int:
@@ -133,6 +132,11 @@ class Catalog:
 
 def pack_keys_of(files: Iterable[FileSummary]) -> set[str]:
     return {pack.key for file in files for pack in file.packs}
+
+
+def written_ns_of(key: str) -> int:
+    """Return when an index file or pack was written, by the clock of its writer."""
+    return made_ns_of(key.rpartition("/")[2])
 
 
 def folder_of(key: str) -> str:

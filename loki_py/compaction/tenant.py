@@ -11,7 +11,13 @@ from dataclasses import dataclass, replace
 from datetime import date
 from typing import Protocol
 
-from loki_py.compaction.catalog import Catalog, FileSummary, pack_keys_of
+from loki_py.compaction.catalog import (
+    Catalog,
+    FileSummary,
+    folder_of,
+    pack_keys_of,
+    written_ns_of,
+)
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.index_jobs import index_pack, summarize
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
@@ -247,12 +253,20 @@ class TenantCompactor:
     def _index_strays(self, report: Report) -> None:
         """Index the packs that have been without an index file for a while.
 
-        If their writer is only slow, two files name them, which is harmless.
+        If their writer is only slow, two files name them, which is harmless. Packs
+        beside a damaged index file stay as they are: it may name them once restored.
         """
         tools = self._tools
-        strays = [key for key in self.catalog.unindexed() if key not in self.bad_packs]
-        for key, age_ns in self._pack_ages.of(dict.fromkeys(strays)).items():
-            if not age_ns or age_ns < min(tools.delay_ns, UNINDEXED_NS_MAX):
+        in_doubt = set(map(folder_of, self.catalog.damaged))
+        strays = [
+            key
+            for key in self.catalog.unindexed()
+            if key not in self.bad_packs and folder_of(key) not in in_doubt
+        ]
+        old_ns = tools.clock.now_ns() - UNINDEXED_NS_MAX
+        for key, seen_ns in self._pack_ages.of(dict.fromkeys(strays)).items():
+            has_waited = seen_ns and seen_ns >= min(tools.delay_ns, UNINDEXED_NS_MAX)
+            if not has_waited and written_ns_of(key) > old_ns:
                 continue
             try:
                 self.catalog.add([tools.jobs.run(index_pack, self.tenant, key)])

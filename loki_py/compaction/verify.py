@@ -23,12 +23,15 @@ from loki_py.storage.inventory import check_pack, keys_of, problem_of, read_entr
 from loki_py.storage.removal import Reason, remove_object
 
 _REBUILD = "stop the store and run `loki-py index rebuild`"
-_UPGRADE = "run the release that wrote it, or a later one"
+UPGRADE = "run the release that wrote it, or a later one"
 _RESTORE = (
     "copy it back from a backup; to go on without its entries, move it away if it "
     f"exists, {_REBUILD}"
 )
-_BY_UNDOING = "run `loki-py compact`: the packs that it was merged from still exist"
+_BY_UNDOING = (
+    "run `loki-py compact`: the packs that it was merged from still exist; then move "
+    "it away if it exists"
+)
 _BY_INDEXING = f"wait for the compactor to index it, or {_REBUILD}"
 
 OnPack = Callable[[int, int], None]
@@ -41,6 +44,21 @@ class Finding:
 
     problem: str
     repair: str
+
+
+@dataclass(frozen=True, slots=True)
+class RebuiltDay:
+    """What `rebuild_index` leaves of a day.
+
+    Attributes:
+        lost: the keys of missing packs that the index no longer names.
+        problems: why packs could not be indexed.
+    """
+
+    day: str
+    packs_count: int
+    lost: list[str]
+    problems: list[str]
 
 
 @dataclass(slots=True)
@@ -99,14 +117,11 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
     ]
 
 
-def rebuild_index(
-    space: Workspace, tenant: str
-) -> Iterator[tuple[str, int, list[str]]]:
+def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
     """Index all packs that lack an index file, and stop naming those that are gone.
 
-    Nothing else may write to the store. Yields each day with the number of its live
-    packs and its problems. A damaged index file stays while any pack is unreadable,
-    since it may be the only record of what is missing.
+    Nothing else may write to the store. A damaged index file stays while any pack is
+    unreadable, since it may be the only record of what is missing.
 
     Raises: UnknownVersion, Unavailable.
     """
@@ -122,12 +137,15 @@ def rebuild_index(
             problems[key] = problem_of(key, error)
     for key in () if problems else listing.errors:
         remove_object(store, key, Reason.REPLACED)
+    lost: set[str] = set()
     while file := next(_incomplete(catalog), None):
+        lost |= pack_keys_of([file]) - catalog.packs
         _drop_lost_packs(space, catalog, file)
     days = [folder_of(key) for key in pack_keys_of(catalog.live())]
-    for day in sorted({*days, *map(folder_of, problems)}):
+    for day in sorted({*days, *map(folder_of, [*problems, *lost])}):
+        gone = sorted(key for key in lost if folder_of(key) == day)
         own = [problem for key, problem in problems.items() if folder_of(key) == day]
-        yield day, days.count(day), own
+        yield RebuiltDay(day, days.count(day), gone, own)
 
 
 def _incomplete(catalog: Catalog) -> Iterator[FileSummary]:
@@ -162,7 +180,7 @@ def _of_index(listing: Listing) -> Iterator[Finding]:
     replaced = listing.catalog.replaced()
     for key, error in listing.errors.items():
         if isinstance(error, UnknownVersion):
-            yield Finding(problem_of(key, error), _UPGRADE)
+            yield Finding(problem_of(key, error), UPGRADE)
         elif key not in replaced:
             yield Finding(problem_of(key, error), _REBUILD)
 
@@ -191,7 +209,7 @@ def _of_strays(keys: list[str], errors: dict[str, LokiError]) -> Iterator[Findin
         if error is None:
             yield Finding(f"pack {key} has no index file", _BY_INDEXING)
         elif isinstance(error, UnknownVersion):
-            yield Finding(problem_of(key, error), _UPGRADE)
+            yield Finding(problem_of(key, error), UPGRADE)
         else:
             repair = (
                 "no index file names it: copy it back from a backup, or move it away"

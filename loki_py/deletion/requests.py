@@ -5,6 +5,7 @@ from enum import Enum
 
 import msgspec
 
+from loki_py.encoding.checksum import crc32c
 from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
@@ -43,8 +44,9 @@ class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
     version: int = VERSION
 
 
-class _Versioned(msgspec.Struct):
+class _Envelope(msgspec.Struct):
     version: int = VERSION
+    crc: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +56,14 @@ class ListedRequest:
 
 
 def encode_request(request: DeleteRequest) -> bytes:
-    return msgspec.json.encode(request)
+    return msgspec.json.encode(
+        msgspec.structs.asdict(request) | {"crc": _crc_of(request)}
+    )
+
+
+def _crc_of(request: DeleteRequest) -> int:
+    numbers = f"{request.start_ns} {request.end_ns} {request.created_ns}"
+    return crc32c(f"{request.id} {numbers} {request.query}".encode())
 
 
 def decode_request(data: bytes) -> DeleteRequest:
@@ -63,12 +72,14 @@ def decode_request(data: bytes) -> DeleteRequest:
     Raises: CorruptData.
     """
     try:
-        version = decoder_of(_Versioned).decode(data).version
-        if version != VERSION:
+        envelope = decoder_of(_Envelope).decode(data)
+        if (version := envelope.version) != VERSION:
             raise UnknownVersion(f"request has version {version}; known is {VERSION}")
         request = decoder_of(DeleteRequest).decode(data)
+        if envelope.crc not in {None, _crc_of(request)}:
+            raise CorruptData("no delete request: its checksum is wrong")
         removal_of(request)
-    except (msgspec.MsgspecError, ValidationFailed) as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, ValidationFailed) as error:
         raise CorruptData(f"no delete request: {error}") from None
     return request
 

@@ -63,21 +63,29 @@ async def test_merges_of_merges_end_in_order(world):
 
 
 async def test_pack_without_index_file_is_indexed_again(world):
-    keys = [world.flush(hour) for hour in range(3)]
+    keys = [world.flush(hour, is_fresh=hour < 2) for hour in range(3)]
     before = await world.rows()
     for key in keys[:2]:
         world.store.delete(key)
 
     assert await world.run() == []
+    done = await world.run(after=DELAY)
+
+    assert sum(work.packs_reindexed for work in done) == 2
+    assert await world.rows() == before
+
+
+async def test_old_pack_without_index_file_is_indexed_at_first_sight(world):
+    world.store.delete(world.flush(0))
+
     [work] = await world.run(after=DELAY)
 
-    assert work.packs_reindexed == 2
-    assert await world.rows() == before
+    assert work.packs_reindexed == 1
 
 
 async def test_flush_that_is_slow_to_write_its_index_loses_nothing(world):
     world.flush(0)
-    slow = world.flush(1)
+    slow = world.flush(1, is_fresh=True)
     before, data = await world.rows(), world.store.get(slow)
     world.store.delete(slow)
     await world.settle()
@@ -220,14 +228,14 @@ async def test_request_is_not_processed_while_its_text_may_be_somewhere(
     world, obstacle
 ):
     world.flush(0)
-    index = world.flush(1)
+    world.delete('{app="app1"} |= "3"')
+    index = world.flush(1, is_fresh=True)
     backup = world.backup()
     world.ingesters.are_up = obstacle != "ingester"
     if obstacle == "damaged pack":
         world.store.put(world.objects("packs")[1], b"damaged")
     if obstacle == "unindexed pack":
         world.store.delete(index)
-    world.delete('{app="app1"} |= "3"')
 
     await world.run()
     assert world.states() == ["received"]

@@ -181,7 +181,9 @@ async def test_each_finding_names_a_repair_that_works(world, is_merged, kind, is
     assert ("loki-py compact" in found[0].repair) == (is_merged and kind == "packs")
     if kind == "packs":
         world.store.delete(key)
-    assert all(not problems for _, _, problems in rebuild_index(world.space, "t"))
+    days = list(rebuild_index(world.space, "t"))
+    assert not any(day.problems for day in days)
+    assert [key for day in days for key in day.lost] == [key] * (kind == "packs")
     assert findings(world) == []
     is_lossless = is_merged or kind == "index"
     assert len(await world.rows()) == (45 if is_lossless else 30)

@@ -101,6 +101,9 @@ def test_a_file_is_read_back_or_refused(requests):
         data.replace(b'"version":1', b'"version":2'),
         data.replace(b"{app", b"{{app"),
         data.replace(b'"id"', b'"ix"'),
+        data.replace(b"{app", b"{apq"),
+        data.replace(b"{app", b"{\xffpp"),
+        data.replace(b'"end_ns":', b'"end_ns":1'),
     ):
         with pytest.raises(CorruptData):
             decode_request(broken)

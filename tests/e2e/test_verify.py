@@ -21,6 +21,12 @@ def run(*arguments):
     return subprocess.run(command, capture_output=True, text=True)
 
 
+def push(server, *lines):
+    with Api(server.port) as api:
+        for line in lines:
+            api.push([({"app": "a"}, [(time.time_ns(), line)])])
+
+
 def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
     now_ns, backup = time.time_ns(), tmp_path / "backup"
     count = 'sum(count_over_time({app="a"}[20d]))'
@@ -58,6 +64,27 @@ def test_lines_that_expired_by_mistake_are_restored_and_verified(tmp_path):
     assert f"{pack.name} is damaged" in damaged.stdout
     assert "repair: copy it back" in damaged.stdout
     assert sorted(backup.rglob("*")) == files
+
+
+def test_damage_in_wal_and_blocks_is_found(tmp_path):
+    with Server(SETTINGS, directory=tmp_path) as server:
+        server.start()
+        push(server, "in a block file")
+        server.stop()
+        server.start()
+        push(server, "in the WAL", "behind it")
+        server.kill()
+        sound = run("verify", "--data-dir", server.data)
+        paths = [
+            max(server.data.glob(each)) for each in ("blocks/*.blocks", "wal/*.wal")
+        ]
+        for path in paths:
+            path.write_bytes(path.read_bytes().replace(b"in ", b"on "))
+
+        damaged = run("verify", "--data-dir", server.data)
+
+    assert (sound.returncode, damaged.returncode) == (0, 1)
+    assert all(f"{path} is damaged" in damaged.stdout for path in paths)
 
 
 def test_directory_without_a_store_is_not_called_sound(tmp_path):

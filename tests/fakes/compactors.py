@@ -121,10 +121,11 @@ class World:
     def limits_of(self, tenant):
         return self._limits
 
-    def flush(self, *hours, **how):
+    def flush(self, *hours, is_fresh=False, **how):
         """Flush the rows of these hours as one pack; return its index file's key."""
         found = [row for hour in hours for row in rows(hour)]
-        return flush(self.store, found, now_ns=NOON + max(hours) * HOUR, **how)
+        now_ns = self.clock.now_ns() if is_fresh else NOON + max(hours) * HOUR
+        return flush(self.store, found, now_ns=now_ns, **how)
 
     def delete(self, query, tenant="t"):
         """Make a delete request, and let its cancel period pass."""

@@ -1,0 +1,65 @@
+"""Check an ingester's WAL and block files against their checksums. Blocking.
+
+Only reads, so the ingester may be running: a file that it removes meanwhile is no
+finding, and neither is a half-written record at the end of a segment.
+"""
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pyarrow as pa
+
+from loki_py.chunks.inspect import OK, block_file_rows
+from loki_py.compaction.verify import UPGRADE, Finding
+from loki_py.encoding.framing import Damaged
+from loki_py.errors import CorruptData, TruncatedData, UnknownVersion
+from loki_py.ingester.blockstore import BLOCKS_SUFFIX, DAMAGED_SUFFIX
+from loki_py.wal.segment import decode_header, iter_records_or_damage
+from loki_py.wal.segment_file import SEGMENT_SUFFIX
+
+_RESTORE = (
+    "stop the store and copy it back from a backup; otherwise the store sets the "
+    "damaged part aside and goes on without its entries"
+)
+_SET_ASIDE = (
+    f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "
+    "delete it to give up its entries"
+)
+
+
+def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
+    """Yield what is wrong in the two folders, which need not exist."""
+    for path in sorted(wal.glob(f"*{SEGMENT_SUFFIX}")):
+        yield from _checked(path, _check_segment)
+    for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}")):
+        yield from _checked(path, _check_blocks)
+    for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
+        if not path.with_suffix("").exists():
+            yield Finding(f"{path} was set aside as damaged", _SET_ASIDE)
+
+
+def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Finding]:
+    try:
+        check(pa.py_buffer(path.read_bytes()))
+    except FileNotFoundError:
+        return
+    except UnknownVersion as error:
+        yield Finding(f"{path} was written by a newer release: {error}", UPGRADE)
+    except CorruptData as error:
+        yield Finding(f"{path} is damaged: {error}", _RESTORE)
+
+
+def _check_segment(buffer: "pa.Buffer") -> None:
+    try:
+        decode_header(buffer)
+    except TruncatedData:
+        return  # it is being created, or was during a crash
+    for found in iter_records_or_damage(buffer):
+        if isinstance(found, Damaged) and not found.torn:
+            raise CorruptData(f"at byte {found.offset}: {found.reason}")
+
+
+def _check_blocks(buffer: "pa.Buffer") -> None:
+    for row in block_file_rows(buffer):
+        if row.get("state", OK) != OK:
+            raise CorruptData(row["state"])
