@@ -271,6 +271,30 @@ backend:
   extraVolumes: []
   extraVolumeMounts: []
 
+# Imports log files from buckets; there if loki.config.feeder has sources. They keep
+# nothing. With SingleBinary, those processes do this work.
+feeder:
+  replicas: 1
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+    limits: {memory: 2Gi}
+  # Room for the Parquet objects that are being read.
+  scratchSize: 5Gi
+  terminationGracePeriodSeconds: 60
+  podDisruptionBudget: {enabled: true, maxUnavailable: 1}
+  antiAffinity: soft
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ""
+  podAnnotations: {}
+  podLabels: {}
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
 # One address for pushes, queries and the web UI: nginx. Administration is not behind it.
 gateway:
   enabled: false
@@ -350,6 +374,8 @@ networkPolicy:
   clients: []
   # Who may read /metrics beside them.
   monitoring: []
+  # Who may send events to the feeder beside them, such as MinIO.
+  webhooks: []
   egress:
     # Restrict what the program's pods connect to: each other, DNS, and the ports of
     # the addresses in these values (S3, etcd, memcached, Alertmanager, Prometheus).

@@ -111,6 +111,29 @@ LONGEST_NAMES = merged(
         },
     },
 )
+FEEDER = merged(
+    SCALABLE,
+    {
+        "feeder": {"replicas": 2, "extraEnv": [{"name": "RAW", "value": "key"}]},
+        "networkPolicy": {
+            "enabled": True,
+            "webhooks": [{"podSelector": {"matchLabels": {"app": "minio"}}}],
+            "egress": {"enabled": True},
+        },
+        "loki": {
+            "config": {
+                "feeder": {
+                    "sources": [{"bucket": "raw", "key_pattern": "(?P<tenant>.+)/.*$"}],
+                    "s3": {
+                        "endpoint": "raw:9001",
+                        "access_key_id": "${RAW:}",
+                        "secret_access_key": "${RAW:}",
+                    },
+                }
+            }
+        },
+    },
+)
 VALUE_SETS = {
     "defaults": {},
     "single-s3": {"storage": S3, "singleBinary": {**EXTRA_VOLUME, "flushOnStop": True}},
@@ -130,6 +153,7 @@ VALUE_SETS = {
         "serviceAccount": {"create": False, "name": "given"},
         "fullnameOverride": "store",
     },
+    "feeder": FEEDER,
     "everything": EVERYTHING,
     "longest-names": LONGEST_NAMES,
 }

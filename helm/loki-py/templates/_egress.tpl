@@ -5,8 +5,11 @@ of networkPolicy.egress.ports, and those of the addresses in the values.
 
 {{- define "loki-py.egressPorts" -}}
 {{- $addresses := concat .Values.etcd.external.endpoints .Values.memcached.external.addresses -}}
-{{- if eq .Values.storage.type "s3" -}}
-{{- $s3 := .Values.storage.s3 -}}
+{{- $services := eq .Values.storage.type "s3" | ternary (list .Values.storage.s3) list -}}
+{{- with dig "feeder" "s3" dict .Values.loki.config -}}
+{{- $services = append $services (dict "endpoint" (default "" .endpoint) "insecure" (default false .insecure)) -}}
+{{- end -}}
+{{- range $s3 := $services -}}
 {{- $scheme := contains "://" $s3.endpoint | ternary "" ($s3.insecure | ternary "http://" "https://") -}}
 {{- $addresses = append $addresses (print $scheme $s3.endpoint) -}}
 {{- end -}}

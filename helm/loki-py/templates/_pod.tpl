@@ -120,6 +120,11 @@ volumeMounts:
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
 - name: POD_IP
   valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- if eq .component "feeder" }}
+# Copies of Parquet objects go to the volume of scratchSize.
+- name: TMPDIR
+  value: /var/loki-py
+{{- end }}
 {{- if .root.Values.ring.zones }}
 # The program asks for a zone; what holds no streams is in none.
 - name: ZONE

@@ -52,7 +52,8 @@
 {{- end -}}
 {{- end -}}
 {{- $needed := add (int .Values.loki.gracefulShutdownSeconds) (int .Values.loki.preStopSleepSeconds) | int -}}
-{{- range $name := list "singleBinary" "write" "read" "backend" -}}
+{{- /* `helm upgrade --reuse-values` from a release without feeders has no such values. */ -}}
+{{- range $name := pick .Values "singleBinary" "write" "read" "backend" "feeder" | keys | sortAlpha -}}
 {{- $given := int (index $.Values $name).terminationGracePeriodSeconds -}}
 {{- if le $given $needed -}}
 {{- fail (printf "%s.terminationGracePeriodSeconds is %d: it must exceed the %d s of loki.gracefulShutdownSeconds and loki.preStopSleepSeconds" $name $given $needed) -}}

@@ -2,7 +2,7 @@
 {{- $policy := .Values.networkPolicy -}}
 {{- $name := include "loki-py.fullname" . -}}
 {{- $everyone := list (dict "podSelector" (dict)) -}}
-{{- $program := dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "single-binary" "write" "read" "backend") -}}
+{{- $program := dict "key" "app.kubernetes.io/component" "operator" "In" "values" (list "single-binary" "write" "read" "backend" "feeder") -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -89,6 +89,28 @@ spec:
         {{- end }}
       ports:
         - port: otlp-grpc
+{{- with $policy.webhooks }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}-webhooks
+  namespace: {{ $.Release.Namespace }}
+  labels:
+    {{- include "loki-py.labels" (dict "root" $ "component" "network-policy") | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "loki-py.releaseLabels" $ | nindent 6 }}
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [single-binary, feeder]}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        {{- toYaml . | nindent 8 }}
+      ports:
+        - port: http-metrics
+{{- end }}
 {{- if .Values.gateway.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -16,7 +16,7 @@ spec:
     matchLabels:
       {{- include "loki-py.releaseLabels" . | nindent 6 }}
     matchExpressions:
-      - {key: app.kubernetes.io/component, operator: In, values: [single-binary, write, read, backend]}
+      - {key: app.kubernetes.io/component, operator: In, values: [single-binary, write, read, backend, feeder]}
       # The headless services name the same pods again.
       - {key: loki-py/variant, operator: NotIn, values: [headless]}
   endpoints:

@@ -1,0 +1,16 @@
+"""MinIO's own events reach a real process, which is killed meanwhile."""
+
+from bench.feeder import run
+
+
+def test_nothing_is_lost_or_stored_twice_by_kills_and_repeated_events(
+    tmp_path, nightly
+):
+    objects, kills = (1_000, 5) if nightly else (30, 1)
+
+    first, second = run(tmp_path, objects=objects, lines=50, kills=kills, seed=1)
+
+    exact = {"entries": objects * 50, "lost": 0, "twice": 0}
+    assert exact.items() <= first.items()
+    assert exact.items() <= second.items()
+    assert second["repeated_events"] >= objects

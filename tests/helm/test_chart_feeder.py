@@ -1,0 +1,24 @@
+"""Sources in the configuration give the release its feeders."""
+
+from chart_cases import chosen, named
+from test_chart_program import components, started
+
+
+def test_feeders_run_only_with_sources_and_get_their_own_credentials():
+    [(config, _)] = started("feeder", "feeder")
+    [(of_readers, _)] = started("feeder", "read")
+
+    assert "feeder" not in components("scalable")
+    assert config.feeder.sources[0].key_pattern == "(?P<tenant>.+)/.*$"
+    assert config.feeder.s3.access_key_id == "key"
+    assert not of_readers.feeder.s3.access_key_id
+
+
+def test_policies_let_events_in_and_requests_to_the_sources_out():
+    webhooks = named("feeder", "NetworkPolicy", "logs-loki-py-webhooks")["spec"]
+    program = named("feeder", "NetworkPolicy", "logs-loki-py")["spec"]
+    feeders = named("feeder", "Deployment", "logs-loki-py-feeder")
+
+    assert chosen("feeder", webhooks["podSelector"]) == [feeders]
+    assert feeders in chosen("feeder", program["podSelector"])
+    assert {"port": 9001} in program["egress"][-1]["ports"]
