@@ -25,6 +25,7 @@ async def _configured(request: LokiRequest) -> FeederParts:
     parts: FeederParts | None = request.app.state.feeder
     if parts is None:
         raise RequestRejected("feeder.sources is empty", status=404)
+    request.app.state.context.check_running()
     return parts
 
 

@@ -1,6 +1,6 @@
 """List and read the objects of source buckets; nothing is written there. Blocking.
 
-Errors are ObjectNotFound, Unreadable if S3 refuses the object, or else Unavailable.
+Errors are ObjectNotFound, Refused, or else Unavailable.
 """
 
 import io
@@ -26,6 +26,10 @@ RANGE_BYTES = 8 << 20
 TRIES_MAX = 3
 
 T = TypeVar("T")
+
+
+class Refused(Unreadable):
+    """S3 denies access, which may change while the object does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +83,13 @@ class Buckets:
                     raise Unreadable("the server does not return ranges of objects")
                 return bytes(body.read())
 
-        return _retried(fetch)
+        try:
+            return _retried(fetch)
+        except Refused as error:
+            if not offset:
+                raise
+            # Decoders take Unreadable for the end, and would store half an entry.
+            raise Unavailable(str(error)) from error
 
 
 class ObjectFile:
@@ -124,7 +134,7 @@ def aws_errors() -> Iterator[None]:
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         if status == 404:
             raise ObjectNotFound(str(error)) from error
-        kind = Unreadable if status in {400, 403} else Unavailable
+        kind = Refused if status in {400, 403} else Unavailable
         raise kind(str(error)) from error
     except (BotoCoreError, HTTPError, OSError) as error:
         raise Unavailable(str(error)) from error

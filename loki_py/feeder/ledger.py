@@ -30,7 +30,7 @@ class Quarantined(msgspec.Struct, frozen=True):
     """An object that was not imported, or not all of it.
 
     Attributes:
-        etag: empty if S3 refused to say.
+        etag: empty if S3 refused it; then each event and listing tries again.
         stored: entries that were imported all the same.
     """
 

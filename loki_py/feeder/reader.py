@@ -10,7 +10,7 @@ import polars as pl
 import pyarrow as pa
 
 from loki_py.errors import LokiError, ObjectNotFound, RequestRejected
-from loki_py.feeder.buckets import Buckets, ObjectFile, Version
+from loki_py.feeder.buckets import Buckets, ObjectFile, Refused, Version
 from loki_py.feeder.events import ObjectRef
 from loki_py.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
 from loki_py.feeder.routing import Route
@@ -32,7 +32,7 @@ CHECKPOINT_BYTES = 16 << 20
 
 REASON_CHARS_MAX = 1_000
 
-_TABLE_ENDING = re.compile(r"(?i)\.[ct]sv(\.\w+)?$|$")
+_CSV_ENDING = re.compile(r"(?i)\.[ct]sv(\.\w+)?$")
 
 _log = logger_of("feeder")
 
@@ -102,7 +102,7 @@ class ObjectReader:
                 ledger.release(ref, Reason.SOURCE_GONE)
             outcome, before = Outcome.GONE, None
         except RequestRejected as error:
-            self._quarantine(reading, str(error), before)
+            self._quarantine(reading, error, before)
             outcome, before = Outcome.QUARANTINED, None
         finally:
             self.count_bytes(reading.notes.read_bytes)
@@ -143,9 +143,8 @@ class ObjectReader:
         bucket, key = version.ref
         # Decoders name the service after a file, or after its folder if its name is
         # only an ending. So the bucket is the default, not a service per object.
-        ending = cast("re.Match[str]", _TABLE_ENDING.search(key))
         source = Source(
-            f"{bucket}/{'.csv' if ending[0] else ''}",
+            f"{bucket}/{'.csv' if _CSV_ENDING.search(key) else ''}",
             version.size_bytes,
             version.modified_ns,
             lambda: cast("BinaryIO", ObjectFile(self.buckets, version)),
@@ -153,7 +152,7 @@ class ObjectReader:
         name = pa.scalar(str(version.ref), pa.large_string())
         try:
             for batch in batches_of(source, reading.route.options, reading.notes):
-                keep = [*list(batch.metadata)[: METADATA_COLUMNS_MAX - 1]]
+                keep = list(batch.metadata)[: METADATA_COLUMNS_MAX - 1]
                 for part in parts_of(batch):
                     yield with_names_in_rest(
                         part.with_metadata(OBJECT_METADATA, pa.repeat(name, len(part))),
@@ -167,10 +166,10 @@ class ObjectReader:
             raise Unreadable(f"decoding failed: {error!r}") from error
 
     def _quarantine(
-        self, reading: Reading, reason: str, before: Quarantined | None
+        self, reading: Reading, error: RequestRejected, before: Quarantined | None
     ) -> None:
-        etag = reading.version.etag if reading.version else ""
-        reason = reason[:REASON_CHARS_MAX]
+        version = None if isinstance(error, Refused) else reading.version
+        etag, reason = version.etag if version else "", str(error)[:REASON_CHARS_MAX]
         record = Quarantined(*reading.ref, etag, reason, reading.result.stored)
         if record != before:
             self.ledger.quarantine(record)

@@ -13,6 +13,7 @@ import boto3
 import httpx
 import polars as pl
 import pytest
+from botocore.exceptions import ClientError
 from fakes.feeders import WEBHOOK, event_of, feeder_settings
 from fakes.minio_server import ACCESS_KEY, REGION, SECRET_KEY, MinioServer
 from fakes.s3_servers import MotoServer
@@ -20,7 +21,7 @@ from fakes.s3_servers import MotoServer
 from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
 from loki_py.distributor.backfill import Backfill
-from loki_py.errors import NotReady, Unavailable
+from loki_py.errors import NotReady
 from loki_py.feeder import buckets, reader, service, sqs
 from loki_py.feeder.routing import Prefix
 from loki_py.runtime.logs import LogLevel
@@ -241,27 +242,36 @@ async def test_refused_object_is_read_once_the_rights_are_there(tmp_path, bucket
         assert (await store.status())["quarantined_count"] == 0
 
 
+@pytest.mark.parametrize(
+    "error",
+    [
+        ConnectionResetError("reset"),
+        ClientError({"ResponseMetadata": {"HTTPStatusCode": 403}}, "GetObject"),
+    ],
+)
 async def test_interrupted_object_is_not_acknowledged_and_resumes(
-    tmp_path, bucket, monkeypatch
+    tmp_path, bucket, monkeypatch, error
 ):
     count = 40_000
     bucket.put("a", text_of(*(f" {n:080}\n\tat frame" for n in range(count))))
     monkeypatch.setattr(buckets, "RANGE_BYTES", 1 << 20)
     monkeypatch.setattr(reader, "CHECKPOINT_BYTES", 1)
-    range_of, offsets_max = buckets.Buckets.range_of, [3 << 20]
 
-    def breaking(self, version, offset):
-        if offset > offsets_max[0]:
-            raise Unavailable("connection reset")
-        return range_of(self, version, offset)
+    def break_off(params, **_):
+        if params["Range"].startswith(f"bytes={4 << 20}-"):
+            raise error
 
-    monkeypatch.setattr(buckets.Buckets, "range_of", breaking)
     async with running(tmp_path, bucket.settings() | NO_LISTING) as store:
-        entries = store.services["feeder"].metrics.entries._value
+        feeder = store.services["feeder"]
+        entries, events = (
+            feeder.metrics.entries._value,
+            feeder.buckets.client.meta.events,
+        )
+        events.register("provide-client-params.s3.GetObject", break_off)
         assert await store.notify(bucket, "a") == 503
         assert 0 < entries.get() < count
-        assert "connection reset" in (await store.status())["last_error"]
-        offsets_max[0] = 1 << 30
+        assert str(error) in (await store.status())["last_error"]
+        events.unregister("provide-client-params.s3.GetObject", break_off)
         assert await store.notify(bucket, "a") == 204
 
         assert entries.get() == count
