@@ -256,7 +256,7 @@ def note_failure(
         return
     dropped = throttle.take(context.clock.monotonic_ns())
     if dropped is not None:
-        _log.error(event, status=failure.status, error=repr(error), not_told=dropped)
+        _log.error(event, status=failure.status, error=repr(error), suppressed=dropped)
 
 
 def text_of(failure: Failure) -> bytes:

@@ -272,13 +272,13 @@ class HttpProtocol(HttpToolsProtocol):
 
     def _give_up(self, event: str, seconds_max: float) -> None:
         """Close without an answer: who resends what broke off loses nothing."""
-        not_told = self._patience.throttle.take(int(self.loop.time() * NS_PER_S))
-        if not_told is not None:
+        suppressed = self._patience.throttle.take(int(self.loop.time() * NS_PER_S))
+        if suppressed is not None:
             _log.info(
                 event,
                 client=self.client[0] if self.client else "",
                 seconds_max=seconds_max,
-                not_told=not_told,
+                suppressed=suppressed,
             )
         self.transport.abort()
 

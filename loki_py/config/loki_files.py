@@ -40,7 +40,7 @@ _MOVED = {
 """Our keys by those of Loki with the same meaning. Loki's more specific keys win."""
 
 _NO_COMPONENT = "this store has no such component, and needs none"
-_ONE_STORE = "rules that come by the API are kept where common.storage says"
+_ONE_STORE = "rules that come by the API are stored where common.storage says"
 _WITH_PACKS = "delete requests are stored where common.storage says"
 _OWN_FORMAT = "this store has formats of its own"
 _INSTEAD = {
@@ -51,7 +51,7 @@ _INSTEAD = {
     "chunk_store_config": "memcached_client and embedded_cache say what is cached",
     "common.compactor_address": _NO_COMPONENT,
     "common.compactor_grpc_address": _NO_COMPONENT,
-    "common.storage": "objects are kept in common.storage.s3 or .filesystem",
+    "common.storage": "objects are stored in common.storage.s3 or .filesystem",
     "compactor": "packs are merged as docs/compaction.md says",
     "compactor.delete_request_store": _WITH_PACKS,
     "compactor.delete_request_store_key_prefix": _WITH_PACKS,
@@ -62,14 +62,14 @@ _INSTEAD = {
     "ingester.lifecycler": "common.ring says how instances are found",
     "ingester.wal": "the WAL is always written, and read back in bounded memory",
     "memberlist": "processes of a cluster find each other by common.ring.kvstore.etcd",
-    "query_range": "results are always kept, by block and pack",
+    "query_range": "results are always cached, by block and pack",
     "query_scheduler": "queriers answer themselves",
     "ruler": "rules are evaluated as docs/rules.md says",
     "ruler.ring": "common.ring says how instances are found",
     "ruler.storage": _ONE_STORE,
     "ruler_storage": _ONE_STORE,
     "schema_config": _OWN_FORMAT,
-    "storage_config": "objects and their index are kept as common.storage says",
+    "storage_config": "objects and their index are stored as common.storage says",
     "table_manager": "it deletes nothing; see limits_config.retention_period",
     "tracing": "this store sends no traces",
     "ui": "the page at / has no other settings than ui.enabled",
