@@ -41,7 +41,7 @@ class Guesses:
 
     format: Annotated[Format, _guess("The format of all files.")] = Format.AUTO
     encoding: Annotated[str, _guess("Such as cp1252. Default: UTF-8 or UTF-16.")] = ""
-    time_field: Annotated[str, _guess("The field or column with the time.")] = ""
+    time_field: Annotated[str, _guess("The field or column, or DATE,TIME.")] = ""
     time_regex: Annotated[str, _guess("Finds the time: its first group, or all.")] = ""
     time_format: Annotated[str, _guess("For strptime; `file`: the file's time.")] = ""
     date_order: Annotated[DateOrder, _guess("Of dates like 01/02/03.")] = DateOrder.AUTO

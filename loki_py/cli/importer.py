@@ -17,6 +17,7 @@ from loki_py.cli.inert import say, shown
 from loki_py.client.bodies import JSON_HEADERS
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import NS_PER_S, print_time
+from loki_py.errors import ValidationFailed
 from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.options import NotALog, Notes, Unreadable
 from loki_py.importing.pipeline import Import, Item, Totals
@@ -56,10 +57,10 @@ class HttpSink:
             raise
 
     def check_apart(self, tenants: Collection[str]) -> None:
-        """Raise RequestFailed if the store refuses a tenant, or would mix them."""
+        """Raise if the store refuses a tenant, or would mix them."""
         found = {self._post(tenant, _NO_ENTRIES).tenant for tenant in tenants}
         if len(found) < len(tenants):
-            raise RequestFailed(
+            raise ValidationFailed(
                 f"the store would mix the tenants {', '.join(sorted(tenants))}; start "
                 "it with `--set auth_enabled=true`, or choose one with --tenant"
             )

@@ -49,10 +49,12 @@ def batches_of(
 
     Raises: what `frames` raises, after the entries before that point.
     """
-    times = _Times()
+    times = DistinctTimes()
     for entries in _entries_of(frames):
         if len(entries):
-            yield _batch_of(entries, times.apart(entries["time"]), labels, given)
+            yield _batch_of(
+                entries, times.apart(entries["time"].to_numpy()), labels, given
+            )
 
 
 def _entries_of(frames: Iterable[pl.DataFrame]) -> Iterator[pl.DataFrame]:
@@ -123,7 +125,7 @@ def _is_overflowing(sizes: Ints, continues: np.ndarray) -> np.ndarray:
 
 
 @dataclass(slots=True)
-class _Times:
+class DistinctTimes:
     """Adds a nanosecond for each earlier entry with the same time.
 
     So equal lines stay separate entries, and all stay in the order of the file.
@@ -134,8 +136,7 @@ class _Times:
     _seen: Ints = field(default_factory=lambda: np.zeros(0, np.int64))
     _calls: int = 0
 
-    def apart(self, column: pl.Series) -> Ints:
-        times = column.to_numpy()
+    def apart(self, times: Ints) -> Ints:
         order = np.argsort(times, kind="stable")
         distinct, first, counts = np.unique(
             times[order], return_index=True, return_counts=True

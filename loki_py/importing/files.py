@@ -24,6 +24,9 @@ SNIFF_BYTES = 8 << 10
 _ARCHIVE = re.compile(rb"PK\x03\x04|.{257}ustar", re.DOTALL)
 _JOURNAL_FILE = b"LPKSHHRH"
 _CONTROL = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f]")
+_ZEROS = re.compile(rb"^\0+|\0{16,}")
+"""A power cut leaves them in a text, and so does truncating it while it is open."""
+_JSON_ARRAY = re.compile(rb'\s*(?:\{\s*"Records"\s*:\s*)?\[\s*\{\s*"')
 _ENDINGS = re.compile(
     r"(?i)(?:[-._](?:[0-9][-0-9T_]*|gz|zst|bz2|xz|log|txt|out|jsonl?|ndjson|[ct]sv|parquet))+$"
 )
@@ -96,13 +99,16 @@ def _text_frames(
 def _check_is_text(head: bytes, text: bytes) -> None:
     """Raise NotALog unless the start of a file, decoded to UTF-8, looks like text."""
     if _ARCHIVE.match(head):
-        raise NotALog("it is an archive; unpack it first")
+        raise NotALog("it is an archive; unpack it, or save a spreadsheet as CSV")
     if head.startswith(_JOURNAL_FILE):
         raise NotALog("it is a binary journal; import what `journalctl -o json` prints")
-    # A file that was truncated while it was open begins with zeros.
-    sample = text.lstrip(b"\0")[:SNIFF_BYTES]
+    sample = _ZEROS.sub(b"", text)[:SNIFF_BYTES]
     if (text and not sample) or len(_CONTROL.findall(sample)) > len(sample) / 50:
-        raise NotALog("it is a binary file")
+        raise NotALog("it is a binary file; --format text reads it all the same")
+    if _JSON_ARRAY.match(sample):
+        raise Unreadable(
+            "it is one JSON document; import what `jq -c '(.Records? // .)[]'` prints"
+        )
 
 
 def _parquet_tables(

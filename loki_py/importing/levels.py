@@ -32,7 +32,7 @@ _IN_TEXT = (
     # Error logs of nginx and Apache.
     r"|\[(?:[a-z_0-9]*:)?(emerg|alert|crit|error|warn|notice|info|debug|trace)[1-8]?\]"
     # Usual words are here so that they win if they come first.
-    r"|(?-u:\b)(TRACE|DEBUG|INFO|WARN(?:ING)?|ERROR|FATAL|CRITICAL"
+    r"|(?:(?-u:\b)|\x1b\[[0-9;]*m)(TRACE|DEBUG|INFO|WARN(?:ING)?|ERROR|FATAL|CRITICAL"
     r"|SEVERE|NOTICE|CRIT|EMERG|FINE(?:R|ST)?)(?-u:\b)"
 )
 

@@ -49,6 +49,7 @@ _JSON_KEYS = {
     Format.DOCKER: r'^\{"log": ?".*"time": ?"',
     Format.JOURNAL: r'^\{.*"__REALTIME_TIMESTAMP" ?:',
 }
+_ZONE_NAME = r"[0-9]:[0-9.,]+ (?:[PMCE][SD]T|[CEW]ES?T|[BIJK]ST|AE[SD]T|MSK)\b"
 _STACK_TRACE = (
     r"^(?:\s|$|Caused by: |Suppressed: |Traceback \(most recent call last\)"
     r"|During handling of the above |The above exception was |goroutine [0-9]+ \["
@@ -191,6 +192,8 @@ def _text_decoder(sample: pl.Series, file: LineFile) -> Decode:
     reader = file.reader_of(texts_of(sample), is_field=bool(pattern))
     if reader is None:
         raise Unreadable(NO_TIME_FOUND)
+    if options.zone is None and sample.head(SAMPLE_ROWS).str.contains(_ZONE_NAME).all():
+        file.notes.warn("names of zones are ignored; --timezone sets the file's zone")
 
     def decode(lines: pl.Series) -> pl.DataFrame:
         times = reader.read(texts_of(lines))

@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.config.storage_schema import MS_NS
-from loki_py.config.units import DAY_NS
+from loki_py.config.units import DAY_NS, print_time
 from loki_py.encoding.compression import decompress
 from loki_py.errors import BodyTooLarge, TenantInvalid, ValidationFailed
 from loki_py.importing.loki_bucket import OBJECT_BYTES_MAX, Objects, chunk_of_key
@@ -113,6 +113,7 @@ class Catalog:
                 f"there is no index below `{prefix}`; name the directory or bucket "
                 "that has it, or another --index-prefix. --chunks-only needs no index"
             )
+        self._check_gaps({int(found[1]) for found in tables.values() if found})
         for key, found in tables.items():
             try:
                 if found:
@@ -136,6 +137,15 @@ class Catalog:
                         self._add(tenant, day, ref)
                 except TenantInvalid as error:
                     self.problems[tenant] = str(error)
+
+    def _check_gaps(self, days: set[int]) -> None:
+        between = filter(self.selection.has_day, range(min(days), max(days)))
+        if gaps := [day for day in between if day not in days]:
+            self.warnings.append(
+                f"days without an index table: {len(gaps)}, the first from "
+                f"{print_time(gaps[0] * DAY_NS)}; if Loki got lines then, "
+                "--chunks-only finds them"
+            )
 
     def _add(self, tenant: str, day: int, ref: ChunkRef) -> None:
         wanted = self.selection
@@ -163,8 +173,8 @@ class Catalog:
         if "sqlite" in key or b"received" in _unpacked(objects, key):
             self.warnings.append(
                 f"{key}: Loki may have delete requests that are pending. Their lines "
-                "are imported; let Loki process them first, or repeat them with "
-                "`loki-py delete create`"
+                "are imported; let Loki process them first, or repeat here those that "
+                "`loki-py delete list --addr LOKI` shows"
             )
 
 

@@ -11,6 +11,7 @@ from itertools import chain
 
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import RequestRejected
+from loki_py.importing.assembly import DistinctTimes
 from loki_py.importing.lines import lines_of
 from loki_py.importing.options import Notes, Unreadable
 from loki_py.model.batch import EntryBatch
@@ -45,7 +46,7 @@ def batches_of(
 
     Raises: Unreadable.
     """
-    head, decoder = next(chunks, b""), OtlpDecoder()
+    head, decoder, times = next(chunks, b""), OtlpDecoder(), DistinctTimes()
     is_json = head.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"{")
     is_json = is_json and not _PROTO.match(head)
     for number, body in enumerate(_requests(head, chunks, notes, is_json=is_json), 1):
@@ -64,7 +65,9 @@ def batches_of(
             continue
         pairs = ({**dict(each.pairs), **labels} for each in batch.streams)
         streams = [LabelSet.of({k: v for k, v in own.items() if v}) for own in pairs]
-        yield replace(batch, streams=streams)
+        yield replace(
+            batch, streams=streams, timestamp_ns=times.apart(batch.timestamp_ns)
+        )
 
 
 def _is_framed(head: bytes) -> bool:

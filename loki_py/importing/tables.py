@@ -11,6 +11,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import BinaryIO
 
 import numpy as np
@@ -39,6 +40,9 @@ MESSAGE_NAMES = ("message", "msg", "line", "log", "body", "text", "content", "ev
 DELIMITERS = ",;\t|"
 TITLE_ROWS_MAX = 20
 """Rows that may precede the header."""
+
+QUOTED_BYTES_MAX = 1 << 20
+"""A quote that is open for longer is taken for a stray one."""
 
 BATCH_BYTES = 1_500_000
 BATCH_ROWS_MAX = 20_000
@@ -74,9 +78,12 @@ def csv_layout_of(head: bytes, *, delimiter: str, is_csv: bool) -> CsvLayout | N
         rows = [(row, end) for row, end in rows if any(map(str.strip, row))]
         for at, (row, end) in enumerate(rows[:TITLE_ROWS_MAX]):
             below = [len(other) for other, _ in rows[at + 1 : at + 21]]
-            fits = below.count(len(row)) >= max(0.5 * len(below), 1)
-            if fits and _is_header(row, is_csv=is_csv):
-                found.append((len(row), -end, CsvLayout(each, _distinct(row), end)))
+            enough = max(0.5 * len(below), 1)
+            # Windows's Event Viewer gives its last column, the message, no name.
+            lacks_name = is_csv and below.count(len(row) + 1) > enough
+            names = _distinct([*row, "message"] if lacks_name else row)
+            if below.count(len(names)) >= enough and _is_header(row, is_csv=is_csv):
+                found.append((len(row), -end, CsvLayout(each, names, end)))
                 break
     return max(found, key=lambda each: each[:2])[2] if found else None
 
@@ -111,8 +118,10 @@ def csv_tables(
         while to_skip and b"\n" in held:
             held, to_skip = held.partition(b"\n")[2], to_skip - 1
         end = _end_of_rows(held)
+        if len(held) - end > QUOTED_BYTES_MAX:
+            end = held.rfind(b"\n") + 1
         if len(held) - end > LINE_BYTES_MAX:
-            raise Unreadable(f"a row or a quote has no end in {LINE_BYTES_MAX:,} bytes")
+            raise Unreadable(f"a row has no end in {LINE_BYTES_MAX:,} bytes")
         if end and not to_skip:
             yield from _parsed(held[:end], layout, notes)
             held = held[end:]
@@ -129,13 +138,10 @@ def _end_of_rows(data: bytes) -> int:
 
 
 def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFrame]:
+    odd: dict[int, list[list[str]]] = {}
+
     def on_invalid(row: "pyarrow.csv.InvalidRow") -> str:
-        if row.text.strip(f"{layout.delimiter} \r"):
-            notes.skip(
-                1,
-                f"a row has {row.actual_columns} fields, not {row.expected_columns}: "
-                f"{row.text[:80]}",
-            )
+        odd[row.number - 1] = _fitted(row.text, layout)
         return "skip"
 
     text = data.decode(errors="replace")
@@ -152,6 +158,7 @@ def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFra
             pyarrow.csv.ParseOptions(
                 delimiter=layout.delimiter,
                 newlines_in_values=True,
+                ignore_empty_lines=False,  # so that the numbers of rows are exact
                 invalid_row_handler=on_invalid,
             ),
             pyarrow.csv.ConvertOptions(
@@ -160,8 +167,43 @@ def _parsed(data: bytes, layout: CsvLayout, notes: Notes) -> Iterator[pl.DataFra
         )
     except pa.ArrowInvalid as error:
         raise Unreadable(f"it is not CSV: {error}") from None
-    frame = pl.DataFrame(table).select(pl.all().replace("", None))
+    frame = _with_rows(pl.DataFrame(table), odd).select(pl.all().replace("", None))
     yield frame.filter(pl.any_horizontal(pl.all().is_not_null()))
+
+
+def _fitted(text: str, layout: CsvLayout) -> list[list[str]]:
+    """Return the rows of a text that has too few or too many fields for one.
+
+    Further fields go into the last. If a quote is never closed, each line is a row.
+    """
+    width, delimiter = len(layout.names), layout.delimiter
+    lines = re.split("[\r\n]+", text)
+    try:
+        rows = list(csv.reader([text], delimiter=delimiter, strict=True))
+    except csv.Error:
+        rows = [_fields_of(line, delimiter) for line in lines]
+    padded = (row + [""] * (width - len(row)) for row in rows)
+    return [[*row[: width - 1], delimiter.join(row[width - 1 :])] for row in padded]
+
+
+def _fields_of(line: str, delimiter: str) -> list[str]:
+    try:
+        return next(csv.reader([line], delimiter=delimiter, strict=True), [])
+    except csv.Error:
+        return line.split(delimiter)
+
+
+def _with_rows(frame: pl.DataFrame, odd: dict[int, list[list[str]]]) -> pl.DataFrame:
+    """Return the frame with rows put back at the numbers that they had."""
+    if not odd:
+        return frame
+    rows = [row for each in odd.values() for row in each]
+    numbers = np.append(
+        np.delete(np.arange(len(frame) + len(odd)), list(odd)),
+        np.repeat(list(odd), [len(each) for each in odd.values()]),
+    )
+    both = pl.concat([frame, pl.DataFrame(rows, frame.schema, orient="row")])
+    return both[np.argsort(numbers, kind="stable")]
 
 
 def parquet_tables(file: BinaryIO) -> Iterator[pl.DataFrame]:
@@ -214,7 +256,9 @@ def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.Dat
         times = columns.times_of(table)
         if missing := int(np.count_nonzero(times == NO_TIME)):
             value = table[columns.time[0]][int(np.argmax(times == NO_TIME))]
-            file.notes.skip(missing, f"{missing} rows have no time, as {value!r}")
+            file.notes.skip(
+                missing, f"rows without a time: {missing}, such as {value or ''!r}"
+            )
         file.notes.recognized["time"] = f"in {' and '.join(columns.time)}{columns.how}"
         frame = columns.frame_of(table).with_columns(time=times)
         yield frame.filter(times != NO_TIME)
@@ -279,16 +323,31 @@ def _time_columns(table: pl.DataFrame, file: LineFile) -> tuple[list[str], TimeR
     if given in typed or (typed and not given):
         name = given or [*named_first(typed, TIME_NAMES), *typed][0]
         return [name], TimeReader((), file.options, file.modified_ns)
-    dates, clocks = (named_first(table.columns, [name]) for name in ("date", "time"))
-    both = given.split(",") if "," in given else [*dates[:1], *clocks[:1]]
-    if len(both) == 2 and given in {"", ",".join(both)} and {*both} <= {*table.columns}:
-        is_clock = table[both[1]].str.strip_chars().str.contains(_CLOCK_ONLY).any()
-        if is_clock and (reader := file.reader_of(_joined(table, both), is_field=True)):
+    for both in _dates_and_clocks(table.drop(typed), given):
+        if reader := file.reader_of(_joined(table, both), is_field=True):
             return both, reader
     texts = {c.name: c.clone for c in table.iter_columns() if c.name not in typed}
     if found := time_field_of(texts, file):
         return [found[0]], found[1]
     raise Unreadable(NO_TIME_FOUND)
+
+
+def _dates_and_clocks(table: pl.DataFrame, given: str) -> Iterator[list[str]]:
+    """Yield pairs of columns of which the second has only the time of day."""
+    names = table.columns
+    pairs = [given.split(",")]
+    if not given:
+        pairs = [[*named_first(names, ["date"])[:1], *named_first(names, ["time"])[:1]]]
+    if given in names or not (given or named_first(names, TIME_NAMES)):
+        pairs += ([a, b] for a, b in pairwise(names) if given in {"", a})
+    for pair in pairs:
+        if len(pair) == 2 and {*pair} <= {*names}:
+            first, second = (table[name].str.strip_chars() for name in pair)
+            if (
+                second.str.contains(_CLOCK_ONLY).any()
+                and not first.str.contains(":").any()
+            ):
+                yield pair
 
 
 def _joined(table: pl.DataFrame, names: Sequence[str]) -> pl.Series:

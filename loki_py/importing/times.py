@@ -271,7 +271,7 @@ def _best_format(texts: pl.Series, *, is_field: bool) -> tuple[TimeFormat, str] 
         for pattern in [each.at_start] if is_field else [each.at_start, each.anywhere]:
             places = texts.str.find(pattern).drop_nulls()
             is_sure = each.is_distinct and pattern == each.at_start and not is_field
-            share_min = 0.0 if is_sure else 0.5 if each.is_distinct else 0.8
+            share_min = 0.0 if is_sure else 0.5 if each.is_distinct or is_field else 0.8
             if len(places) > share_min * len(texts):
                 # Nearly as many matches are as good, if they are nearer to the start.
                 # Stack traces may quote times, so those at the start count twice.

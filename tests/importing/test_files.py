@@ -200,10 +200,12 @@ def test_csv_without_a_message_and_with_bad_rows():
 
     found = timed(text, name="a.csv", notes=notes)
 
-    assert [json.loads(line)["status"] for _, line in found] == ["200", None, "201"]
-    assert notes.skipped == 2
-    assert "3 fields, not 2" in notes.problems[0]
-    assert "'soon'" in notes.problems[1]
+    statuses = [json.loads(line)["status"] for _, line in found]
+    assert statuses == ["200", "500,more", None, "201"]
+    assert (notes.skipped, notes.problems) == (
+        1,
+        ["rows without a time: 1, such as 'soon'"],
+    )
 
 
 @pytest.mark.parametrize("packed", [lambda data: data, gzip.compress])
@@ -245,10 +247,11 @@ def test_otlp(form):
 
     found = decoded(data, labels={"env": "dev"})
 
-    entry = ({"env": "dev", "service_name": "cart"}, ns(T), "hi")
-    assert [row[:3] for row in found] == [entry] * (
-        2 if form in {"lines", "framed"} else 1
-    )
+    labels = {"env": "dev", "service_name": "cart"}
+    count = 2 if form in {"lines", "framed"} else 1
+    assert [row[:3] for row in found] == [
+        (labels, ns(T, n), "hi") for n in range(count)
+    ]
 
 
 @pytest.mark.parametrize("codec", CODECS)
@@ -340,3 +343,51 @@ def test_labels(name, given, wanted):
         "filename": name,
         **wanted,
     }
+
+
+def test_text_with_the_zeros_of_a_power_cut_is_not_binary():
+    data = "2024-03-01 10:00:00 a\n" + "\0" * 4_096 + "2024-03-01 10:00:01 b\n"
+
+    assert [line[-1] for _, line in timed(data)] == ["a", "b"]
+
+
+@pytest.mark.parametrize("rows_after", [3, 60_000])
+def test_odd_rows_of_csv_keep_their_place_and_lose_nothing(rows_after):
+    rows = ["a,1", "", "short", "b,1,2", "c,1", '"open,1', *["d,1"] * rows_after]
+    lines = (row and f"2024-03-01 10:00:00,{row}" for row in rows)
+    data = "time,message,x\n" + "2024-03-01 10:00:00,z,0\n" * 9 + "\n".join(lines)
+
+    found = [(row[2], row[3].get("x")) for row in decoded(data, name="a.csv")]
+
+    start = [("a", "1"), ("short", None), ("b", "1,2"), ("c", "1"), ('"open', "1")]
+    assert found[9:] == [*start, *[("d", "1")] * rows_after]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        "Datum;Uhrzeit;Text\n13.03.2024;13:05:00;x\n",
+        "Level,Date and Time,Source\n" + "Error,3/13/2024 1:05:00 PM,Disk,x\n" * 2,
+    ],
+)
+def test_csv_with_unusual_names(data):
+    assert timed(data, name="a.csv")[0] == (ns("2024-03-13T13:05:00"), "x")
+
+
+def test_short_json_file_with_a_cut_record():
+    data = '{"time":1700000000000,"msg":"a"}\n' * 3 + '{"time":17000'
+
+    assert [time for time, _ in timed(data)] == [17 * 10**17 + n for n in range(4)]
+
+
+@pytest.mark.parametrize("start", ["[\n  ", '{"Records": ['])
+def test_json_document_is_refused_with_a_way_out(start):
+    with pytest.raises(Unreadable, match="jq -c"):
+        decoded(start + '{"time": "2024-03-01T10:00:00Z"}]')
+
+
+def test_coloured_level_is_found_and_a_zone_name_is_a_warning():
+    notes, data = Notes(), "2024-03-01 10:00:00 PST \x1b[31mERROR\x1b[0m a\n"
+
+    assert levels(data, zone=None, notes=notes) == ["error"]
+    assert "--timezone" in notes.warnings[0]

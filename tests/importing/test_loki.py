@@ -122,6 +122,15 @@ def test_unreadable_index_files_are_named_and_other_days_are_read(tmp_path, caps
     assert len(found.days) == 6
 
 
+def test_day_without_an_index_table_is_a_warning(tmp_path, capsys):
+    root = unpacked("v14", tmp_path / "bucket")
+    sorted(root.glob("index/*"))[1].rename(tmp_path / "away")
+
+    find(root)
+
+    assert "days without an index table: 1, the first from" in capsys.readouterr().err
+
+
 def test_chunk_that_unpacks_too_far_is_refused(tmp_path, monkeypatch):
     data = max(
         (p.read_bytes() for p in chunks(unpacked("v12-gzip", tmp_path))), key=len
