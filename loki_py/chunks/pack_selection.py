@@ -1,5 +1,6 @@
 """The rows of a pack that a scan wants, narrowed down step by step. Pure."""
 
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -152,6 +153,28 @@ class PackSelection:
         """Return the rows that lie outside such intervals."""
         starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
         return self.within(starts[starts < ends], ends[starts < ends])
+
+    def leading(self, rows_count: int, *, newest_first: bool) -> npt.NDArray[np.bool_]:
+        """Return the runs of the row groups that probably have the first so many rows.
+
+        The estimate takes the rows of a run to be evenly spread over its time.
+        """
+        near, far = self.from_ns.astype(float), self.through_ns.astype(float)
+        first = float(self.min_ns)
+        if newest_first:
+            near, far, first = -far, -near, -float(self.max_ns)
+        far = np.nextafter(far, np.inf)
+        rate, begin = self.rows / (far - near), np.clip(first, near, far)
+
+        def rows_before(bound: float) -> float:
+            return float((rate * (np.clip(bound, near, far) - begin)).sum())
+
+        starts = run_starts(self.row_group)
+        bounds = np.minimum.reduceat(near, starts)
+        ordered = np.sort(bounds)
+        count = bisect_left(ordered, float(rows_count), lo=1, key=rows_before)
+        leads: npt.NDArray[np.bool_] = bounds <= ordered[count - 1]
+        return leads.repeat(np.diff(starts, append=len(self.rows)))
 
     def split(self, line_bytes_max: int) -> "list[PackSelection]":
         """Return parts of whole row groups, each with about so many bytes of lines."""

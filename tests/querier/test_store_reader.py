@@ -534,3 +534,29 @@ async def test_entries_of_one_timestamp_keep_their_order_across_tasks(
     run_leaf([pack], leaf.scan, leaf.evaluator, stops_early=True)
 
     assert plan.finish().data.line.to_pylist() == stored[:: 1 if forward else -1][:15]
+
+
+@pytest.mark.parametrize("forward", [False, True])
+@pytest.mark.parametrize(
+    ("stage", "share_max"),
+    [("", 0.05), ('|~ "7 of"', 0.3), ('|~ "e 1..7 of"', 1), ('|~ "[xyz]{3}"', 1)],
+)
+async def test_a_limit_reads_more_row_groups_the_fewer_lines_match(
+    bucket, reader, monkeypatch, forward, stage, share_max
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
+    bucket.flush(entries(2_000))
+    span = {"start_ns": NOW + 100 * S, "end_ns": NOW + 1_900 * S}
+    query, runs, results = parse(f'{{app=~".+"}} {stage}'), [], []
+    for stops_early in (True, False):
+        plan = plan_of(query, **span, limit=30, forward=forward)
+        [leaf] = plan.leaves
+        packs = (await reader.select("t", leaf.scan)).fragments
+        packs[0].row_groups(ReadStats())
+        runs.append(run_leaf(packs, leaf.scan, leaf.evaluator, stops_early=stops_early))
+        results.append(plan.finish().data.line.to_pylist())
+    early, whole = (run.stats for run in runs)
+
+    assert results[0] == results[1]
+    assert early.block_rows <= share_max * whole.block_rows
+    assert early.compressed_bytes <= 1.1 * share_max * whole.compressed_bytes

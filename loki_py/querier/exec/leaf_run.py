@@ -24,14 +24,17 @@ from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPack
+from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPack, UnsplitRows
 from loki_py.storage.fetch import REQUESTS_MAX
 
 FETCHING_FIRST = 8
 """Tasks that are fetched at once at the start of a leaf that may stop early."""
 
 TRIAL_TASKS = 4
-"""After so many tasks of such a leaf it shows whether its filters pass many lines."""
+"""After so many tasks, such a leaf opens packs before it gets to them."""
+
+ROWS_MARGIN = 2
+"""It plans tasks for so many times the rows that it expects to need."""
 
 EVALUATING_PER_WORKER = 3
 """Tasks per worker that are queued, running, or done and waiting for earlier ones."""
@@ -107,6 +110,7 @@ class LeafRun:
         self._fetching: deque[_Started] = deque()
         self._evaluating: deque[_Started] = deque()
         self._fetching_bytes = 0
+        self._rows_scanned = 0
         self._is_over = False
         self._filters: Sequence[DuplicateFilter] = ()
         by_line = leaf.evaluator.by_line
@@ -157,14 +161,12 @@ class LeafRun:
         )
 
     @property
-    def _may_end_soon(self) -> bool:
-        """Whether the leaf can reach its limit, and finds a line a task on average."""
-        if not self.leaf.stops_early:
-            return False
-        evaluator = self.leaf.evaluator
-        if self.tasks_count >= max(TRIAL_TASKS, evaluator.rows_matched + 1):
-            return False
-        return self._queue.has_more_rows_than(evaluator.limit - evaluator.rows_matched)
+    def _rows_needed(self) -> int:
+        """The rows to scan for the limit, by the share that has matched so far."""
+        limit, matched = self.leaf.evaluator.limit, self.leaf.evaluator.rows_matched
+        # Beyond the limit, rows that are too old to be returned no longer count.
+        per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
+        return int(ROWS_MARGIN * limit * per_match)
 
     def _is_enough(self, bound: int) -> bool:
         """Return whether no task from this bound on can change the result."""
@@ -209,7 +211,9 @@ class LeafRun:
             if is_ready := is_idle or self._queue.is_pack_ready:
                 self._queue.open_pack()
             return is_ready
-        task = self._queue.peek(may_end_soon=self._may_end_soon)
+        task = self._queue.peek()
+        if isinstance(task, UnsplitRows):
+            return self._split_next(task, is_idle=is_idle)
         memory = self.context.memory
         started = _Started(task, _fetch_bytes_of(task))
         ahead_bytes = self._fetching_bytes + started.fetch_bytes
@@ -227,6 +231,13 @@ class LeafRun:
         self._fetching.append(started)
         self._fetching_bytes = ahead_bytes
         return True
+
+    def _split_next(self, rows: UnsplitRows, *, is_idle: bool) -> bool:
+        """Turn the next rows into tasks, unless the started ones may well be enough."""
+        if is_due := is_idle or self._rows_needed > rows.rows_min:
+            self._queue.pop()
+            self._queue.add_tasks(rows.split(self._rows_needed))
+        return is_due
 
     def _start_evaluating(self) -> None:
         started = self._fetching[0]
@@ -251,6 +262,7 @@ class LeafRun:
         assert started.future is not None
         partials = self.context.result_of(started.future)
         self._evaluating.popleft()
+        self._rows_scanned += started.task.fragment.rows_max
         self.add(started.task, partials, started.stats)
         if self._filters and self._left_count:
             # Free the hashes of entries that no later task can have.

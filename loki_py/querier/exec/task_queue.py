@@ -4,14 +4,12 @@ import heapq
 from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Executor, Future
-from dataclasses import replace
-from itertools import accumulate, chain, count, islice
+from itertools import count, islice
 
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
-from loki_py.querier.plan.pack_fragments import RowGroups
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import ScanTask, UnopenedPack
+from loki_py.querier.plan.tasks import ScanTask, UnopenedPack, UnsplitRows
 
 PACKS_AHEAD_MAX = 16
 """Packs whose footers, filters and rollups are fetched at once."""
@@ -19,8 +17,7 @@ PACKS_AHEAD_MAX = 16
 PACKS_AHEAD_FIRST = 2
 """The same at the start of a scan that may stop early; it doubles with each pack."""
 
-LEADING_SPLITS_MAX = 64
-"""Tasks of such a scan that are split. One that needs more will need many more."""
+_Queued = ScanTask | UnsplitRows
 
 
 class TaskQueue:
@@ -35,14 +32,13 @@ class TaskQueue:
         self, leaf: LeafScan, context: QueryContext, pool: Executor, stats: ReadStats
     ) -> None:
         self._leaf, self._context, self._pool, self._stats = leaf, context, pool, stats
-        self._tasks: list[tuple[int, int, ScanTask]] = []
+        self._tasks: list[tuple[int, int, _Queued]] = []
         self._sequence = count()
         self._packs: deque[UnopenedPack] = deque()
-        self._opening: deque[tuple[Future[Iterable[ScanTask]], ReadStats]] = deque()
+        self._opening: deque[tuple[Future[Iterable[_Queued]], ReadStats]] = deque()
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
-        self._splits_left = LEADING_SPLITS_MAX if leaf.stops_early else 0
 
-    def add_tasks(self, tasks: Iterable[ScanTask]) -> None:
+    def add_tasks(self, tasks: Iterable[_Queued]) -> None:
         for task in tasks:
             bound = self._leaf.bound_of(task.fragment)
             heapq.heappush(self._tasks, (bound, next(self._sequence), task))
@@ -58,12 +54,6 @@ class TaskQueue:
     def __len__(self) -> int:
         """Return how many tasks and unopened packs there are."""
         return len(self._tasks) + len(self._packs)
-
-    def has_more_rows_than(self, rows_count: int) -> bool:
-        """Return whether all that is queued may have more rows than this."""
-        in_tasks = (task.fragment.rows_max for _, _, task in self._tasks)
-        in_packs = (pack.fragment.rows_max for pack in self._packs)
-        return any(rows > rows_count for rows in accumulate(chain(in_tasks, in_packs)))
 
     @property
     def bound(self) -> int:
@@ -93,20 +83,8 @@ class TaskQueue:
         self._stats.add(stats)
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
-    def peek(self, *, may_end_soon: bool) -> ScanTask:
-        """Return the next task, unless `is_at_pack`.
-
-        Args:
-            may_end_soon: whether to split off the row groups that may not be needed.
-        """
-        bound, sequence, task = self._tasks[0]
-        if may_end_soon and self._splits_left and isinstance(task.fragment, RowGroups):
-            newest_first = self._leaf.scan.newest_first
-            first, *rest = task.fragment.split_leading(newest_first=newest_first)
-            if rest:
-                self._splits_left -= 1
-                self._tasks[0] = bound, sequence, replace(task, fragment=first)
-                self.add_tasks([replace(task, fragment=rest[0])])
+    def peek(self) -> _Queued:
+        """Return what is next, unless `is_at_pack`."""
         return self._tasks[0][2]
 
     def pop(self) -> None:

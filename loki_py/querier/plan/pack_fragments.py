@@ -36,8 +36,8 @@ request costs about as much as these bytes."""
 GAP_BYTES_MAX = 16 << 10
 """The same for all else, such as row groups that were pruned: that must stay cheap."""
 
-LEADING_RATIO = 16
-"""The leading row groups of a fragment reach into this part of its time range."""
+FILTER_READ_RATIO = 1.5
+"""The read of a row filter may grow by this factor to make a second read needless."""
 
 
 class PackReader(Protocol):
@@ -158,8 +158,8 @@ class RowGroups(Fragment):
     Attributes:
         row_filter: applied to its metadata columns before the others are fetched.
         fields: promoted fields that may be read in place of lines.
-        split_from: the rows that `split_leading` divided; what lies between them was
-            not pruned, and is worth fetching to save requests.
+        split_from: for the rest of `split_leading`, the rows that it divided; the
+            leading ones are worth fetching again where that saves a request.
     """
 
     reader: PackReader
@@ -210,30 +210,37 @@ class RowGroups(Fragment):
         parts = self.rows.split(line_bytes) if self.rows else ()
         return [replace(self, rows=part) for part in parts]
 
-    def split_leading(self, *, newest_first: bool) -> "list[RowGroups]":
-        """Return the row groups that a scan needs first, then the rest if any.
+    def split_leading(
+        self, rows_count: int, *, newest_first: bool
+    ) -> "tuple[RowGroups, RowGroups | None]":
+        """Return the row groups with about the first so many rows, and the rest.
 
-        Neither is split again: a query that needs the rest is not about to end.
+        There is no rest if it would be the smaller part.
         """
-        rows, reach_ns = self.rows, (self.max_ns - self.min_ns) // LEADING_RATIO
-        if newest_first:
-            leads = rows.through_ns >= self.max_ns - reach_ns
-        else:
-            leads = rows.from_ns <= self.min_ns + reach_ns
-        starts = run_starts(rows.row_group)
-        leads = np.logical_or.reduceat(leads, starts)
-        if leads.all() or self.split_from:
-            return [self]
-        leads = leads.repeat(np.diff(starts, append=len(rows.row_group)))
-        return [
-            replace(self, rows=rows.take(s), split_from=rows) for s in (leads, ~leads)
-        ]
+        leads = self.rows.leading(rows_count, newest_first=newest_first)
+        leading, rest = self.rows.take(leads), self.rows.take(~leads)
+        if not rest or rest.line_bytes_max < leading.line_bytes_max:
+            return self, None
+        return (
+            replace(self, rows=leading, split_from=None),
+            replace(self, rows=rest, split_from=self.split_from or self.rows),
+        )
 
     def first_read(self, columns: Columns) -> PackRead[Any]:
-        """Return the read of the row filter's columns, or else of the rows."""
+        """Return the read of the row filter's columns, or else of the rows.
+
+        The filter's read includes the other columns if they add little to it.
+        """
         if columns not in self._reads:
-            read = self._filter_read or row_read(self.rows, columns, fields=self.fields)
-            self._reads[columns] = self._by_request(read)
+            read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
+            if self._filter_read is not None:
+                both = sorted({*read.ranges, *self._filter_read.ranges})
+                whole = self._by_request(replace(self._filter_read, ranges=both))
+                own = self._by_request(self._filter_read)
+                is_small = whole.size_bytes <= own.size_bytes * FILTER_READ_RATIO
+                self._reads[columns] = whole if is_small else own
+            else:
+                self._reads[columns] = self._by_request(read)
         return self._reads[columns]
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:

@@ -34,12 +34,21 @@ from loki_py.model.scopes import END_NS, FIRST_NS, Scope
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.replicas import without_copies
-from loki_py.querier.plan.tasks import Access, ScanTask, TenantFragments, UnopenedPack
+from loki_py.querier.plan.tasks import (
+    Access,
+    ScanTask,
+    TenantFragments,
+    UnopenedPack,
+    UnsplitRows,
+)
 from loki_py.querier.plan.tombstones import Tombstones
 
 TASK_LINE_BYTES = 8 << 20
 """Lines in the row groups of one task: so many that its fixed cost is small. It has
-twice as many if it does not read them, and half as many if the scan may stop early."""
+twice as many if it does not read them, and half as many at the start of a log query."""
+
+LEADING_GROWTH = 8
+"""If the leading rows of a pack were not enough, so many times as many come next."""
 
 COMPARED_PACKS_MAX = 1_024
 COMPARED_PACKS_EARLY_MAX = 64
@@ -127,20 +136,37 @@ class Planner:
         """Return whether another querier can scan the pack, knowing only its key."""
         return pack.live is None and not self._task_of(pack).has_filters
 
-    def _pack_tasks(self, pack: PackFragment, stats: ReadStats) -> list[ScanTask]:
+    def _pack_tasks(
+        self, pack: PackFragment, stats: ReadStats
+    ) -> Sequence[ScanTask | UnsplitRows]:
         live = self._tombstones.live(pack, stats)
         if not isinstance(live, PackFragment):
             return []
         groups = self._pruned(live.row_groups(stats), stats)
+        if self._leaf.stops_early:
+            return [self._unsplit(groups)] if groups.rows else []
         rollups, groups = self._rolled_up(groups, stats)
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
         reads_lines = whole.columns.line and not is_promoted(groups.rows, fields)
-        size = TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES
-        parts = groups.split(size // 2 if self._leaf.stops_early else size)
-        if self._leaf.stops_early and self._leaf.scan.newest_first:
-            parts.reverse()  # of rows with equal timestamps, the last comes first
+        parts = groups.split(TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES)
         return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
+
+    def _unsplit(self, groups: RowGroups, rows_min: int = 0) -> UnsplitRows:
+        newest_first = self._leaf.scan.newest_first
+
+        def split(rows_count: int) -> Sequence[ScanTask | UnsplitRows]:
+            rows_count = max(rows_count, rows_min, 1)
+            leading, rest = groups.split_leading(rows_count, newest_first=newest_first)
+            size = TASK_LINE_BYTES if rows_min else TASK_LINE_BYTES // 2
+            tasks = [*map(self._row_groups_task, leading.split(size))]
+            if newest_first:
+                tasks.reverse()  # of rows with equal timestamps, the last comes first
+            if rest is None:
+                return tasks
+            return [*tasks, self._unsplit(rest, LEADING_GROWTH * rows_count)]
+
+        return UnsplitRows(groups, split, rows_min)
 
     def _row_groups_task(self, groups: RowGroups) -> ScanTask:
         scan, task = self._leaf.scan, self._task_of(groups)

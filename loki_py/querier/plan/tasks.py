@@ -96,6 +96,20 @@ class ScanTask:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
+class UnsplitRows:
+    """Row groups of a scan that may stop early; they become tasks when it gets there.
+
+    Attributes:
+        split: returns tasks for about the first so many rows, and the rest unsplit.
+        rows_min: the fewest rows to split off; 0 if nothing was split off before.
+    """
+
+    fragment: RowGroups
+    split: "Callable[[int], Sequence[ScanTask | UnsplitRows]]"
+    rows_min: int = 0
+
+
+@dataclass(frozen=True, slots=True, eq=False)
 class UnopenedPack:
     """A pack whose tasks are planned only when the scan gets near it.
 
@@ -104,4 +118,4 @@ class UnopenedPack:
     """
 
     fragment: PackFragment
-    tasks: Callable[[ReadStats], Sequence[ScanTask]]
+    tasks: Callable[[ReadStats], Sequence[ScanTask | UnsplitRows]]
