@@ -18,6 +18,7 @@ from loki_py.chunks.byte_ranges import (
     PackRead,
     SparseFile,
     as_file,
+    coalesce,
     joined_ranges,
 )
 from loki_py.chunks.pack_footer import PackFooter, PromotedColumns
@@ -26,7 +27,14 @@ from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.row_selection import RowSelection, select_rows
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import BadMagic, CorruptData
-from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, concat
+from loki_py.model.batch import (
+    REST_TYPE,
+    EntryBatch,
+    Rows,
+    Timestamps,
+    concat,
+    null_mask_of,
+)
 from loki_py.model.line_fields import FieldsAsked
 from loki_py.model.needles import RowFilter
 from loki_py.model.runs import run_starts
@@ -113,9 +121,13 @@ def row_read(
     if fields is not None:
         names, layouts = _promoted_in(selection, fields)
         if any(layouts):
-            return _promoted_read(selection, columns, names, layouts)
-    read = _decoded_read(selection, _names_of(selection, columns))
-    return PackRead(read.ranges, lambda fetched: read.decode(fetched).batch(columns))
+            read = _promoted_read(selection, columns, names, layouts)
+            if fields.needs_all:
+                lines = row_read(selection, Columns(metadata=frozenset()))
+                return _with_needed_lines(read, lines)
+            return read
+    rows = _decoded_read(selection, _names_of(selection, columns))
+    return PackRead(rows.ranges, lambda fetched: rows.decode(fetched).batch(columns))
 
 
 def is_promoted(selection: PackSelection, fields: FieldsAsked | None) -> bool:
@@ -171,6 +183,28 @@ def _promoted_read(
         return concat(batches)
 
     return PackRead([each for read, _, _ in parts for each in read.ranges], decode)
+
+
+def _with_needed_lines(
+    fields: PackRead[EntryBatch], lines: PackRead[EntryBatch]
+) -> PackRead[EntryBatch]:
+    """Give the rows that lack a field their lines, which are decoded only for that."""
+
+    def decode(fetched: Fetched) -> EntryBatch:
+        batch = fields.decode(fetched)
+        assert batch.fields is not None
+        lacks = np.zeros(len(batch), np.bool_)
+        for values in batch.fields.values():
+            lacks |= null_mask_of(values)
+        has_line = ~null_mask_of(batch.line)
+        if has_line[lacks].all():
+            return batch
+        rows = pa.array(np.arange(len(batch)), mask=~(lacks | has_line))
+        line = lines.decode(fetched).line
+        assert line is not None
+        return replace(batch, line=line.take(rows))
+
+    return PackRead(coalesce([*fields.ranges, *lines.ranges], gap_bytes_max=0), decode)
 
 
 def _metadata_columns(selection: PackSelection, columns: Columns) -> Mapping[str, str]:

@@ -50,6 +50,11 @@ class FieldsAsked(Protocol):
         """The stage whose fields they are, as in `ParsedLines`."""
         ...
 
+    @property
+    def needs_all(self) -> bool:
+        """Whether a row that lacks one of the fields needs its line after all."""
+        ...
+
     def needed_of(
         self, streams: Sequence[LabelSet], stream: StreamIndex
     ) -> frozenset[str]:

@@ -1,6 +1,7 @@
 """Promoted fields: queries answer from them as they do from the lines."""
 
 import random
+from collections import Counter
 from itertools import product
 
 import pytest
@@ -45,6 +46,8 @@ ODD = {
         '{"level": "info"} status=200',
         '{"status": true, "level": "\\u00e9"}',
         "{}",
+        '{"level": "info", "msg": "it had status=503 there"}',
+        '{"level": "", "msg": "a level=warn status=1 b", "status": ""}',
     ],
 }
 PLAIN = {
@@ -117,8 +120,8 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
         written(batch, is_merged=True, parser=parse_lines, row_group_bytes=1 << 13)[0]
     )
     parts = selection_of(pack).split(part_bytes)
-    promoted = 0
-    for query, parser in product(QUERIES, ("logfmt", "json")):
+    promoted = Counter()
+    for query, parser in product(QUERIES, ("logfmt", "json", "json | logfmt")):
         text = query.format(ALL, parser)
         plans = [plan_for(text) for _ in range(2)]
         scan = plans[0].leaves[0].scan
@@ -126,10 +129,10 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
             [pack.run(row_read(part, scan.columns, fields=fields)) for part in parts]
             for fields in (None, scan.fields)
         )
-        promoted += any(batch.fields is not None for batch in parsed)
+        promoted[parser] += any(batch.fields is not None for batch in parsed)
 
         assert answer_of(plans[1], parsed) == answer_of(plans[0], lines), text
-    assert promoted > len(QUERIES)
+    assert min(promoted.values()) > len(QUERIES) // 2
 
 
 def test_each_service_has_its_own_fields_in_spite_of_odd_lines():

@@ -49,6 +49,16 @@ from loki_py.model.runs import TimeRuns
 _LABEL_STAGES = LabelFilterStage | Drop | Keep
 """Stages that read neither the line nor the timestamp."""
 
+_ORDERED = frozenset(
+    {
+        RangeFunction.FIRST_OVER_TIME,
+        RangeFunction.LAST_OVER_TIME,
+        RangeFunction.RATE_COUNTER,
+    }
+)
+"""Functions that see the order of rows with equal timestamps. It would change where
+some samples come from promoted fields and others from lines."""
+
 _SERIES_MAX = 1_000_000
 """Distinct label sets that a range may have; hashed series do not count."""
 
@@ -93,6 +103,7 @@ class RangePartial:
         matched: entries that survived the pipeline.
         failure: an error to raise, where a sample has one.
         made: the bytes of the labels, where templates made some of them.
+        failed_row: the row of the batch that `failure` is about.
     """
 
     labels: Sequence[Labels]
@@ -100,6 +111,7 @@ class RangePartial:
     matched: int
     failure: QueryInvalid | None = None
     made: int = 0
+    failed_row: int = 0
 
 
 class _LabelSets:
@@ -190,8 +202,9 @@ class RangeEvaluator:
         self._grouping = grouping = aggregation.grouping
         self._tables = StreamTables()
         self.fields = None
-        if pipeline.promoted is not None:
-            self.fields = AskedFields(pipeline.promoted, self._tables)
+        promoted, is_ordered = pipeline.promoted, aggregation.function in _ORDERED
+        if promoted is not None and not (promoted.needs_all and is_ordered):
+            self.fields = AskedFields(promoted, self._tables)
         self._label_sets = _LabelSets()
         self._label_bytes = 0
         by_labels = grouping is not None and not grouping.without
@@ -208,16 +221,21 @@ class RangeEvaluator:
         )
 
     def map(self, batch: EntryBatch) -> tuple[RangePartial, ...]:
-        """Return the samples of a batch; thread-safe."""
-        rows = _WIDE_ROWS_MAX if self._pipeline.extracts_all else max(len(batch), 1)
+        """Return the samples of a batch, or only its first failure; thread-safe."""
+        size = _WIDE_ROWS_MAX if self._pipeline.extracts_all else max(len(batch), 1)
         partials = []
         held = Held(len(batch))
-        for at in range(0, len(batch), rows):
-            part = batch.slice(at, min(at + rows, len(batch)))
-            for rows_alike in split_by_fields(part):
-                for _, partial in in_portions(rows_alike, self._mapped):
+        for at in range(0, len(batch), size):
+            part = batch.slice(at, min(at + size, len(batch)))
+            failed = {}
+            for rows, alike in split_by_fields(part):
+                for start, partial in in_portions(alike, self._mapped):
                     held.add(partial.made)
                     partials.append(partial)
+                    if partial.failure is not None:
+                        failed[rows[start + partial.failed_row]] = partial
+            if failed:
+                return (failed[min(failed)],)
         return tuple(partials)
 
     def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
@@ -272,7 +290,11 @@ class RangeEvaluator:
             inside = self._windows.bucket_of(frame.timestamp_ns) >= 0
             frame.filter(inside)
             values = values[inside]
-        failure = pipeline_failure(frame)
+        failure, failed_row = pipeline_failure(frame), 0
+        if failure is not None:
+            failed_row = int(frame.row[_failed_in(frame).argmax()])
+            if distinct is not None:
+                failed_row = int((distinct.group == failed_row).argmax())
         aggregation, unwrap = self._aggregation, self._aggregation.range.unwrap
         unwrapped = None if unwrap is None else unwrap.label
         names = series_names(frame, self._grouping, unwrapped=unwrapped)
@@ -292,7 +314,7 @@ class RangeEvaluator:
             samples = Block(series[at], batch.timestamp_ns[rows], fields)
         block = self._summary.block_of(samples, ranks)
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
-        return RangePartial(labels, block, matched, failure, made)
+        return RangePartial(labels, block, matched, failure, made, failed_row)
 
     def add(self, partials: Sequence[RangePartial]) -> None:
         """Take the partial results of a batch; one thread, in unit order.
@@ -379,11 +401,14 @@ def _absence(table: SlicedTable, matchers: Sequence[Matcher]) -> SlicedTable:
     return SlicedTable(slices)
 
 
+def _failed_in(frame: Frame) -> Mask:
+    failed = frame.has_error()
+    return failed if frame.preserved is None else failed & ~frame.preserved
+
+
 def pipeline_failure(frame: Frame) -> QueryInvalid | None:
     """Return the error that a metric query ends with where a sample has one."""
-    failed = frame.has_error()
-    if frame.preserved is not None:
-        failed = failed & ~frame.preserved
+    failed = _failed_in(frame)
     if not failed.any():
         return None
     frame = frame.copy()

@@ -108,7 +108,7 @@ class Pipeline:
         extracts_all: whether some parser extracts every label of a line.
         is_empty: whether stages do nothing, so that every row survives as it is.
         by_line: whether a stage may take long for each line.
-        promoted: the first stage, if fields in place of lines suffice.
+        promoted: the first stage, or `| json | logfmt`, if fields can replace lines.
     """
 
     def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
@@ -118,11 +118,13 @@ class Pipeline:
         literals, needles = literals_of(leading), required_values(rest)
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
-        for stage in reversed(rest):
+        needs_all = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
+        self._promoted_count = 2 if needs_all else 1
+        for at, stage in reversed([*enumerate(rest, 1)]):
             kind = STAGES[type(stage)]
             applied.append(kind.build(stage, wants))
-            if stage is rest[0] and not leading:
-                self.promoted = PromotedFields.of(stage, wants)
+            if at == self._promoted_count and not leading:
+                self.promoted = PromotedFields.of(rest[0], wants, needs_all=needs_all)
             wants = kind.wants_before(stage, wants)
         self._stages = applied[::-1]
         parses = any(isinstance(stage, _EXTRACTING) for stage in stages)
@@ -160,7 +162,7 @@ class Pipeline:
         if batch.fields is not None:
             assert self.promoted is not None
             self.promoted.apply(frame, batch.fields)
-            stages = stages[1:]
+            stages = stages[self._promoted_count :]
         for stage in stages:
             if len(frame) == 0:
                 break

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+import numpy as np
 import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -20,7 +21,7 @@ from loki_py.logql.stages.extraction import finish, is_of_use
 from loki_py.logql.stages.fields import Fields, json_fields, logfmt_fields
 from loki_py.logql.stages.parsers import exposed_by
 from loki_py.logql.stages.stage import Wants
-from loki_py.model.batch import EntryBatch, StreamIndex, null_mask_of
+from loki_py.model.batch import EntryBatch, Rows, StreamIndex, null_mask_of
 from loki_py.model.labels import LabelSet
 
 JSON, LOGFMT = "json", "logfmt"
@@ -57,16 +58,16 @@ def parse_lines(lines: "pa.LargeStringArray") -> _ParsedLines | None:
     return _ParsedLines(JSON if is_json else LOGFMT, fields)
 
 
-def split_by_fields(batch: EntryBatch) -> Iterator[EntryBatch]:
+def split_by_fields(batch: EntryBatch) -> Iterator[tuple[Rows, EntryBatch]]:
     """Yield the rows that promoted fields describe, then those that need parsing."""
     if batch.fields is None or batch.line is None:
-        yield batch
+        yield np.arange(len(batch)), batch
         return
     has_fields = null_mask_of(batch.line)
-    if has_fields.any():
-        yield replace(batch, line=None).filter(has_fields)
-    if not has_fields.all():
-        yield replace(batch, fields=None).filter(~has_fields)
+    parts = replace(batch, line=None), replace(batch, fields=None)
+    for part, rows in zip(parts, (has_fields, ~has_fields), strict=True):
+        if rows.any():
+            yield np.flatnonzero(rows), part.filter(rows)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,14 +78,19 @@ class PromotedFields:
         parser: JSON or LOGFMT.
         exposed: the labels that are wanted of it.
         wants: what later stages read.
+        needs_all: whether it also stands for a `| logfmt` that follows it. That stage
+            sets no label in a row that has all the exposed ones, and no error.
     """
 
     parser: str
     exposed: frozenset[str]
     wants: Wants
+    needs_all: bool = False
 
     @classmethod
-    def of(cls, stage: ast.Stage, wants: Wants) -> "PromotedFields | None":
+    def of(
+        cls, stage: ast.Stage, wants: Wants, *, needs_all: bool = False
+    ) -> "PromotedFields | None":
         """Return the fields that suffice for a stage; None if it may need lines."""
         if wants.line or not isinstance(stage, ast.JsonParser | ast.LogfmtParser):
             return None
@@ -94,7 +100,7 @@ class PromotedFields:
         if wants.hints.required == frozenset():
             exposed = frozenset()
         parser = JSON if isinstance(stage, ast.JsonParser) else LOGFMT
-        return cls(parser, exposed, wants)
+        return cls(parser, exposed, wants, needs_all)
 
     def apply(self, frame: Frame, fields: "Mapping[str, pa.Array]") -> None:
         """Set the labels that the stage would set for lines with these fields."""
@@ -116,6 +122,10 @@ class AskedFields:
     @property
     def parser(self) -> str:
         return self.stage.parser
+
+    @property
+    def needs_all(self) -> bool:
+        return self.stage.needs_all
 
     def needed_of(
         self, streams: Sequence[LabelSet], stream: StreamIndex
