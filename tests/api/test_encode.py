@@ -183,6 +183,8 @@ def test_stats_tell_what_was_skipped_and_why():
         groups_without=10,
         rows_without=11,
         rows_summed=12,
+        rows_promoted=13,
+        rows_filtered=14,
     )
     skipped = Skipped(outside_time=5, other_streams=6, held_locally=7, other_replicas=8)
 
@@ -198,5 +200,10 @@ def test_stats_tell_what_was_skipped_and_why():
         "units": {"read": 1, "timesOnly": 2, "repeated": 3, "limitReached": 4},
         "blocks": {"searched": 9, "withoutText": 8},
         "rowGroups": {"withoutText": 10},
-        "lines": {"withoutText": 11, "summedUp": 12},
+        "lines": {
+            "withoutText": 11,
+            "summedUp": 12,
+            "promoted": 13,
+            "otherMetadata": 14,
+        },
     }

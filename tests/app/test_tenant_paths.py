@@ -62,7 +62,7 @@ async def test_no_tenant_becomes_a_path_without_encoding(process, tmp_path):
     assert flushed.status_code == 204
     assert [path.name for path in tmp_path.iterdir()] == [folder.name]
     prefixes = {path.name for path in (folder / "chunks").iterdir()}
-    assert prefixes - {".unfinished"} == {  # where the store writes before it renames
+    assert prefixes - {".unfinished", "@compactor"} == {  # these are the store's own
         "%2E..", "index", "%2Eunfinished", "%2E.a", "a..", "%2A", "%21%27%28%29",
         "packs", "-rf", "CON",
     }  # fmt: skip

@@ -35,6 +35,7 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
         "store",
         "ingester",
         "querier",
+        "hidden-entries",
         "otlp-grpc",
         "compactor",
         "notifier",

@@ -1,6 +1,7 @@
 """`loki-py rules`: what is asked of a server, and what is changed there."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.ruler.store import RuleStore
@@ -46,7 +47,8 @@ def changes(monkeypatch):
         return b""
 
     monkeypatch.setattr(Connections, "request", answer)
-    return changes
+    with capture_logs():  # those of the store are not the command's output
+        yield changes
 
 
 def test_groups_are_loaded_once(run, file, changes):

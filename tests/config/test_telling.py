@@ -158,7 +158,7 @@ def test_what_is_told_is_short(value, text):
 def test_every_secret_is_below_a_section_of_secrets():
     secrets = [*secret_keys(Config, ""), *secret_keys(TokenConfig, "security.tokens.")]
 
-    assert len(secrets) == 8
+    assert len(secrets) == 10
     for key in secrets:
         assert key.removeprefix("limits_config.").startswith(
             tuple(f"{section}." for section in SECRET_SECTIONS)

@@ -22,22 +22,26 @@ def test_the_compiled_file_is_what_the_source_gives(tmp_path):
     assert made.read_bytes() == (ROOT / "loki_py/kernels/kernels.wasm").read_bytes()
 
 
-def keys_of(text):
-    return run("grid_keys", text, len(text), Output(np.uint32, 9), Output(np.uint32, 1))
+def number_of(digit, *, spare_bytes=0):
+    """Return the output of a kernel that reads the digit."""
+    view = b"\x01\0\0\0" + digit + bytes(11 + spare_bytes)
+    return run(
+        "scale_numbers", 1, view, 1, bytes(8), np.ones(1), Output(np.float64, 1)
+    )[0]
 
 
 def test_a_kernel_that_leaves_its_memory_raises_and_the_next_call_works():
     with pytest.raises(wasmtime.Trap, match="out of bounds"):
         run("decode_json", *[2**32 - 16] * 17)
 
-    assert keys_of(b"two pieces of it")[1][0] == 2
+    assert number_of(b"2")[0] == 2
 
 
 def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
     monkeypatch.setattr(module, "KEPT_BYTES_MAX", 4 << 20)
-    _, count = keys_of(bytes(8 << 20) + b"another")
+    count = number_of(b"2", spare_bytes=8 << 20)
 
-    keys_of(b"x")
+    number_of(b"3")
     gc.collect()
 
     assert count[0] == 2
@@ -45,10 +49,10 @@ def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
 
 
 def test_outputs_outlive_the_release_of_all_memories():
-    _, count = keys_of(b"two pieces of it")
+    count = number_of(b"2")
 
     module.release_memories()
-    keys_of(b"")
+    number_of(b"3")
     gc.collect()
 
     assert count[0] == 2

@@ -123,7 +123,7 @@ async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_querier
     store = MemoryStore()
     for start, end in ((0, 500), (490, 1_000), (1_000, 2_000), (2_000, 3_000)):
         flush(store, ROWS[start:end], now_ns=START)
-    packs: list[PackFragment] = await packs_of(store)
+    packs: list[PackFragment] = sorted(await packs_of(store), key=lambda p: p.min_ns)
     one = (Matcher("app", MatchType.EQUAL, "a1"),)
     tombstones = Removals((Removal(one, ROWS[2_500][1], ROWS[2_600][1]),))
 
