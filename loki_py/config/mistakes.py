@@ -12,6 +12,7 @@ from loki_py.config.telling import WrongValue, kind_of, told, without_credential
 # All settings that may contain a secret are in these sections.
 SECRET_SECTIONS = (
     "security", "common.storage", "common.ring", "chunk_store_config", "ruler",
+    "feeder.s3",
     # Of limits, which are read by themselves.
     "ruler_alertmanager_config", "ruler_remote_write_config",
 )  # fmt: skip
