@@ -97,15 +97,20 @@ class Service:
 
 @dataclass(frozen=True)
 class Incident:
-    """A time in which requests to a service, or to one of its pods, fail slowly."""
+    """A time in which some requests to a service, its pod or its route are slow.
+
+    They also fail with `error`, or with the usual errors if that is empty, unless it is
+    None.
+    """
 
     service: str
     start_ns: int
     end_ns: int
-    error: str = "connection pool exhausted"
+    error: str | None = "connection pool exhausted"
     failing_share: float = 0.5
     slowdown: float = 10.0
     pod: str | None = None
+    route: str | None = None
 
 
 class Workload:
@@ -149,6 +154,10 @@ class Workload:
     def services_of(self, shape: str) -> list[Service]:
         """Return the services of one shape, the busiest first."""
         return [service for service in self.services if service.shape == shape]
+
+    def busiest_pod_of(self, service: str) -> str:
+        pairs = zip(self._stream_shares, self.streams, strict=True)
+        return max((n, s["pod"]) for n, s in pairs if s["service_name"] == service)[1]
 
     @functools.cached_property
     def lines_count(self) -> int:
@@ -261,11 +270,13 @@ def _with_incident(events: pl.DataFrame, incident: Incident) -> pl.DataFrame:
     )
     if incident.pod is not None:
         fails &= pl.col("pod") == incident.pod
-    changes = {
-        "status": pl.lit(503),
-        "error": pl.lit(incident.error),
-        "duration": pl.col("duration") * incident.slowdown,
-    }
+    if incident.route is not None:
+        fails &= pl.col("route") == incident.route
+    changes = {"duration": pl.col("duration") * incident.slowdown}
+    if incident.error is not None:
+        changes["status"] = pl.lit(503)
+    if incident.error:
+        changes["error"] = pl.lit(incident.error)
     return events.with_columns(
         pl.when(fails).then(value).otherwise(name).alias(name)
         for name, value in changes.items()

@@ -24,6 +24,7 @@ from loki_py.app.parts import Brought, Parts
 from loki_py.app.ruler import ruler_brings
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
+from loki_py.insights.service import InsightQuerier
 from loki_py.logql.parser import parse_form
 from loki_py.logql.printer import pretty
 from loki_py.model.backfill import BACKFILL_PATH
@@ -59,6 +60,7 @@ def _querier_brings(parts: Parts) -> Brought:
     asked: dict[str, object] = {
         "queries": querier,
         "index": IndexQuerier(querier, executor, parts.query_limits, clock),
+        "insights": InsightQuerier(querier, executor, parts.query_limits, clock),
         "patterns": None,
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(

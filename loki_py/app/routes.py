@@ -14,6 +14,7 @@ from loki_py.api import (
     deletes,
     feeder,
     index,
+    insights,
     labels,
     query,
     ring,
@@ -28,7 +29,13 @@ from loki_py.api.server import Server
 
 ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ingester": [admin.actions, ring.actions],
-    "querier": [query.router, labels.router, index.router, tail.router],
+    "querier": [
+        query.router,
+        labels.router,
+        index.router,
+        insights.router,
+        tail.router,
+    ],
     "deletion": [deletes.router],
     "compactor": [compactor.router, compactor.actions],
     "ruler": [rules.router, rules.trials],

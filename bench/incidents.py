@@ -1,0 +1,49 @@
+"""Three incidents in the mixed workload, each with the cause that should be found."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from bench.workload import Incident, Workload
+
+KINDS = ("exception", "pod", "route")
+EXCEPTION = "NullPointerException: card is null\n\tat Pay.charge(Pay.java:42)"
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """A workload whose last fifth has an incident; `cause` is a part of its text."""
+
+    workload: Workload
+    incident: Incident
+    cause: str
+
+
+def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
+    """Return an incident in the busiest service of a shape.
+
+    Args:
+        kind: a new `exception`, one `pod` that fails with the usual errors, or one
+            `route` that is slow and does not fail.
+        options: those of `Workload`.
+    """
+    calm = Workload(**options)
+    service = calm.services_of(shape)[0].name
+    start_ns = calm.end_ns - (calm.end_ns - calm.start_ns) // 5
+    during = partial(Incident, service, start_ns, calm.end_ns)
+    if kind == "exception":
+        cause = "NullPointerException"
+        incident = during(EXCEPTION, failing_share=0.2, slowdown=1)
+    elif kind == "pod":
+        cause = calm.busiest_pod_of(service)
+        incident = during("", failing_share=0.6, slowdown=1, pod=cause)
+    else:
+        cause = calm.routes[1]
+        incident = during(None, failing_share=1, slowdown=30, route=cause)
+    return Scenario(Workload(**options, incidents=[incident]), incident, cause)
+
+
+def rank_of(cause: str, changes: Sequence[Mapping]) -> int | None:
+    """Return the place, from 1, of the first change whose value names the cause."""
+    places = (n for n, change in enumerate(changes, 1) if cause in change["value"])
+    return next(places, None)

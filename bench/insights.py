@@ -1,0 +1,65 @@
+"""How long insights take, and whether "What changed?" finds the seeded cause.
+
+    insights.py --lines 2000000 --incident pod
+
+The selection is the last fifth of the workload and the baseline is the rest, so each
+request covers all lines. Prints a JSON object for each state and route.
+"""
+
+import argparse
+import json
+import statistics
+
+from bench.bodies import bodies_of
+from bench.client import Pusher, QueryClient, Target, report
+from bench.incidents import KINDS, Scenario, rank_of, scenario_of
+from bench.server import Server, cpu_s_of, settled_cpu_s_of
+from bench.workload import Workload
+
+QUERY = '{service_name=~".+"}'
+SETTINGS = {"compactor.compaction_interval": "0s"}
+
+
+def measure(server: Server, scenario: Scenario, state: str, repeats: int) -> None:
+    workload, client = scenario.workload, QueryClient(Target.of(server.url))
+    settled_cpu_s_of(server.pid)
+    for route in ("changes", "fields", "patterns"):
+        start_ns = (scenario.incident if route == "changes" else workload).start_ns
+        params = {"query": QUERY, "start": str(start_ns), "end": str(workload.end_ns)}
+        before_s = cpu_s_of(server.pid)
+        path = f"/loki/api/v1/insights/{route}"
+        times_s, bodies = zip(
+            *(client.get(path, params) for _ in range(repeats)), strict=True
+        )
+        data = json.loads(bodies[0])["data"]
+        sides = [data["selection"], data["baseline"]] if route == "changes" else [data]
+        report(
+            state=state,
+            route=route,
+            lines=sum(side["lines"] for side in sides),
+            median_s=round(statistics.median(times_s), 3),
+            cpu_s=round((cpu_s_of(server.pid) - before_s) / repeats, 3),
+            rank=rank_of(scenario.cause, data.get("changes", ())),
+        )
+    client.close()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--lines", type=int, default=2_000_000)
+    parser.add_argument("--incident", choices=KINDS, default=KINDS[0])
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--repeats", type=int, default=5)
+    args = parser.parse_args()
+    megabytes = args.lines / Workload(seed=args.seed, megabytes=1).lines_count
+    scenario = scenario_of(args.incident, seed=args.seed, megabytes=megabytes)
+    with Server(SETTINGS) as server:
+        server.start()
+        with Pusher(Target.of(server.url)) as pusher:
+            for body in bodies_of(scenario.workload):
+                pusher.push(body)
+        measure(server, scenario, "hot", args.repeats)
+
+
+if __name__ == "__main__":
+    main()

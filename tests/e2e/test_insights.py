@@ -1,0 +1,289 @@
+"""Insights of a real server: the mixed workload, its incidents, and awkward lines."""
+
+import json
+import time
+
+import polars as pl
+import pytest
+from harness import NS_PER_S, PUSH, Api, Server, until
+
+from bench.bodies import bodies_of
+from bench.incidents import KINDS, rank_of, scenario_of
+from bench.workload import DAY_NS, Workload
+
+ALL = '{service_name=~".+"}'
+END_NS = time.time_ns() // NS_PER_S * NS_PER_S
+START_NS = END_NS - DAY_NS
+DAY = {"start": START_NS, "end": END_NS}
+SIZE = {"megabytes": 5, "start_ns": START_NS}
+OVERRIDES = """
+overrides:
+  small: {max_query_bytes_read: 1KB}
+  short: {max_query_length: 1h}
+  recent: {max_query_lookback: 1h}
+  blocked: {blocked_queries: [{pattern: secret, regex: true}]}
+"""
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    overrides = tmp_path_factory.mktemp("insights") / "overrides.yaml"
+    overrides.write_text(OVERRIDES)
+    settings = {
+        "auth_enabled": "true",
+        "querier.multi_tenant_queries_enabled": "true",
+        "runtime_config.file": str(overrides),
+    }
+    with Server(settings) as server:
+        server.start()
+        yield server
+
+
+@pytest.fixture
+def api(server, request):
+    with Api(server.port, request.node.originalname + str(id(request))) as api:
+        yield api
+
+
+@pytest.fixture(scope="module")
+def calm(server):
+    """Return the API of a tenant without an incident, and its entries."""
+    workload = Workload(**SIZE)
+    with Api(server.port, "calm") as api:
+        push_all(api, workload)
+        yield api, workload, pl.concat(workload.frames())
+
+
+def push_all(api, workload):
+    for body in bodies_of(workload):
+        headers = {"Content-Type": body.content_type}
+        assert api.request("POST", PUSH, body=body.data, headers=headers).status == 204
+
+
+def push(api, lines, service="app"):
+    """Push lines evenly spread over the day."""
+    step_ns = DAY_NS // len(lines)
+    pairs = [(START_NS + n * step_ns, line) for n, line in enumerate(lines)]
+    assert api.push([({"service_name": service}, pairs)]).status == 204
+
+
+def ask(api, route, query=ALL, **params):
+    return api.get(f"/loki/api/v1/insights/{route}", query=query, **DAY | params)
+
+
+def fields_of(api, query=ALL, **params):
+    found = ask(api, "fields", query, **params).data()["fields"]
+    return {each["name"]: each for each in found}
+
+
+def count(api, query, start=START_NS):
+    return len(api.lines(query, start_ns=start, end_ns=END_NS))
+
+
+@pytest.mark.parametrize(
+    ("kind", "seed", "shape"),
+    [*zip(KINDS, (1, 2, 3), ("nested", "logfmt", "nested"), strict=True)],
+)
+def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
+    scenario = scenario_of(kind, shape=shape, seed=seed, **SIZE)
+    push_all(api, scenario.workload)
+    start = scenario.incident.start_ns
+
+    found = ask(api, "changes", start=start).data()
+
+    assert rank_of(scenario.cause, found["changes"]) == 1
+    assert found["sampled"]
+    assert found["baseline"]["start"] == str(START_NS)
+    first = found["changes"][0]
+    assert first["services"][0] == scenario.incident.service
+    kept = count(api, f"{ALL} {first['filter']}", start)
+    assert kept == pytest.approx(first["lines"], rel=0.1)
+    dropped = count(api, f"{ALL} {first['exclude']}", start)
+    assert kept + dropped == found["selection"]["lines"]
+
+
+def test_nothing_stands_out_without_an_incident(calm):
+    found = ask(calm[0], "changes", start=END_NS - DAY_NS // 5).data()
+
+    assert found["changes"] == []
+
+
+def test_sampled_figures_are_near_the_true_ones_and_repeat(calm):
+    api, workload, entries = calm
+    nested = entries.filter(namespace=workload.namespaces["nested"])
+    label = workload.schemas["nested"].label
+
+    found = ask(api, "fields").data()
+
+    assert (found["lines"], found["sampleLines"]) == (len(entries), 5_000)
+    assert found["sampled"]
+    fields = {each["name"]: each for each in found["fields"]}
+    top = fields[label("status")]["values"][0]
+    assert top["value"] == "200"
+    assert top["lines"] == pytest.approx(len(nested.filter(status=200)), rel=0.1)
+    median = fields[label("duration")]["percentiles"]["p50"]
+    assert median == pytest.approx(nested["duration"].median(), rel=0.1)
+    assert fields[label("request_id")]["distinct"] > 500
+    assert fields["trace_id"]["source"] == "metadata"
+    assert fields["pod"]["source"] == "label"
+    assert ask(api, "fields").data() == found
+
+
+def test_patterns_follow_the_filters_and_find_their_lines(calm):
+    api, _, entries = calm
+    query = f'{ALL} |= "reconnecting"'
+
+    found = ask(api, "patterns", query).data()
+
+    assert not found["sampled"]
+    assert found["lines"] == entries["line"].str.contains("reconnecting").sum()
+    assert found["patterns"][0]["pattern"] == "lease <_> lost, reconnecting"
+    for each in found["patterns"]:
+        assert count(api, f"{query} {each['filter']}") == each["lines"], each
+        assert sum(each["counts"]) == each["lines"]
+
+
+def test_formats_together_and_long_numbers(api):
+    big = 2**63 - 25
+    push(api, [f'{{"err":"no card","id":{big},"took":"1.5s"}}'] * 3, "json")
+    push(api, ['err="no card" took=20ms'] * 4 + ["plain err"], "logfmt")
+
+    fields = fields_of(api)
+
+    [error] = fields["err"]["values"]
+    assert (error["lines"], fields["err"]["parsers"]) == (7, ["json", "logfmt"])
+    assert count(api, f"{ALL} {error['filter']}") == 7
+    assert count(api, f"{ALL} {error['exclude']}") == 1
+    [number] = fields["id"]["values"]
+    assert (number["value"], fields["id"]["percentiles"]) == (str(big), None)
+    assert count(api, f"{ALL} {number['filter']}") == 3
+    assert fields["took"]["type"] == "duration"
+    assert fields["took"]["percentiles"]["max"] == 1.5
+
+
+def test_stages_of_the_query_apply(api):
+    push(api, [json.dumps({"n": n % 4, "text": f"a=x{n % 2} b=y"}) for n in range(40)])
+    query = ALL + ' | json | n < 3 | line_format "{{.text}}"'
+
+    fields = fields_of(api, query)
+
+    assert (fields["n"]["stages"], fields["n"]["lines"]) == ("", 30)
+    top = fields["a"]["values"][0]
+    assert (top["value"], top["lines"]) == ("x0", 20)
+    assert count(api, f"{query} {top['filter']}") == 20
+    assert list(fields_of(api, query, field="b")) == ["b"]
+
+
+def test_filters_find_lines_of_any_text(api):
+    texts = [
+        "a `b` (c)* \\ <_> $",
+        "two\nlines\r\n\tat x",
+        "ü\x00\u202e",
+        "y " * 900,
+        "",
+    ]
+    push(api, [*texts, *(json.dumps({"msg": f"j{text}"}) for text in texts)])
+
+    patterns = ask(api, "patterns").data()["patterns"]
+    values = fields_of(api)["msg"]["values"]
+
+    assert (len(patterns), len(values)) == (10, 5)
+    for each in (*patterns, *values):
+        assert count(api, f"{ALL} {each['filter']}") >= 1, each
+
+
+def test_times_counters_and_identifiers_are_no_change(api):
+    push(
+        api,
+        [
+            f"at=10:{n // 3_000:02}:{n // 50 % 60:02} offset={n} job=j{n // 25} "
+            + (f'err="disk {n} is full"' if n >= 4_000 and n % 5 == 0 else "ok=yes")
+            for n in range(5_000)
+        ],
+    )
+
+    changes = ask(api, "changes", start=END_NS - DAY_NS // 5).data()["changes"]
+
+    [change] = changes
+    assert (change["lines"], change["ratio"]) == (200, None)
+    values = {each["value"] for each in (change, *change["related"])}
+    assert "disk <_> is full" in values
+
+
+def test_empty_ranges(api):
+    assert ask(api, "fields").data()["fields"] == []
+    assert ask(api, "patterns").data()["patterns"] == []
+    push(api, ["only now"])
+
+    found = ask(api, "changes").data()
+
+    assert (found["changes"], found["baseline"]["lines"]) == ([], 0)
+    assert not found["sampled"]
+
+
+def test_deleted_lines_are_gone_before_and_after_a_flush(api):
+    push(api, ["card=secret paid=1", "card=none paid=0"])
+    seconds = {"start": START_NS // NS_PER_S, "end": END_NS // NS_PER_S}
+    params = {"query": f'{ALL} |= "secret"', **seconds}
+    assert api.request("POST", "/loki/api/v1/delete", params=params).status == 204
+    until(lambda: count(api, ALL) == 1)
+
+    for _ in range(2):
+        for route in ("fields", "patterns"):
+            answer = ask(api, route)
+            assert answer.data()["lines"] == 1
+            assert "secret" not in answer.text
+        api.flush()
+
+
+def test_tenants_are_apart_unless_asked_together(server):
+    for tenant in ("a", "b"):
+        with Api(server.port, tenant) as api:
+            push(api, [f"of={tenant} n=1"])
+
+    for tenant, values in (("a", ["a"]), ("a|b", ["a", "b"])):
+        with Api(server.port, tenant) as api:
+            assert [each["value"] for each in fields_of(api)["of"]["values"]] == values
+    with Api(server.port) as api:
+        assert ask(api, "fields").status == 401
+
+
+@pytest.mark.parametrize(
+    ("tenant", "text"),
+    [("small", "too many bytes"), ("short", "time range"), ("blocked", "by policy")],
+)
+def test_limits_of_queries_apply(server, tenant, text):
+    with Api(server.port, tenant) as api:
+        push(api, ["a secret line"] * 200)
+
+        answer = ask(api, "patterns", f'{ALL} |= "secret"')
+
+    assert answer.status == 400
+    assert text in answer.text
+
+
+def test_lookback_limit_applies(server):
+    with Api(server.port, "recent") as api:
+        push(api, ["a line"] * 48)
+
+        found = ask(api, "changes").data()
+
+    assert (found["selection"]["lines"], found["baseline"]["lines"]) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("params", "text"),
+    [
+        ({"query": f"rate({ALL}[1m])"}, "expected a log query"),
+        ({"query": "{"}, "parse error"),
+        ({"sample": 20_001}, "expected 100 to 20000"),
+        ({"limit": 0}, "expected 1 to 1000"),
+        ({"baseline_start": END_NS}, "must be before"),
+        ({"baseline_end": "soon"}, "soon"),
+    ],
+)
+def test_invalid_requests_are_refused(api, params, text):
+    answer = ask(api, "changes", **params)
+
+    assert answer.status == 400
+    assert text in answer.text
