@@ -59,6 +59,10 @@ def main() -> None:
             for body in bodies_of(scenario.workload):
                 pusher.push(body)
         measure(server, scenario, "hot", args.repeats)
+        QueryClient(Target.of(server.url)).post("/flush")
+        server.settings["ingester.hot_tier_size"] = "0"
+        server.restart()
+        measure(server, scenario, "flushed", args.repeats)
 
 
 if __name__ == "__main__":

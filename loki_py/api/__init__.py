@@ -1,9 +1,10 @@
 """HTTP: a FastAPI application over the components, with Loki's texts and shapes.
 
 To add a route, write a function with FastAPI's decorators in the file of its topic:
-`query`, `labels`, `index`, `tail`, `deletes`, `rules`, `ring`, `compactor`, `feeder`,
-`admin`. `parameters` has what several routes take, `dependencies` the tenant and the
-components that a function may ask for. `app/routes.py` lists the routers of a process.
+`query`, `labels`, `index`, `insights`, `tail`, `deletes`, `rules`, `ring`, `compactor`,
+`feeder`, `admin`. `parameters` has what several routes take, `dependencies` the tenant
+and the components that a function may ask for. `app/routes.py` lists the routers of a
+process.
 
 Reading order: `front` is where requests arrive, with `path_prefix`, `sockets` and
 `sites`; `server` has the routes. `route` is what happens around each function:

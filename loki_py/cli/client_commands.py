@@ -17,6 +17,7 @@ from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
 from loki_py.cli.index_commands import verify
 from loki_py.cli.inert import read_text, say, shown, shown_json
+from loki_py.cli.insight_commands import changes, patterns, top_values
 from loki_py.cli.options import (
     Coloured,
     Quiet,
@@ -274,6 +275,9 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "volume": volume,
     "volume_range": volume_range,
     "detected-fields": detected_fields,
+    "changes": changes,
+    "patterns": patterns,
+    "top-values": top_values,
     "compact": compact,
     "verify": verify,
     "fmt": fmt,

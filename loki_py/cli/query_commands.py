@@ -8,6 +8,7 @@ import typer
 
 from loki_py.cli.ask import Asker, LogAsk
 from loki_py.cli.connection import Connection
+from loki_py.cli.context_lines import Around, print_with_context
 from loki_py.cli.explain import explain
 from loki_py.cli.options import (
     Coloured,
@@ -34,6 +35,10 @@ ALL = sys.maxsize
 LogQuery = Annotated[str, argument("A log query.", "QUERY")]
 Output = Annotated[str, option("default, raw or jsonl.", "--output", "-o")]
 _EXPLAIN_HELP = "Run the query and print its plan instead of its result."
+_CONTEXT_ALONE = (
+    "-A, -B and -C cannot be used with --tail, --stdin, --explain, --stats, --interval"
+    " or parts"
+)
 _DELAY_HELP = "Seconds that the server delays entries so that it can sort them."
 
 
@@ -102,6 +107,7 @@ def query(
     forward: Annotated[bool, option("Oldest first.", "--forward")] = False,
     step: Annotated[str, option("Time between samples, such as 1m.")] = "",
     interval: Annotated[str, option("Minimum time between entries.")] = "",
+    around: Around,
     shown: Shown,
     common: Annotated[
         bool, option("Also labels that all share.", "--include-common-labels")
@@ -120,6 +126,12 @@ def query(
     asked = LogAsk(logql, *span.bounds(), limit, batch, forward, step, interval)
     look = replace(shown.look(span.timezone), has_common_labels=common)
     parts.part_ns()  # refuses an invalid length even if nothing is divided
+    if any(around.counts):
+        others = explains, follow, connection.stdin, parts.workers > 1, parts.prefix
+        if any((*others, interval, stats)):
+            raise typer.BadParameter(_CONTEXT_ALONE)
+        print_with_context(connection.client(), asked, around, look, quiet=quiet)
+        return
     if explains:
         if follow or connection.stdin:
             raise typer.BadParameter("--explain cannot be used with --tail or --stdin")

@@ -169,4 +169,5 @@ def _lowest(key: Keys, is_error: Mask, size: int) -> Rows:
 def _copied(batch: EntryBatch, rows: Rows) -> EntryBatch:
     """Return rows that do not keep the batch's lines in memory."""
     taken = with_used_streams(batch.take(rows))
+    assert taken.line is not None
     return replace(taken, line=taken.line.cast(pa.large_string()))

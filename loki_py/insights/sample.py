@@ -66,6 +66,13 @@ class Sample:
         return float(self.lines["weight"].sum())
 
     @property
+    def size_bytes(self) -> int:
+        views_bytes = 16 * self.cells.height * self.cells.width
+        return (
+            int(self.lines.estimated_size() + self.cells.estimated_size()) + views_bytes
+        )
+
+    @property
     def is_sampled(self) -> bool:
         return max(self.weights) > 1
 

@@ -35,7 +35,12 @@ WIDENING = 8
 BASELINE_FACTOR = 4
 """The default baseline is so many times as long as the selection."""
 
+ANALYSIS_COPIES = 3
+"""An analysis is assumed to need so many times the memory of its samples."""
+
 _GOLDEN_RATIO = 0.618034
+
+Analysis = Callable[..., list[dict[str, Any]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +60,7 @@ class Insight:
 
     items: list[dict[str, Any]]
     samples: Sequence[Sample]
-    warnings: Sequence[str]
+    warnings: Sequence[str] = ()
 
 
 class _Probe(Reservoir):
@@ -91,53 +96,66 @@ class InsightQuerier:
     async def compute(
         self,
         tenant: str,
-        analysis: Callable[..., list[dict[str, Any]]],
+        analysis: Analysis,
         *requests: SampleRequest,
     ) -> Insight:
         """Draw a sample for each request, and call `analysis` with them.
 
         Raises: RequestRejected, Unavailable.
         """
-        timeout_s = (
-            self._overrides.limits_of(tenant).query_timeout_ns / NS_PER_S or None
-        )
+        timeout_ns = self._overrides.limits_of(tenant).query_timeout_ns
+        timeout_s = timeout_ns / NS_PER_S or None
         warnings: list[str] = []
         try:
             async with asyncio.timeout(timeout_s):
-                samples = [await self._sample(tenant, r, warnings) for r in requests]
-                work = partial(analysis, *samples)
-                items = await self._executor.call(work, tenant=tenant)
+                makers = [await self._draw(tenant, each, warnings) for each in requests]
+                attempt = partial(self._analyze, analysis, makers)
+                insight, _, _ = await self._querier.run(tenant, attempt)
         except TimeoutError:
             raise QueryTimeout(
                 f"query ran for more than {timeout_s} s, its limit"
             ) from None
-        return Insight(items, samples, list(dict.fromkeys(warnings)))
+        return replace(insight, warnings=list(dict.fromkeys(warnings)))
 
-    async def _sample(
+    async def _analyze(
+        self,
+        analysis: Analysis,
+        makers: Sequence[Callable[[], Sample]],
+        context: QueryContext,
+    ) -> tuple[Insight, list[LeafOutcome]]:
+        """Parse and analyze the samples within the memory budget of queries."""
+
+        def work() -> Insight:
+            samples = []
+            for make in makers:
+                context.checkpoint()
+                samples.append(make())
+                context.memory.set(make, ANALYSIS_COPIES * samples[-1].size_bytes)
+            return Insight(analysis(*samples), samples)
+
+        return await self._executor.call(work, tenant=context.tenant), []
+
+    async def _draw(
         self, tenant: str, request: SampleRequest, warnings: list[str]
-    ) -> Sample:
+    ) -> Callable[[], Sample]:
+        """Read the rows of a sample, and return the function that parses them."""
         query, scan = self._checked(tenant, request)
+        read = partial(self._scan, tenant, query, warnings)
         reservoir, share = Reservoir(query, request.size), 1.0
         if scan is not None:
-            _, size_bytes = await self._scan(tenant, scan, query, None, warnings)
+            _, size_bytes = await read(scan, None)
             share = min(1.0, READ_BYTES_MAX / max(size_bytes, 1))
         while scan is not None:
             for window in windows_of(scan, share):
-                drawn, _ = await self._scan(
-                    tenant, window, query, request.size, warnings
-                )
+                drawn, _ = await read(window, request.size)
                 await self._executor.call(partial(reservoir.add, drawn), tenant=tenant)
             if share == 1 or reservoir.rows_matched >= request.size:
                 break
-            reservoir, share = (
-                Reservoir(query, request.size),
-                min(1.0, share * WIDENING),
-            )
+            reservoir = Reservoir(query, request.size)
+            share = min(1.0, share * WIDENING)
+        drawn = await self._executor.call(reservoir.finish, tenant=tenant)
         times = {"start_ns": request.start_ns, "end_ns": request.end_ns}
-        return await self._executor.call(
-            lambda: sample_of(query, reservoir.finish(), share=share, **times),
-            tenant=tenant,
-        )
+        return partial(sample_of, query, drawn, share=share, **times)
 
     def _checked(
         self, tenant: str, request: SampleRequest
@@ -164,10 +182,10 @@ class InsightQuerier:
     async def _scan(
         self,
         tenant: str,
-        scan: Scan,
         query: ast.LogQuery,
-        size: int | None,
         warnings: list[str],
+        scan: Scan,
+        size: int | None,
     ) -> tuple[Candidates, int]:
         """Return the drawn rows and the scan's bytes; without a size, read nothing."""
 

@@ -24,9 +24,11 @@ VARIANTS_MAX = 3
 _WORD_MARK, _REST_MARK = "\U0010fffc", "\U0010fffd"
 _LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
 _WORD = re.compile(f"({_LETTER}+)")
-_VARIABLE = rf"{_LETTER}*[0-9{_WORD_MARK}]{_LETTER}*"
+_VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}]{_LETTER}*"
 _SPECIAL = re.compile(r"[\\.+*?()|\[\]{}^$]")
-_PRINTED = {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
+_PRINTED = str.maketrans(
+    {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
+)
 _MESSAGE = (
     r'(?:"(?:msg|message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
     r'"((?:[^"\\]|\\.)+)"'
@@ -45,7 +47,7 @@ def masked(texts: pl.Series) -> pl.Series:
     text = pl.col("text")
     head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + _REST_MARK
     cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
-    marked = cut.str.replace_all(_VARIABLE, _WORD_MARK)
+    marked = cut.str.replace_all(_VARIABLE, "${1}" + _WORD_MARK)
     return texts.to_frame("text").select(marked).to_series()
 
 
@@ -94,5 +96,5 @@ def pattern_of(template: str) -> str:
 
 def regex_of(template: str) -> str:
     """Return an RE2 expression that matches all texts of a template, whole."""
-    escaped = _SPECIAL.sub(r"\\\g<0>", template).translate(str.maketrans(_PRINTED))
+    escaped = _SPECIAL.sub(r"\\\g<0>", template).translate(_PRINTED)
     return f"(?s:{escaped})" if _REST_MARK in template else escaped

@@ -1,6 +1,9 @@
 """Insights of a real server: the mixed workload, its incidents, and awkward lines."""
 
+import itertools
 import json
+import subprocess
+import sys
 import time
 
 import polars as pl
@@ -12,10 +15,11 @@ from bench.incidents import KINDS, rank_of, scenario_of
 from bench.workload import DAY_NS, Workload
 
 ALL = '{service_name=~".+"}'
-END_NS = time.time_ns() // NS_PER_S * NS_PER_S
-START_NS = END_NS - DAY_NS
+START_NS = 1_735_689_600 * NS_PER_S  # fixed, because samples depend on timestamps
+END_NS = START_NS + DAY_NS
 DAY = {"start": START_NS, "end": END_NS}
 SIZE = {"megabytes": 5, "start_ns": START_NS}
+NUMBERS = itertools.count()
 OVERRIDES = """
 overrides:
   small: {max_query_bytes_read: 1KB}
@@ -40,9 +44,28 @@ def server(tmp_path_factory):
 
 
 @pytest.fixture
-def api(server, request):
-    with Api(server.port, request.node.originalname + str(id(request))) as api:
+def own_tenant():
+    return f"t{next(NUMBERS)}"
+
+
+@pytest.fixture
+def api(server, own_tenant):
+    with Api(server.port, own_tenant) as api:
         yield api
+
+
+@pytest.fixture
+def command(server, own_tenant):
+    """Return a function that runs `loki-py` over the day and returns its lines."""
+
+    def command(*arguments, start=START_NS):
+        where = f"--addr={server.url}", f"--org-id={own_tenant}"
+        times = f"--from={start}", f"--to={END_NS}"
+        whole = [sys.executable, "-m", "loki_py", *arguments, *where, *times]
+        done = subprocess.run(whole, capture_output=True, text=True, check=True)
+        return [" ".join(line.split()) for line in done.stdout.splitlines()]
+
+    return command
 
 
 @pytest.fixture(scope="module")
@@ -94,10 +117,11 @@ def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
     assert rank_of(scenario.cause, found["changes"]) == 1
     assert found["sampled"]
     assert found["baseline"]["start"] == str(START_NS)
-    first = found["changes"][0]
-    assert first["services"][0] == scenario.incident.service
+    assert found["changes"][0]["services"][0] == scenario.incident.service
+    exact = ask(api, "changes", start=start, sample=20_000).data()
+    first = exact["changes"][0]
     kept = count(api, f"{ALL} {first['filter']}", start)
-    assert kept == pytest.approx(first["lines"], rel=0.1)
+    assert kept == first["lines"]
     dropped = count(api, f"{ALL} {first['exclude']}", start)
     assert kept + dropped == found["selection"]["lines"]
 
@@ -264,9 +288,13 @@ def test_limits_of_queries_apply(server, tenant, text):
 
 def test_lookback_limit_applies(server):
     with Api(server.port, "recent") as api:
-        push(api, ["a line"] * 48)
+        now_ns, hour_ns = time.time_ns(), DAY_NS // 24
+        pairs = [
+            (now_ns - age_ns, "a") for age_ns in (3 * hour_ns, 3 * hour_ns // 2, 1)
+        ]
+        assert api.push([({"service_name": "app"}, pairs)]).status == 204
 
-        found = ask(api, "changes").data()
+        found = ask(api, "changes", start=now_ns - 2 * hour_ns, end=now_ns).data()
 
     assert (found["selection"]["lines"], found["baseline"]["lines"]) == (1, 0)
 
@@ -287,3 +315,41 @@ def test_invalid_requests_are_refused(api, params, text):
 
     assert answer.status == 400
     assert text in answer.text
+
+
+def test_commands_print_results_and_mark_estimates(api, command):
+    usual, new = 'msg="paid {}" took=2s', 'msg="no card\\n{}" took=2s'
+    push(api, [(new if n >= 160 else usual).format(n) for n in range(200)])
+
+    assert command("patterns", ALL) == ["160 80.0% paid <_>", r"40 20.0% no card\n<_>"]
+    assert command("top-values", ALL, "took", "--sample=100") == [
+        "took (parsed, 1+ distinct, min ~2s, p50 ~2s, p90 ~2s, p99 ~2s, max ~2s)",
+        "~200 ~100.0% 2s",
+    ]
+    start = END_NS - DAY_NS // 5
+    first, services, *_ = command("changes", ALL, start=start)
+    assert (first, services) == (r"40 100.0% new no card\n<_>", "services: app")
+    baseline = f"--baseline-from={start - DAY_NS // 5}"
+    [item] = map(json.loads, command("changes", ALL, baseline, "-ojsonl", start=start))
+    assert (item["lines"], item["sampled"]) == (40, False)
+
+
+def test_context_is_of_the_stream_of_each_match(api, command):
+    """Three lines share each timestamp, and another stream has one more label."""
+    lines = [f"n={n} hit=yes" if n in {4, 6, 15} else f"n={n}" for n in range(17)]
+    pairs = [(START_NS + n // 3, line) for n, line in enumerate(lines)]
+    other = [(at_ns, f"other {n}") for n, (at_ns, _) in enumerate(pairs)]
+    labels = {"service_name": "app"}
+    assert api.push([(labels, pairs), (labels | {"pod": "b"}, other)]).status == 204
+    query = f'{ALL} | logfmt | hit="yes"'
+
+    forward = command("query", query, "-C2", "-A1", "--forward", "-oraw")
+    backward = command("query", query, "-B1", "--limit=2", "--no-labels")
+    formatted = command("query", query + ' | line_format "x"', "-A1", "-ojsonl")
+
+    assert forward == [*lines[2:8], "--", *lines[13:17]]
+    assert [line[0] for line in backward] == [">", "2", "-", ">", "2"]
+    assert [line.partition("n=")[2] for line in backward[3:]] == ["6 hit=yes", "5"]
+    newest = [(each["line"], each["match"]) for each in map(json.loads, formatted[:2])]
+    assert newest[1] == ("x", True)
+    assert not newest[0][1]
