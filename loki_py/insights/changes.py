@@ -7,7 +7,7 @@ that stand out.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -25,11 +25,11 @@ SCORE_MIN = 20.0
 """By chance, about one feature in 250,000 has a higher score."""
 
 RATIO_MIN = 1.5
-SCOPED_GAIN_MIN = 1.2
-"""A feature is shown within a scope only if that raises its score by this factor."""
+SCOPED_DISCOUNT = 1.2
+"""Divides scores within a scope, so that a single condition wins a tie."""
 
 SCOPE_ROWS_MIN = 20
-"""With fewer baseline lines in a scope, all baseline lines say what is usual in it."""
+"""With fewer baseline lines in a scope, all eligible lines say what is usual in it."""
 
 OVERLAP_MIN = 0.8
 """Features whose lines overlap so much (Jaccard index) are one change."""
@@ -43,18 +43,26 @@ _SELECTION, _BASELINE = 0, 1
 
 @dataclass(frozen=True, slots=True)
 class _Scope:
+    """The lines that meet a condition, and those that have its field."""
+
     condition: Condition
     mask: Mask
+    eligible: Mask
 
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """A feature that stands out, and its rows in both samples."""
+    """A feature that stands out, and its rows in both samples.
+
+    Attributes:
+        affected: the part of the feature's selected lines that is in the scope.
+    """
 
     score: float
     condition: Condition
     within: Condition | None
     rows: Rows
+    affected: float = 0.0
 
     @property
     def conditions(self) -> tuple[Condition, ...]:
@@ -90,37 +98,41 @@ class _Comparison:
     def ranked(self) -> list[_Change]:
         """Return each feature that stands out once, in its best scope."""
         plain = list(self._changes(None))
-        best: dict[tuple[str, str, str], tuple[float, _Change]] = {}
-        scoped = [
+        best: dict[tuple[str, str, str], _Change] = {}
+        scoped = (
             each for scope in self._scopes(plain) for each in self._changes(scope)
-        ]
-        for change in (*plain, *scoped):
+        )
+        for change in sorted((*plain, *scoped), key=lambda each: -each.score):
             each = change.condition
-            key = each.name, each.operator, "" if each.operator == ">" else each.operand
-            merit = change.score / (SCOPED_GAIN_MIN if change.within else 1)
-            if key not in best or merit > best[key][0]:
-                best[key] = merit, change
-        ranked = sorted(best.values(), key=lambda pair: -pair[0])
-        return [change for _, change in ranked[:CANDIDATES_MAX]]
+            operand = "" if each.operator == ">" else each.operand
+            best.setdefault((each.name, each.operator, operand), change)
+        return list(best.values())[:CANDIDATES_MAX]
 
     def _scopes(self, plain: list[_Change]) -> Iterator[_Scope]:
         errors = Condition(LEVEL, "=~", "|".join(ERROR_LEVELS))
-        yield _Scope(errors, true_in(self._lines["level"].is_in(ERROR_LEVELS)))
+        is_error = true_in(self._lines["level"].is_in(ERROR_LEVELS))
+        yield _Scope(errors, is_error, np.ones_like(is_error))
         high = [each for each in plain if each.condition.operator == ">"]
         for change in high[:NUMERIC_SCOPES_MAX]:
-            mask = np.zeros(len(self._lines), np.bool_)
-            mask[change.rows] = True
-            yield _Scope(change.condition, mask)
+            having = (
+                self._features.fields[change.condition.name].cells["row"].to_numpy()
+            )
+            yield _Scope(change.condition, self._mask(change.rows), self._mask(having))
+
+    def _mask(self, rows: Rows) -> Mask:
+        mask = np.zeros(len(self._lines), np.bool_)
+        mask[rows] = True
+        return mask
 
     def _changes(self, scope: _Scope | None) -> Iterator[_Change]:
         """Yield the features that stand out, the highest score first."""
         checkpoint()
-        counts = self._counts(scope)
+        counts = self._counts(scope.mask if scope else None)
         shares = (counts * self._weights).sum(axis=2) / self._totals
         score = _g_of(counts, self._totals[:, None] / self._weights)
         stands_out = shares[:, _SELECTION] >= RATIO_MIN * shares[:, _BASELINE]
         if scope:
-            stands_out &= self._is_typical_of(scope, shares)
+            stands_out &= self._is_typical_of(scope)
         found = np.flatnonzero(stands_out & (score >= SCORE_MIN))
         for feature in found[(-score[found]).argsort(stable=True)][:CANDIDATES_MAX]:
             condition = self._features.condition(int(feature))
@@ -128,30 +140,33 @@ class _Comparison:
             if scope is None:
                 yield _Change(float(score[feature]), condition, None, rows)
             elif condition.name not in {"", scope.condition.name}:
+                eligible = self._lines_in(rows[scope.eligible[rows]])[_SELECTION]
                 rows = rows[scope.mask[rows]]
-                yield _Change(float(score[feature]), condition, scope.condition, rows)
+                affected = float(self._lines_in(rows)[_SELECTION] / eligible)
+                discounted = float(score[feature]) / SCOPED_DISCOUNT
+                yield _Change(discounted, condition, scope.condition, rows, affected)
 
-    def _counts(self, scope: _Scope | None) -> Rows:
+    def _counts(self, mask: Mask | None) -> Rows:
         """Return the sampled lines by feature, side and stratum."""
         features, strata = self._features, len(STRATA)
         group = self._side * strata + self._lines["stratum"].to_numpy()
         cell = features.feature * 2 * strata + group[features.row]
-        if scope:
-            cell = cell[scope.mask[features.row]]
+        if mask is not None:
+            cell = cell[mask[features.row]]
         counts = np.bincount(cell, minlength=len(features.table) * 2 * strata)
         return counts.reshape(-1, 2, strata)
 
-    def _is_typical_of(self, scope: _Scope, shares: Floats) -> Mask:
+    def _is_typical_of(self, scope: _Scope) -> Mask:
         """Return the features that have gained within the scope, not only with it."""
-        whole = self._lines_in(np.flatnonzero(scope.mask)) / self._totals
-        if scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN:
-            usual = shares[:, _BASELINE] / whole[_BASELINE]
-        else:
-            counts = self._counts(None)[:, _BASELINE]
-            usual = counts @ self._weights[_BASELINE] / self._totals[_BASELINE]
-        return np.asarray(
-            shares[:, _SELECTION] >= RATIO_MIN * usual * whole[_SELECTION]
-        )
+        is_known = scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN
+        now = self._shares(scope.mask)[:, _SELECTION]
+        usual = self._shares(scope.mask if is_known else scope.eligible)[:, _BASELINE]
+        return now >= RATIO_MIN * usual
+
+    def _shares(self, mask: Mask) -> Floats:
+        """Return by feature and side its part of the lines in the mask."""
+        lines = (self._counts(mask) * self._weights).sum(axis=2)
+        return np.asarray(lines / self._lines_in(np.flatnonzero(mask)).clip(min=1))
 
     def _lines_in(self, rows: Rows) -> Floats:
         """Return for how many lines of each side the rows stand."""
@@ -169,10 +184,20 @@ class _Comparison:
                     members.append(change)
                     break
             else:
-                mask = np.zeros(self._selected, np.bool_)
-                mask[rows] = True
-                groups.append((mask, len(rows), [change]))
-        return [members for _, _, members in groups]
+                groups.append((self._mask(rows), len(rows), [change]))
+        return [self._cause_first(members) for _, _, members in groups]
+
+    def _cause_first(self, members: list[_Change]) -> list[_Change]:
+        """Let the likeliest cause lead a group, with the group's score.
+
+        `pod=…` among the errors says where the fault is, `status=503` on the same lines
+        only how it shows. Something entirely new says more than either.
+        """
+        best = members[0]
+        is_new = best.rows.max() < self._selected
+        first = best if is_new else max(members, key=lambda each: each.affected)
+        rest = (each for each in members if each is not first)
+        return [replace(first, score=best.score), *rest]
 
     def described(self, change: _Change, *related: _Change) -> dict[str, Any]:
         name = change.condition.name

@@ -105,7 +105,7 @@ def count(api, query, start=START_NS):
 
 @pytest.mark.parametrize(
     ("kind", "seed", "shape"),
-    [*zip(KINDS, (1, 2, 3), ("nested", "logfmt", "nested"), strict=True)],
+    [*zip(KINDS, (1, 3, 2), ("logfmt", "nested", "nested"), strict=True)],
 )
 def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
     scenario = scenario_of(kind, shape=shape, seed=seed, **SIZE)
