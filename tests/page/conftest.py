@@ -4,7 +4,7 @@ import json
 import os
 import time
 import urllib.request
-from urllib.parse import urlencode
+from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
 from fakes.required import require
@@ -15,6 +15,12 @@ from bench.server import Server
 
 TEST_S_MAX = 300
 ANSWER_MS_MAX = 30_000
+QUERY_LIMITS = {
+    "limits_config.max_entries_limit_per_query": "5000",
+    "limits_config.max_query_length": "30d1h",
+    "limits_config.max_query_series": "500",
+}
+"""The defaults, which `Server` lifts."""
 expect.set_options(timeout=ANSWER_MS_MAX)
 
 
@@ -33,13 +39,32 @@ def push(server, streams, **headers):
             for labels, pairs in streams
         ]
     }
+    push_json(server, json.dumps(body).encode(), **headers)
+
+
+def push_json(server, data, **headers):
     request = urllib.request.Request(
         f"{server.url}/loki/api/v1/push",
-        json.dumps(body).encode(),
+        data,
         {"Content-Type": "application/json", **headers},
     )
     with urllib.request.urlopen(request) as answer:
         assert answer.status == 204
+
+
+def state_of(page):
+    """Return what the address says."""
+    query = urlsplit(page.url).query
+    return {name: values[0] for name, values in parse_qs(query).items()}
+
+
+def query_in(page):
+    return page.get_by_role("textbox", name="Query", exact=True)
+
+
+def search(page, text):
+    query_in(page).fill(text)
+    page.keyboard.press("Enter")
 
 
 class Reader:
@@ -95,11 +120,7 @@ def browser():
 
 @pytest.fixture(scope="module")
 def store():
-    settings = {
-        "pattern_ingester.enabled": "true",
-        "limits_config.max_line_size": "20MB",
-    }
-    with Server(settings) as server:
+    with Server(QUERY_LIMITS | {"limits_config.max_line_size": "20MB"}) as server:
         server.start()
         push(server, shop_streams(time.time_ns()))
         yield server

@@ -5,46 +5,44 @@ import shutil
 import struct
 import sys
 import tempfile
-import time
 import zlib
 from base64 import b64decode
 from pathlib import Path
 from urllib.parse import urlencode
 
 import numpy as np
-from page.conftest import push
-from page.shop_logs import shop_streams
+from page.incident_logs import push_incident
 from playwright.sync_api import sync_playwright
 
 from bench.server import Server
 
 IMAGES = Path(__file__).parents[2] / "docs/images"
 COLOURS = 256
-WIDE, PHONE = {"width": 1200, "height": 800}, {"width": 400, "height": 720}
+WIDE = {"width": 1400, "height": 800}
 ANSWER_MS_MAX = 60_000
 
-SHOP = '{app="shop", env="prod"}'
-TIMEOUTS = SHOP + ' |= "timeout" | logfmt | status >= 500'
-RATES = "sum by (status) (rate(" + SHOP + " | logfmt [5m]))"
-OPENED = ("click .row:nth-child(5) .head", "see .detail")
+MEGABYTES = 12
+SPIKE_MS = 12 * 60_000
+ERRORS = {
+    "search": "level:error",
+    "query": '{service_name=~".+"} | detected_level=~"error|critical|fatal"',
+}
+
 VIEWS = {
-    "lines": ({"query": TIMEOUTS}, ("see .value", *OPENED)),
-    "lines-dark": ({"query": TIMEOUTS}, ("see .value", *OPENED)),
-    "graph": ({"query": RATES}, ("see .value", "point .chart")),
-    "patterns": ({"query": SHOP, "view": "patterns"}, ("see .value", "see .patterns")),
-    "table": ({"query": SHOP, "view": "table"}, ("see .value",)),
-    "live": ({"query": SHOP, "view": "live"}, ("see .row",)),
-    "store": ({"view": "running"}, ("see .spark", "see .part:last-child p")),
-    "phone": ({"query": SHOP}, ("see .row",)),
+    "lines-dark": ({}, ("see .overview", "see .value")),
+    "changes": ({"view": "changes", **ERRORS}, ("see .changes", "see .value")),
 }
 """What is in the address, and what a reader does then."""
 
 
-def picture_of(browser, server, name):
+def picture_of(browser, server, name, hour):
     """Return a PNG of one view."""
     state, steps = VIEWS[name]
+    state = hour | state
+    if name == "changes":
+        state["from"] = hour["to"] - SPIKE_MS
     context = browser.new_context(
-        viewport=PHONE if name == "phone" else WIDE,
+        viewport=WIDE,
         color_scheme="dark" if name.endswith("dark") else "light",
     )
     page = context.new_page()
@@ -111,15 +109,15 @@ def main(names):
     unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
     with (
         tempfile.TemporaryDirectory() as folder,
-        Server({"pattern_ingester.enabled": "true"}, directory=Path(folder)) as server,
+        Server(directory=Path(folder)) as server,
         sync_playwright() as playwright,
     ):
         server.start()
-        push(server, shop_streams(time.time_ns()))
+        _, hour = push_incident(server, "exception", megabytes=MEGABYTES)
         program = shutil.which("chromium")
         browser = playwright.chromium.launch(executable_path=program, args=unboxed)
         for name in names or VIEWS:
-            picture = with_few_colours(picture_of(browser, server, name))
+            picture = with_few_colours(picture_of(browser, server, name, hour))
             (IMAGES / f"{name}.png").write_bytes(picture)
             sys.stdout.write(f"{name}: {len(picture):,} bytes\n")
         browser.close()

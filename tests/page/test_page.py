@@ -8,29 +8,19 @@ import subprocess
 import sys
 import time
 from pathlib import Path
-from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from page.conftest import push
+from page.conftest import Reader, push, query_in, search, state_of
 from playwright.sync_api import expect
 
 LOGHUB = os.environ.get("LOKI_PY_LOGHUB", "")
 SHOP = '{app="shop"}'
 TIMEOUTS = SHOP + ' |= "timeout"'
+PARSERS = "| json | logfmt | drop __error__, __error_details__"
 PROGRAMS = Path(sys.executable).parent
 LONG_BYTES = 10_000_000
 CONTRASTS = Path(__file__).with_name("contrasts.js").read_text()
 """Returns the texts that stand out less than WCAG AA asks for."""
-
-
-def state_of(page):
-    """Return what the address says."""
-    query = urlsplit(page.url).query
-    return {name: values[0] for name, values in parse_qs(query).items()}
-
-
-def query_in(page):
-    return page.get_by_role("textbox", name="Query", exact=True)
 
 
 def lines_in(page):
@@ -63,7 +53,9 @@ def test_a_word_finds_its_lines_and_marks_them(open_page):
     page.keyboard.press("Enter")
 
     expect(page.locator(".row").first.locator("mark")).to_have_text("timeout")
-    assert state_of(page)["query"] == '{service_name=~".+"} |= "timeout"'
+    assert state_of(page)["query"] == '{service_name=~".+"} |~ "(?i)timeout"'
+    expect(query_in(page)).to_have_value("timeout")
+    expect(page.locator("#translation code")).to_have_text(state_of(page)["query"])
 
 
 def test_query_is_completed_and_its_errors_are_marked(open_page):
@@ -85,7 +77,7 @@ def test_clicks_and_text_say_the_same_query(open_page):
     page.get_by_role("button", name="+ filter").click()
     page.get_by_role("button", name="By label…").click()
     page.get_by_role("button", name="app", exact=True).click()
-    page.get_by_role("button", name="shop", exact=True).click()
+    page.locator(".options").get_by_role("button", name="shop", exact=True).click()
     expect(query_in(page)).to_have_value(SHOP)
 
     page.get_by_role("button", name="+ filter").click()
@@ -130,7 +122,7 @@ def test_an_opened_line_has_fields_to_search_by(open_page):
     ).first.click()
 
     expect(query_in(page)).to_have_value(
-        re.compile(r'\{app="payments"} \|= "refused" \| json \| card="\w+"')
+        re.compile(r'\{app="payments"} \|= "refused" \| json .* card="\w+"')
     )
     expect(page.locator(".row").first).to_be_visible()
 
@@ -157,7 +149,7 @@ def test_fields_have_top_values_with_their_share(open_page):
 
     values.filter(has_text="504").get_by_role("button", name="Only").click()
 
-    expect(query_in(page)).to_have_value(SHOP + ' | logfmt | status="504"')
+    expect(query_in(page)).to_have_value(f'{SHOP} {PARSERS} | status="504"')
     expect(page.locator(".row").first).to_contain_text("status=504")
 
 
@@ -209,7 +201,7 @@ def test_patterns_are_counted_and_lead_to_their_lines(open_page):
     served.get_by_role("button", name="Only this pattern").click()
 
     expect(page.locator(".row").first).to_contain_text("served")
-    assert "|>" in state_of(page)["query"]
+    assert all("served" in line for line in lines_in(page))
 
 
 def test_downloads_have_every_line_and_cells_stay_text(open_page, store):
@@ -233,7 +225,7 @@ def test_downloads_have_every_line_and_cells_stay_text(open_page, store):
     assert len(rows) == len(saved[".jsonl"].splitlines()) == len(lines)
 
 
-def test_a_dear_query_is_asked_about_and_its_cost_is_shown(open_page):
+def test_an_expensive_query_is_confirmed_and_its_cost_is_shown(open_page):
     page = open_page(query=SHOP)
     expect(page.locator("#cost")).to_contain_text("read")
     page.evaluate("localStorage.setItem('loki_py//dear', '1000')")
@@ -252,7 +244,7 @@ def test_views_are_saved_and_opened_again(open_page):
     expect(page.locator(".row").first).to_be_visible()
     page.keyboard.press("v")
     page.get_by_label("Name of this view").fill("timeouts")
-    page.get_by_role("button", name="Save", exact=True).click()
+    page.keyboard.press("Enter")
     page.get_by_role("button", name="Close").click()
 
     page = open_page()
@@ -358,6 +350,7 @@ def test_page_is_readable_in_light_dark_and_on_phones(open_page):
     page.set_viewport_size({"width": 400, "height": 800})
     try:
         assert page.evaluate("document.documentElement.scrollWidth") <= 400
+        assert page.locator(".row .head p").first.bounding_box()["width"] > 350
         expect(page.locator(".row").first).to_be_visible()
     finally:
         page.set_viewport_size(size)
@@ -387,3 +380,160 @@ def test_tail_goes_on_without_a_gap_when_the_store_comes_back(open_page, store):
     expect(page.locator(".row .head p")).to_have_text(
         ["first", "while paused", "before the page is back", "after"]
     )
+
+
+def test_a_refused_tail_names_the_likely_cause(browser, store):
+    reader = Reader(browser, store)
+    # As a proxy that does not forward upgrades: the handshake gets a plain response.
+    reader.page.add_init_script(
+        """window.WebSocket = class extends WebSocket {
+          constructor(url) { super(url.replace("/tail", "/no-upgrade")); }
+        }"""
+    )
+    page = reader.open(view="live")
+
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("proxy.*Upgrade"))
+    reader.close()
+
+
+def test_last_30_days_fit_the_default_limits(open_page):
+    page = open_page(query=SHOP, **{"from": "now-30d"})
+    expect(page.locator("#counts b")).to_have_text(re.compile(r"3,\d\d\d"))
+    expect(page.locator(".field").first).to_be_visible()
+
+    for tab, drawn in (
+        ("graph", ".chart"),
+        ("services", ".overview"),
+        ("patterns", ".patterns"),
+        ("changes", ".compared"),
+    ):
+        page.locator(f"#tab-{tab}").click()
+        expect(page.locator(f"#view {drawn}")).to_be_visible()
+        expect(page.locator("#run")).to_have_text("Run")
+        expect(page.locator("#wrong:visible, .refused")).to_have_count(0)
+
+
+def test_unwrap_queries_have_a_graph_and_fields(open_page):
+    unwrapped = f'{SHOP} | logfmt | unwrap duration(duration) | __error__=""'
+    page = open_page(query=f"max_over_time({unwrapped} [5m]) by (pod)")
+
+    expect(page.locator(".chart path.line")).to_have_count(3)
+    expect(page.locator(".field[data-name=status]")).to_be_visible()
+    expect(page.locator("#wrong")).to_be_hidden()
+
+
+def test_an_error_removes_the_previous_result(open_page):
+    page = open_page(query=SHOP)
+    expect(page.locator(".field").first).to_be_visible()
+
+    search(page, SHOP + " | nonsense(")
+
+    expect(page.locator("#wrong")).to_contain_text("parse error")
+    expect(page.locator(".row, .field, #counts b, .fill-info")).to_have_count(0)
+
+
+def test_the_way_back_from_the_context_keeps_the_position(open_page):
+    page = open_page(query=SHOP)
+    expect(page.locator(".field").first).to_be_visible()
+    page.locator("#lines").evaluate("lines => lines.scrollTop = 4200")
+    page.locator('.row[aria-posinset="205"] .head').click()
+    text = page.locator(".open .head p").inner_text()
+
+    for go_back in (page.get_by_role("button", name="Back").click, page.go_back):
+        page.locator("#around").click()
+        expect(page.locator(".row.chosen")).to_have_attribute("aria-posinset", "31")
+        go_back()
+        expect(page.locator(".open .head p")).to_have_text(text)
+        assert page.locator("#lines").evaluate("lines => lines.scrollTop") == 4200
+
+
+def test_an_opened_line_is_in_the_address(open_page):
+    page = open_page(query=SHOP, order="oldest")
+    page.locator('.row[aria-posinset="4"] .head').click()
+    text = page.locator(".open .head p").inner_text()
+
+    page.reload()
+    expect(page.locator(".open .head p")).to_have_text(text)
+    # From the other end it is far beyond the first page.
+    page = open_page(query=SHOP, open=state_of(page)["open"])
+    expect(page.locator(".open .head p")).to_have_text(text)
+
+
+def test_services_are_sorted_and_lead_to_their_lines(open_page):
+    page = open_page(to="now-5m")
+    services = page.get_by_role("region", name="Services")
+    names = services.locator("td:first-child")
+    expect(names).to_have_text(["shop", "payments"])
+    counts = services.locator("td:nth-child(3)").all_inner_texts()
+    assert sum(int(count.replace(",", "")) for count in counts) == count_in(page)
+
+    services.get_by_role("button", name="service", exact=True).click()
+    expect(names).to_have_text(["payments", "shop"])
+    names.first.get_by_role("button").click()
+
+    expect(query_in(page)).to_have_value('{service_name="payments"}')
+    expect(page.locator(".row .service").first).to_have_text("payments")
+
+
+def test_graphs_are_by_any_label_or_field_and_legends_filter(open_page):
+    page = open_page(query=SHOP, view="graph", by="trace_id|parsed")
+    expect(page.locator("#view")).to_contain_text("trace_id has too many values")
+    page.get_by_role("button", name="by trace_id").click()
+    page.locator(".options").get_by_role("button", name="pod").click()
+    expect(page.locator(".chart path.line")).to_have_count(3)
+
+    page.locator("#view").get_by_label("Only pod=shop-7f9c-zz").click()
+    expect(query_in(page)).to_have_value('{pod="shop-7f9c-zz", app="shop"}')
+    page.locator("#counts").get_by_role("button", name="warn").click()
+
+    expect(page.locator("#counts .key")).to_have_text([re.compile("^warn")])
+    expect(page.locator("#histogram .scale span").last).to_have_text("0")
+
+
+def test_numeric_fields_have_percentiles(open_page):
+    page = open_page(query=SHOP)
+    field = page.locator(".field[data-name=duration]")
+    field.locator("summary").click()
+    expect(field.locator(".percentiles")).to_contain_text(re.compile(r"p50~?\d\d.* ms"))
+
+    field.get_by_role("button", name="Graph percentiles").click()
+
+    legend = page.locator("#view td:first-child")
+    expect(legend).to_have_text(["duration=p99", "duration=p90", "duration=p50"])
+
+
+def test_a_table_is_sorted_by_amounts(open_page):
+    page = open_page(query=SHOP, view="table", columns="duration")
+    first = page.locator('.row[aria-posinset="1"] .cell')
+
+    page.locator(".heads").get_by_role("button", name="duration").click()
+    expect(first).to_have_text(re.compile(r"^(49\d\d|5000)ms"))
+    page.locator(".heads").get_by_role("button", name="duration").click()
+    expect(first).to_have_text("3ms")
+
+
+def test_the_time_zone_is_named_and_can_be_utc(browser, store):
+    ns = time.time_ns() - 10**9
+    push(store, [({"app": "zone"}, [(ns, "now")])])
+    reader = Reader(browser, store, timezone_id="Asia/Kolkata")
+    page = reader.open(query='{app="zone"}')
+
+    for name, ahead_s in (("Local time (UTC+5:30)", 19_800), ("UTC", 0)):
+        expect(page.locator("#zone")).to_have_text(name)
+        clock = time.strftime("%H:%M:%S", time.gmtime(ns // 10**9 + ahead_s))
+        expect(page.locator(".row time")).to_contain_text(clock)
+        page.locator("#zone").click()
+    reader.close()
+
+
+def test_auto_refresh_shows_new_lines(open_page, store):
+    push(store, [({"app": "fresh"}, [(time.time_ns(), "one")])])
+    page = open_page(query='{app="fresh"}', refresh="1s")
+    expect(page.locator(".row")).to_have_count(1)
+
+    push(store, [({"app": "fresh"}, [(time.time_ns(), "two")])])
+
+    expect(page.locator(".row")).to_have_count(2)
+    page.get_by_label("Auto-refresh").click()
+    page.get_by_role("button", name="No auto-refresh").click()
+    assert "refresh" not in state_of(page)

@@ -1,5 +1,6 @@
 /** Asks the store, through its public HTTP API: for lines, counts by level, points of metrics. */
 
+import { warn } from "./dom.js";
 import { partsOf } from "./logql.js";
 import { state } from "./state.js";
 import { durationOf, nsOf } from "./time.js";
@@ -24,8 +25,11 @@ export function urlOf(path, params = {}) {
   return url;
 }
 
-/** Ask a route, and return its JSON or text. Throws `Refusal`. */
-export async function ask(path, params = {}, { headers = {}, ...how } = {}) {
+/** Ask a route, and return its JSON or text. Throws `Refusal`.
+ * @param {RequestInit} [options]
+ */
+export async function ask(path, params = {}, options = {}) {
+  const { headers, ...how } = options;
   const tenant = state.tenant ? { "X-Scope-OrgID": state.tenant } : {};
   const sent = { Accept: "application/json", ...tenant, ...headers };
   const answer = await fetch(urlOf(path, params), { headers: sent, ...how });
@@ -36,10 +40,10 @@ export async function ask(path, params = {}, { headers = {}, ...how } = {}) {
 
 /** Ask a route of the API for logs; return `data` if the answer has it.
  *
- * What the answer lacks is told by an event, "lacking", so that no view forgets it. */
+ * Its warnings are shown here, so that no view forgets them. */
 export async function askLoki(path, params, how) {
   const answer = await ask(`loki/api/v1/${path}`, params, how);
-  if (answer.warnings?.length) dispatchEvent(new CustomEvent("lacking", { detail: answer.warnings }));
+  if (answer.warnings?.length) warn(`The result is incomplete: ${answer.warnings.join("; ")}`);
   return answer.data ?? answer;
 }
 
@@ -48,6 +52,7 @@ export const isAborted = (error) => error?.name === "AbortError";
 
 /** Asks for labels of streams, metadata and parsed fields apart. */
 export const CATEGORIES = { "X-Loki-Response-Encoding-Flags": "categorize-labels" };
+/** @type {[string, RegExp][]} */
 const LEVELS = [
   ["error", /^(err|crit|fatal|alert|emerg|panic)/i],
   ["warn", /^warn/i],
@@ -58,23 +63,37 @@ const LEVELS = [
 /** Levels as the page colours them, the most severe first. */
 export const LEVEL_NAMES = [...LEVELS.map(([name]) => name), "other"];
 
-/** Return which of the page's levels a text means. */
-export const levelOf = (text) =>
-  LEVELS.find(([, words]) => words.test(text ?? ""))?.[0] ?? "other";
+/** The values of `detected_level` that each level stands for, as a regular expression. */
+export const LEVEL_VALUES = {
+  error: "error|critical|fatal",
+  warn: "warn",
+  info: "info",
+  debug: "debug|trace",
+};
 
-/** Return the entries of an answer or of a tail's frame, in its order of time. */
+/** Return which of the page's levels a text means. */
+export const levelOf = (text) => LEVELS.find(([, words]) => words.test(text ?? ""))?.[0] ?? "other";
+
+/** Return the entries of an answer or of a tail's frame, in its order of time.
+ * @returns {Entry[]}
+ */
 export function entriesOf(streams, isNewestFirst) {
   const entries = streams.flatMap(({ stream, values }) =>
-    values.map(([ns, line, { structuredMetadata: metadata = {}, parsed = {} } = {}]) => ({
-      ...{ ns, line, stream, metadata, parsed },
-      level: levelOf(metadata.detected_level ?? stream.detected_level ?? stream.level),
-    })),
+    values.map(([ns, line, categories]) => {
+      const { structuredMetadata: metadata = {}, parsed = {} } = categories ?? {};
+      const level = levelOf(metadata.detected_level ?? stream.detected_level ?? stream.level);
+      return { ns, line, stream, metadata, parsed, level };
+    }),
   );
   const sign = isNewestFirst ? -1 : 1;
   return entries.sort((a, b) => (a.ns === b.ns ? 0 : a.ns > b.ns ? sign : -sign));
 }
 
-/** Return {entries, stats, warnings} of a query between two times in nanoseconds. */
+/** Return one page of a log query.
+ * @param {string} query
+ * @param {Page} page
+ * @param {AbortSignal} [signal]
+ */
 export async function linesOf(query, { start, end, limit, isNewestFirst }, signal) {
   const direction = isNewestFirst ? "backward" : "forward";
   const asked = { query, start, end, limit, direction };
@@ -97,7 +116,11 @@ export async function linesAfter(known, query, range, signal) {
   return { ...found, entries, isLast: found.entries.length < range.limit || !entries.length };
 }
 
-/** Return series {labels, points: [[ms, value]]} of a metric query. */
+/** Return the series of a metric query.
+ * @param {string} query
+ * @param {TimeRange} range
+ * @returns {Promise<{series: Series[], stats: object}>}
+ */
 export async function pointsOf(query, { fromMs, toMs, stepMs }, signal) {
   const asked = { query, start: nsOf(fromMs), end: nsOf(toMs), step: durationOf(stepMs) };
   const { result, stats, resultType } = await askLoki("query_range", asked, { signal });
@@ -135,18 +158,9 @@ export async function countsOf(query, range, signal) {
   return bars;
 }
 
-/** Return the values of a field with how many lines have them, the most frequent first. */
-export async function topValuesOf(query, name, { fromMs, toMs }, signal, most = 6) {
-  const counting = countingQuery(query, [name], toMs - fromMs);
-  const asked = { query: counting, time: nsOf(toMs) };
-  const { result } = await askLoki("query", asked, { signal });
-  const counts = new Map();
-  for (const { metric, value } of result) {
-    const text = metric[name] ?? "";
-    counts.set(text, (counts.get(text) ?? 0) + Number(value[1]));
-  }
-  const total = [...counts.values()].reduce((sum, count) => sum + count, 0);
-  counts.delete("");
-  const sorted = [...counts].sort((a, b) => b[1] - a[1]);
-  return { total, top: sorted.slice(0, most).map(([value, count]) => ({ value, count })) };
+/** Return exactly how many lines a query has in a range. */
+export async function totalOf(query, { fromMs, toMs }) {
+  const counting = countingQuery(query, ["detected_level"], toMs - fromMs);
+  const { result } = await askLoki("query", { query: counting, time: nsOf(toMs) });
+  return result.reduce((sum, { value }) => sum + Number(value[1]), 0);
 }

@@ -2,7 +2,7 @@
 
 import { levelOf } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
-import { clockOf, dayOf, shortOf, ticksOf } from "./time.js";
+import { clockOf, dayOf, numberOf, shortOf, ticksOf } from "./time.js";
 
 const [HIGH, LEFT, BOTTOM] = [280, 52, 20];
 const SERIES_MAX = 40;
@@ -11,62 +11,91 @@ const HUES = 8;
 
 /** Return how a series is called: by its labels. */
 export const nameOf = (labels) =>
-  Object.entries(labels).map(([name, value]) => `${name}=${value}`).join(" ") || "value";
+  Object.entries(labels)
+    .map(([name, value]) => `${name}=${value}`)
+    .join(" ") || "value";
 
 /** Return a small line of values over time, [[ms, value]]. */
 export function sparkOf(points, { fromMs, toMs }) {
   const most = Math.max(1, ...points.map(([, value]) => value));
   const x = (ms) => (((ms - fromMs) / (toMs - fromMs)) * 120).toFixed(1);
-  const line = points.map(([ms, value]) => `${x(ms)},${(20 - (value / most) * 18).toFixed(1)}`).join(" ");
-  return svg("svg.spark", { viewBox: "0 0 120 20", "aria-hidden": "true" }, svg("polyline", { points: line }));
+  const line = points
+    .map(([ms, value]) => `${x(ms)},${(20 - (value / most) * 18).toFixed(1)}`)
+    .join(" ");
+  return svg(
+    "svg.spark",
+    { viewBox: "0 0 120 20", "aria-hidden": "true" },
+    svg("polyline", { points: line }),
+  );
 }
 
-/** Draw series {labels, points} into `host`; `shape` is lines or bars. */
-export function drawChart(host, series, { fromMs, toMs, stepMs }, shape) {
-  const largest = ({ points }) => Math.max(...points.map(([, value]) => value).filter(Number.isFinite));
+/** Draw series as lines or bars; `filtersOf(labels)` returns the buttons of a legend row.
+ * @param {HTMLElement} host
+ * @param {Series[]} series
+ * @param {TimeRange} range
+ */
+export function drawChart(host, series, { fromMs, toMs, stepMs }, { shape, filtersOf }) {
+  const largest = ({ points }) =>
+    Math.max(...points.map(([, value]) => value).filter(Number.isFinite));
   const sorted = series.toSorted((a, b) => largest(b) - largest(a));
   const shown = sorted.slice(0, SERIES_MAX).map((each, at) => ({
     ...each,
-    hue: each.labels.detected_level ? `level-${levelOf(each.labels.detected_level)}` : `hue-${at % HUES}`,
+    hue: each.labels.detected_level
+      ? `level-${levelOf(each.labels.detected_level)}`
+      : `hue-${at % HUES}`,
     values: new Map(each.points),
     isShown: true,
   }));
   const width = Math.max(300, host.clientWidth - 28);
   const label = `${series.length} series`;
-  const picture = svg("svg.chart", { viewBox: `0 0 ${width} ${HIGH}`, role: "img", "aria-label": label });
+  const picture = svg("svg.chart", {
+    viewBox: `0 0 ${width} ${HIGH}`,
+    role: "img",
+    "aria-label": label,
+  });
   const told = el("div.pointed", { hidden: true });
   const frame = el("div.frame", picture, told);
   const times = [];
-  for (let ms = fromMs; ms <= toMs; ms += stepMs) times.push(ms);
+  // The store puts points at multiples of the step.
+  for (let ms = Math.ceil(fromMs / stepMs) * stepMs; ms <= toMs; ms += stepMs) times.push(ms);
   const x = (ms) => LEFT + ((ms - fromMs) / (toMs - fromMs)) * (width - LEFT - 8);
   const redraw = () => {
     const visible = shown.filter(({ isShown }) => isShown);
     const isBars = shape === "bars";
     const tops = times.map((ms) => visible.map(({ values }) => values.get(ms) || 0));
-    const most = Math.max(...tops.map((all) => (isBars ? all.reduce((a, b) => a + b, 0) : Math.max(0, ...all))), 0);
+    const most = Math.max(
+      ...tops.map((all) => (isBars ? all.reduce((a, b) => a + b, 0) : Math.max(0, ...all))),
+      0,
+    );
     const top = niceTop(most);
     const y = (value) => HIGH - BOTTOM - (value / top) * (HIGH - BOTTOM - 10);
-    const marks = isBars ? barsOf(visible, times, x, y) : visible.map((each) => lineOf(each, times, x, y));
+    const marks = isBars
+      ? barsOf(visible, times, x, y)
+      : visible.map((each) => lineOf(each, times, x, y));
     picture.replaceChildren(...axesOf(top, times, width, x, y), ...marks);
   };
   frame.addEventListener("pointermove", (event) => {
     const part = (event.clientX - picture.getBoundingClientRect().left - LEFT) / (width - LEFT - 8);
-    const ms = times[Math.min(times.length - 1, Math.max(0, Math.round(part * (times.length - 1))))];
+    const ms =
+      times[Math.min(times.length - 1, Math.max(0, Math.round(part * (times.length - 1))))];
     const lines = shown
       .filter(({ isShown, values }) => isShown && values.has(ms))
       .sort((a, b) => b.values.get(ms) - a.values.get(ms))
       .slice(0, 12);
     told.replaceChildren(
       el("b", `${dayOf(ms).slice(5)} ${clockOf(ms)}`),
-      ...lines.map(({ labels, hue, values }) => el(`span.key.${hue}`, `${nameOf(labels)}: ${round(values.get(ms))}`)),
+      ...lines.map(({ labels, hue, values }) =>
+        el(`span.key.${hue}`, `${nameOf(labels)}: ${numberOf(values.get(ms))}`),
+      ),
     );
     told.hidden = false;
     told.style.left = `${Math.min(x(ms) + 12, width - told.offsetWidth)}px`;
   });
   frame.addEventListener("pointerleave", () => (told.hidden = true));
   redraw();
-  host.replaceChildren(frame, legendOf(shown, redraw));
-  if (series.length > SERIES_MAX) host.append(el("p.note", `The largest ${SERIES_MAX} of ${series.length} series`));
+  host.replaceChildren(frame, legendOf(shown, redraw, filtersOf));
+  if (series.length > SERIES_MAX)
+    host.append(el("p.note", `The largest ${SERIES_MAX} of ${series.length} series`));
 }
 
 function niceTop(most) {
@@ -79,10 +108,9 @@ const lineOf = ({ values, hue }, times, x, y) => {
   let isDrawing = false;
   const path = times.map((ms) => {
     const value = values.get(ms);
-    if (!Number.isFinite(value)) return (isDrawing = false), "";
     const move = isDrawing ? "L" : "M";
-    isDrawing = true;
-    return `${move}${x(ms).toFixed(1)} ${y(value).toFixed(1)}h.01`;
+    isDrawing = Number.isFinite(value);
+    return isDrawing ? `${move}${x(ms).toFixed(1)} ${y(value).toFixed(1)}h.01` : "";
   });
   return svg(`path.line.${hue}`, { d: path.join("") });
 };
@@ -91,14 +119,22 @@ const barsOf = (series, times, x, y) =>
   times.flatMap((ms) => {
     let sum = 0;
     const width = Math.max(1, (x(times[1] ?? ms + 1) - x(times[0])) * 0.8);
-    return series.filter(({ values }) => values.get(ms) > 0).map(({ values, hue }) => {
-      const [bottom, top] = [y(sum), y((sum += values.get(ms)))];
-      return svg(`rect.bar.${hue}`, { x: x(ms) - width / 2, y: top, width, height: Math.max(0.5, bottom - top) });
-    });
+    return series
+      .filter(({ values }) => values.get(ms) > 0)
+      .map(({ values, hue }) => {
+        const [bottom, top] = [y(sum), y(sum + values.get(ms))];
+        sum += values.get(ms);
+        return svg(`rect.bar.${hue}`, {
+          x: x(ms) - width / 2,
+          y: top,
+          width,
+          height: Math.max(0.5, bottom - top),
+        });
+      });
   });
 
 function axesOf(top, times, width, x, y) {
-  const valueText = (value) => (top < 5 ? round(value) : shortOf(value));
+  const valueText = (value) => (top < 5 ? numberOf(value) : shortOf(value));
   const rows = [0, 0.25, 0.5, 0.75, 1].flatMap((part) => [
     svg("path.rule", { d: `M${LEFT} ${y(part * top)}H${width}` }),
     svg("text", { x: LEFT - 6, y: y(part * top) + 4, "text-anchor": "end" }, valueText(part * top)),
@@ -108,10 +144,8 @@ function axesOf(top, times, width, x, y) {
   return [...rows, ...ticks.map(([ms, text]) => svg("text", place(ms), text))];
 }
 
-const round = (number) => Number(number.toPrecision(4)).toLocaleString("en", { maximumFractionDigits: 6 });
-
 /** Return the series with their values; a click hides one or shows it again. */
-function legendOf(series, redraw) {
+function legendOf(series, redraw, filtersOf) {
   const rowOf = (each) => {
     const values = [...each.values.values()].filter(Number.isFinite);
     const mean = values.reduce((a, b) => a + b, 0) / (values.length || 1);
@@ -121,18 +155,28 @@ function legendOf(series, redraw) {
       redraw();
     };
     const props = { class: `link key ${each.hue}`, "aria-pressed": "true" };
-    return [link(nameOf(each.labels), toggle, props), ...[values.at(-1) ?? 0, mean, Math.max(...values)].map(round)];
+    return [
+      link(nameOf(each.labels), toggle, props),
+      ...[values.at(-1) ?? 0, mean, Math.max(...values)].map(numberOf),
+      filtersOf(each.labels),
+    ];
   };
-  return tableOf(["series", "last", "mean", "highest"], series.map(rowOf));
+  return tableOf(["series", "last", "mean", "highest", ""], series.map(rowOf));
 }
 
 /** Return the points as a table: a row for each time, the newest first. */
 export function pointTable(series) {
-  const shown = series.slice(0, SERIES_MAX).map((each) => ({ ...each, values: new Map(each.points) }));
-  const times = [...new Set(shown.flatMap(({ points }) => points.map(([ms]) => ms)))].sort((a, b) => b - a);
-  const rows = times.slice(0, ROWS_MAX).map((ms) => [
-    `${dayOf(ms)} ${clockOf(ms)}`,
-    ...shown.map(({ values }) => (values.has(ms) ? round(values.get(ms)) : "")),
-  ]);
+  const shown = series
+    .slice(0, SERIES_MAX)
+    .map((each) => ({ ...each, values: new Map(each.points) }));
+  const times = [...new Set(shown.flatMap(({ points }) => points.map(([ms]) => ms)))].sort(
+    (a, b) => b - a,
+  );
+  const rows = times
+    .slice(0, ROWS_MAX)
+    .map((ms) => [
+      `${dayOf(ms)} ${clockOf(ms)}`,
+      ...shown.map(({ values }) => (values.has(ms) ? numberOf(values.get(ms)) : "")),
+    ]);
   return tableOf(["time", ...shown.map(({ labels }) => nameOf(labels))], rows);
 }

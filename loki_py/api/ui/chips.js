@@ -1,13 +1,25 @@
 /** The query as clicks: a chip for each of its parts, and choosers for new ones. */
 
-import { topValuesOf } from "./api.js";
-import { fieldsOf, labelNames, labelValues } from "./complete.js";
+import { labelNames, labelValues } from "./complete.js";
 import { button, byId, el, link } from "./dom.js";
-import { ALL, partsOf, quote, replaced, unquote, withMatcher, withStage, withValue } from "./logql.js";
+import { estimateOf, insightsOf, topValuesOf } from "./insights.js";
+import {
+  ALL,
+  DROP_ERRORS,
+  logPart,
+  partsOf,
+  quote,
+  replaced,
+  unquote,
+  withMatcher,
+  withStage,
+  withValue,
+} from "./logql.js";
 import { choose, item, openMenu } from "./popup.js";
-import { countOf, rangeOf } from "./time.js";
 import { state } from "./state.js";
+import { rangeOf } from "./time.js";
 
+const OPTIONS_MAX = 200;
 const host = byId("chips");
 const SIGNS = { "=": "=", "!=": "≠", "=~": "like", "!~": "not like", ">=": "≥", "<=": "≤" };
 const FILTERS = {
@@ -25,7 +37,7 @@ export function drawChips(query, change) {
   const chip = (part, text, onclick) =>
     el(
       "span.chip",
-      onclick ? button(text, onclick, { title: "Choose another value" }) : text,
+      onclick ? button(text, onclick, { title: "Choose another value" }) : el("span", text),
       button("×", () => change(replaced(query, part)), { "aria-label": `Remove ${text}` }),
     );
   const ofMatcher = (matcher) => {
@@ -34,10 +46,12 @@ export function drawChips(query, change) {
     return chip(matcher, `${name} ${SIGNS[op] ?? op} ${value}`, another);
   };
   const add = ({ currentTarget }) => addFilter(currentTarget, query, change);
-  const isAll = query.startsWith(ALL);
+  const isChosen = ({ start, end }) => `{${query.slice(start, end)}}` !== ALL;
   host.replaceChildren(
-    ...(isAll ? [] : matchers.map(ofMatcher)),
-    ...stages.map((stage) => chip(stage, stageName(stage))),
+    ...matchers.filter(isChosen).map(ofMatcher),
+    ...stages
+      .filter(({ text }) => text !== DROP_ERRORS)
+      .map((stage) => chip(stage, stageName(stage))),
     button("+ filter", add, { id: "add-filter", class: "chip" }),
   );
 }
@@ -45,7 +59,14 @@ export function drawChips(query, change) {
 function stageName({ words, text }) {
   const said = FILTERS[words[0].text];
   if (said) {
-    const texts = words.slice(1).map(({ kind, text: word }) => (kind === "string" ? unquote(word) : word));
+    const texts = words
+      .slice(1)
+      .map(({ kind, text: word }) => (kind === "string" ? unquote(word) : word));
+    // A search term: literal text in any letter case.
+    const [, literal] = /^\(\?i\)((?:\\\W|[^\\.*+?^${}()|[\]])+)$/.exec(texts.join(" ")) ?? [];
+    if (literal && words[0].text[1] === "~") {
+      return `${FILTERS[`${words[0].text[0]}=`]} ${literal.replace(/\\(.)/g, "$1")}`;
+    }
     return `${said} ${texts.join(" ")}`;
   }
   const inner = text.replace(/^\|\s*/, "");
@@ -57,25 +78,43 @@ function stageName({ words, text }) {
 
 /** Ask for a word, a label or a field. */
 function addFilter(anchor, query, change) {
-  const word = el("input", { placeholder: "Lines that contain…", "aria-label": "Lines that contain" });
+  const word = el("input", {
+    placeholder: "Lines that contain…",
+    "aria-label": "Lines that contain",
+  });
   const add = (sign) => {
     if (!word.value) return;
     menu.hidePopover();
     change(withStage(query, `${sign} ${quote(word.value)}`));
   };
-  const form = el("form", word, el("button.primary", "Add"), link("leave out", () => add("!=")));
-  form.addEventListener("submit", (event) => (event.preventDefault(), add("|=")));
+  const form = el(
+    "form",
+    word,
+    el("button.primary", "Add"),
+    link("leave out", () => add("!=")),
+  );
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    add("|=");
+  });
   const withField = (field) => chooseFieldValue(anchor, field, query, change);
   const later = (act) => () => setTimeout(act);
   const menu = openMenu(
     anchor,
     form,
-    item("By label…", later(() => chooseLabel(anchor, query, change))),
-    item("By field…", later(() => chooseField(anchor, query, withField))),
+    item(
+      "By label…",
+      later(() => chooseLabel(anchor, query, change)),
+    ),
+    item(
+      "By field…",
+      later(() => chooseField(anchor, query, withField)),
+    ),
   );
 }
 
-const fitting = (names, typed) => names.filter((name) => name.toLowerCase().includes(typed.toLowerCase()));
+const fitting = (names, typed) =>
+  names.filter((name) => name.toLowerCase().includes(typed.toLowerCase()));
 
 function chooseLabel(anchor, query, change) {
   choose(anchor, {
@@ -93,28 +132,37 @@ function chooseValue(anchor, name, query, change) {
   });
 }
 
-/** Let the reader choose a field of a query's lines: {name, kind, parser}. */
+/** Let the reader choose a label or a field of a query's lines.
+ * @param {(field: Field) => void} onField
+ */
 export function chooseField(anchor, query, onField) {
-  const { selector = ALL } = partsOf(query) ?? {};
-  const load = async (typed) => {
-    const fields = await fieldsOf(selector);
-    return fields
-      .filter(({ label }) => fitting([label], typed).length)
-      .map(({ label, cardinality, parsers }) => ({ text: label, note: `${cardinality}`, parser: parsers?.[0] }));
-  };
-  const onChoose = ({ text, parser }) =>
-    setTimeout(() => onField({ name: text, kind: "field", parser }));
-  choose(anchor, { label: "Field", load, onChoose });
+  const found = insightsOf("fields", logPart(query || ALL), rangeOf(state), undefined, {
+    limit: 1,
+    field_limit: OPTIONS_MAX,
+  });
+  const load = async (typed) =>
+    (await found).fields
+      .filter(({ name }) => fitting([name], typed).length)
+      .map((field) => ({ text: field.name, note: field.source, field }));
+  choose(anchor, {
+    label: "Field",
+    load,
+    onChoose: ({ field }) => setTimeout(() => onField(field)),
+  });
 }
 
 function chooseFieldValue(anchor, field, query, change) {
-  const { selector = ALL } = partsOf(query) ?? {};
-  const read = field.parser ? withStage(selector, `| ${field.parser}`) : selector;
-  const found = topValuesOf(read, field.name, rangeOf(state), undefined, 200);
+  const found = topValuesOf(
+    logPart(query || ALL),
+    field.name,
+    rangeOf(state),
+    undefined,
+    OPTIONS_MAX,
+  );
   const load = async (typed) => {
-    const { top } = await found;
-    const fits = top.filter(({ value }) => fitting([value], typed).length);
-    return fits.map(({ value, count }) => ({ text: value, note: countOf(count) }));
+    const { values, sampled } = await found;
+    const fits = values.filter(({ value }) => fitting([value], typed).length);
+    return fits.map(({ value, lines }) => ({ text: value, note: estimateOf(lines, sampled) }));
   };
   const onChoose = ({ text }) => change(withValue(query, field, text));
   choose(anchor, { label: `Value of ${field.name}`, load, onChoose });

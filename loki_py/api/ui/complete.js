@@ -1,6 +1,7 @@
 /** What can stand at a place of a query: labels, values, fields, stages, functions. */
 
 import { askLoki } from "./api.js";
+import { insightsOf } from "./insights.js";
 import { partsOf, wordsOf } from "./logql.js";
 import { queriesBefore, state } from "./state.js";
 import { nsOf, rangeOf } from "./time.js";
@@ -56,13 +57,29 @@ export async function labelValues(name, query = "") {
 }
 
 /** Return the fields of a query's lines: {label, cardinality, parsers}. */
-export const fieldsOf = async (query, signal) =>
+const fieldsOf = async (query, signal) =>
   (await askLoki("detected_fields", { query, line_limit: 1000, ...timesOf() }, { signal }))
     .fields ?? [];
 
+/** Return the labels and fields that a search term can name.
+ *
+ * If the store refuses to say, such terms are searched as text.
+ * @returns {Promise<Field[]>}
+ */
+export async function searchableFields(selector) {
+  const sample = async () =>
+    insightsOf("fields", selector, rangeOf(state), undefined, { limit: 1, field_limit: 1000 });
+  const [{ fields }, labels] = await Promise.all([
+    sample().catch(() => ({ fields: [] })),
+    labelNames(selector).catch(() => []),
+  ]);
+  return [...fields, ...Array.from(labels, (name) => ({ name, source: "label" }))];
+}
+
 /** Return what can stand at `at`: {start, end, text, insert, note}. */
 export async function completionsAt(query, at) {
-  if (!query.trim()) return queriesBefore().map((text) => ({ start: 0, end: query.length, text, note: "before" }));
+  if (!query.trim())
+    return queriesBefore().map((text) => ({ start: 0, end: query.length, text, note: "before" }));
   const words = wordsOf(query.slice(0, at)).filter(({ kind }) => kind !== "comment");
   const last = words.at(-1);
   const isTyping = last && ["name", "string"].includes(last.kind);
@@ -75,7 +92,11 @@ export async function completionsAt(query, at) {
   const wanted = typed.replace(/^["`]/, "").toLowerCase();
   return found
     .filter(({ text }) => text.toLowerCase().includes(wanted) && text !== typed)
-    .sort((a, b) => !a.text.toLowerCase().startsWith(wanted) - !b.text.toLowerCase().startsWith(wanted))
+    .sort(
+      (a, b) =>
+        Number(b.text.toLowerCase().startsWith(wanted)) -
+        Number(a.text.toLowerCase().startsWith(wanted)),
+    )
     .map((option) => ({ ...place, ...option }));
 }
 
@@ -94,13 +115,19 @@ async function optionsAfter(signs, isString, query) {
   const { selector = "" } = partsOf(query) ?? {};
   if (["(", ","].includes(sign) && /\b(by|without) \([^)]*$/.test(signs.join(" "))) {
     const fields = selector ? await fieldsOf(selector) : [];
-    return [...(await labelNames(selector)), ...fields.map(({ label }) => label)].map((text) => ({ text }));
+    return [...(await labelNames(selector)), ...fields.map(({ label }) => label)].map((text) => ({
+      text,
+    }));
   }
   if (sign === "|") {
     const stages = Object.entries(STAGES).map(([text, note]) => ({ text, note }));
     const fields = selector ? await fieldsOf(selector) : [];
-    return [...stages, ...fields.map(({ label, type }) => ({ text: label, note: `field, ${type}` }))];
+    return [
+      ...stages,
+      ...fields.map(({ label, type }) => ({ text: label, note: `field, ${type}` })),
+    ];
   }
+  if (signs.length && !/[({]/.test(signs.join(""))) return [];
   if (signs.length && !["(", "+", "-", "*", "/"].includes(sign)) return [];
   return Object.entries(FUNCTIONS).map(([text, note]) => ({ text, insert: `${text}(`, note }));
 }

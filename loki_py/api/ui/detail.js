@@ -3,7 +3,7 @@
 import { urlOf } from "./api.js";
 import { copy, el, keys, link } from "./dom.js";
 import { ALL, quote, withStage, withValue } from "./logql.js";
-import { fieldsIn, jsonOf } from "./parse.js";
+import { fieldsIn, isBranch, jsonOf } from "./parse.js";
 import { addressOf, go, state } from "./state.js";
 import { rangeOf } from "./time.js";
 
@@ -13,19 +13,31 @@ const TRACES = /^(trace_?id|request_?id|req_?id|correlation_?id)$/i;
 /** Return what is shown below an opened line. */
 export function detailOf(entry) {
   const json = jsonOf(entry.line);
-  const fields = Object.keys(entry.parsed).length ? entry.parsed : fieldsIn(entry.line, json);
-  const parser = json ? "json" : "logfmt";
+  const fields = { ...fieldsIn(entry.line, json), ...entry.parsed };
   const groups = [
-    ["Fields", "field", fields, parser],
+    ["Fields", "parsed", fields],
     ["Metadata", "metadata", entry.metadata],
     ["Labels", "label", entry.stream],
   ];
-  const rows = groups.flatMap(([title, kind, values, read]) =>
-    Object.entries(values).map(([name, value], at) =>
-      rowOf({ name, kind, parser: read }, value, at ? "" : title),
-    ),
+  const rows = groups.flatMap(([title, source, values]) =>
+    Object.entries(values).map(([name, value], at) => {
+      // What the query has parsed already needs no further parser.
+      const isParsed = source === "parsed" && Object.hasOwn(entry.parsed, name);
+      // The parsers rename a field whose name is taken.
+      const isTaken =
+        source === "parsed" &&
+        !isParsed &&
+        (Object.hasOwn(entry.stream, name) || Object.hasOwn(entry.metadata, name));
+      const field = {
+        name: isTaken ? `${name}_extracted` : name,
+        source: isParsed ? "metadata" : source,
+      };
+      return rowOf(field, value, at ? "" : title);
+    }),
   );
-  const trace = Object.entries({ ...entry.stream, ...entry.metadata, ...fields }).find(([name]) => TRACES.test(name));
+  const trace = Object.entries({ ...entry.stream, ...entry.metadata, ...fields }).find(([name]) =>
+    TRACES.test(name),
+  );
   return el(
     "div.detail",
     el("div", el("table", rows), json && el("div.tree", treeOf("", json, true))),
@@ -44,7 +56,7 @@ const rowOf = (field, value, title) =>
 
 /** Return the button that keeps, or leaves out, lines with a value. */
 export const signOf = (field, value, isKept) =>
-  link(isKept ? "+" : "−", () => go({ query: withValue(state.query, field, value, isKept), line: "" }), {
+  link(isKept ? "+" : "−", () => go({ query: withValue(state.query, field, value, isKept) }), {
     class: "link pm",
     "aria-label": `${isKept ? "Only" : "Without"} ${field.name} ${value}`,
     title: `${isKept ? "Only" : "Without"} lines with this value`,
@@ -54,10 +66,18 @@ function actsOf(entry, trace) {
   const around = aroundOf(entry.stream, entry.ns);
   return [
     link(["Lines around it ", ...keys("c")], () => go(around), { id: "around" }),
-    trace && link("Same trace", () => go({ query: withStage(ALL, `|= ${quote(trace[1])}`), line: "" })),
+    trace &&
+      link("Same trace", () =>
+        go({ query: withStage(ALL, `|= ${quote(trace[1])}`), view: "lines" }),
+      ),
     link(["Copy line ", ...keys("y")], () => copy(entry.line), { id: "copy-line" }),
-    link("Copy link", () => copy(location.origin + addressOf(around))),
-    el("span", link("As curl", () => copy(curlOf())), " · ", link("as loki-py", () => copy(commandOf()))),
+    link("Copy link", () => copy(location.origin + addressOf({ ...around, open: "" }))),
+    el(
+      "span",
+      link("As curl", () => copy(curlOf())),
+      " · ",
+      link("as loki-py", () => copy(commandOf())),
+    ),
   ];
 }
 
@@ -66,7 +86,9 @@ export const aroundOf = (stream, ns) => ({ view: "context", stream: selectorOf(s
 
 /** Return the selector of exactly one stream. */
 export const selectorOf = (stream) =>
-  `{${Object.entries(stream).map(([name, value]) => `${name}=${quote(value)}`).join(", ")}}`;
+  `{${Object.entries(stream)
+    .map(([name, value]) => `${name}=${quote(value)}`)
+    .join(", ")}}`;
 
 const shell = (text) => `'${String(text).replaceAll("'", `'\\''`)}'`;
 
@@ -80,7 +102,9 @@ function curlOf() {
   const pairs = Object.entries(askedOf()).map(([name, value]) => shell(`${name}=${value}`));
   const parameters = pairs.map((pair) => `--data-urlencode ${pair}`);
   const tenant = state.tenant ? [`-H ${shell(`X-Scope-OrgID: ${state.tenant}`)}`] : [];
-  return ["curl -G", ...tenant, shell(urlOf("loki/api/v1/query_range")), ...parameters].join(" \\\n  ");
+  return ["curl -G", ...tenant, shell(urlOf("loki/api/v1/query_range")), ...parameters].join(
+    " \\\n  ",
+  );
 }
 
 function commandOf() {
@@ -93,9 +117,13 @@ function commandOf() {
 /** Return JSON as a tree whose branches are drawn when they are opened. */
 function treeOf(name, value, isOpen = false) {
   const label = name === "" ? "" : `${name}: `;
-  if (value === null || typeof value !== "object") {
+  if (!isBranch(value)) {
     const kind = typeof value === "string" ? "string" : "number";
-    return el("div.leaf", label, el(`span.${kind}`, JSON.stringify(value)));
+    return el(
+      "div.leaf",
+      label,
+      el(`span.${kind}`, kind === "string" ? JSON.stringify(value) : String(value)),
+    );
   }
   const children = Object.entries(value);
   const size = Array.isArray(value) ? `[ ${children.length} ]` : `{ ${children.length} }`;

@@ -1,5 +1,7 @@
 /** Builds elements. Texts become text nodes, never markup. */
 
+import { sortedBy } from "./sorting.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 
 /** Return an element such as `el("a.link", {href: "/"}, "home")`; it may lack attributes. */
@@ -29,22 +31,46 @@ function filled(made, classes, given) {
 /** Return the element of the page with this id. */
 export const byId = (id) => document.getElementById(id);
 
+/** Return the input field of the page with this id. */
+export const inputById = (id) => /** @type {HTMLInputElement} */ (byId(id));
+
 /** Return a button. */
-export const button = (text, onclick, props = {}) => el("button", { type: "button", onclick, ...props }, text);
+export const button = (text, onclick, props = {}) =>
+  el("button", { type: "button", onclick, ...props }, text);
 
 /** Return a button that looks like a link. */
-export const link = (text, onclick, props = {}) => button(text, onclick, { class: "link", ...props });
+export const link = (text, onclick, props = {}) =>
+  button(text, onclick, { class: "link", ...props });
 
 /** Return keys as they are printed on a keyboard. */
 export const keys = (...names) => names.map((name) => el("kbd", name));
 
-/** Return a table; the first column is text, others are numbers. */
-export const tableOf = (heads, rows) =>
-  el(
-    "table.data",
-    el("thead", el("tr", heads.map((head) => el("th", { scope: "col" }, head)))),
-    el("tbody", rows.map((row) => el("tr", row.map((cell) => el("td", cell))))),
+/** Return a table that a click on a heading sorts; the first column is text, others are numbers. */
+export function tableOf(heads, rows) {
+  const body = el(
+    "tbody",
+    rows.map((row) =>
+      el(
+        "tr",
+        row.map((cell) => el("td", cell)),
+      ),
+    ),
   );
+  const sort = (at) => {
+    const order = cells[at].ariaSort;
+    const isDescending = order ? order === "ascending" : at > 0;
+    for (const cell of cells) cell.ariaSort = null;
+    cells[at].ariaSort = isDescending ? "descending" : "ascending";
+    body.append(...sortedBy([...body.rows], (row) => row.cells[at].textContent, isDescending));
+  };
+  const cells = heads.map((head, at) =>
+    el("th", { scope: "col" }, head && link(head, () => sort(at))),
+  );
+  return el("table.data", el("thead", el("tr", cells)), body);
+}
+
+/** Show a warning below the query; an empty one removes it. */
+export const warn = (text) => dispatchEvent(new CustomEvent("warning", { detail: text }));
 
 /** Copy a text, and say so. */
 export async function copy(text) {

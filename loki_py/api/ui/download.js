@@ -25,13 +25,15 @@ const FORMATS = {
 
 /** Let the reader choose a format, then save all lines of a query. */
 export function openDownload(anchor, query, range) {
-  const choices = Object.entries(FORMATS).map(([name, format]) => item(name, () => save(query, range, format)));
+  const choices = Object.entries(FORMATS).map(([name, format]) =>
+    item(name, () => save(query, range, format)),
+  );
   openMenu(anchor, el("p.note", "Every line of the range"), ...choices);
 }
 
 /** Return a cell that spreadsheets take as text, whatever it begins with. */
 export function cellOf(value) {
-  const text = /^[=+\-@\t\r]/.test(value) ? `'${value}` : value;
+  const text = /^[=+\-@\t\r]/.test(value) && !/^-\d+(\.\d+)?$/.test(value) ? `'${value}` : value;
   return /[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 
@@ -55,7 +57,12 @@ function printTable(entries, saved) {
 async function save(query, { fromMs, toMs }, { end, print }) {
   const stop = new AbortController();
   const [said, saved, parts] = [el("span"), {}, []];
-  const bar = el("div.saving", { role: "status" }, said, button("Stop", () => stop.abort()));
+  const bar = el(
+    "div.saving",
+    { role: "status" },
+    said,
+    button("Stop", () => stop.abort()),
+  );
   document.body.append(bar);
   try {
     const range = { start: nsOf(fromMs), end: nsOf(toMs), limit: await pageLines(PAGE) };
@@ -69,7 +76,10 @@ async function save(query, { fromMs, toMs }, { end, print }) {
       page = await linesAfter(page.entries, query, range, stop.signal);
     }
     const address = URL.createObjectURL(new Blob(parts));
-    el("a", { href: address, download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}.${end}` }).click();
+    el("a", {
+      href: address,
+      download: `logs-${new Date(fromMs).toISOString().slice(0, 16)}.${end}`,
+    }).click();
     setTimeout(() => URL.revokeObjectURL(address), 6e4);
   } catch (error) {
     tell(isAborted(error) ? "Stopped" : error.message);

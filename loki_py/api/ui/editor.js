@@ -1,11 +1,11 @@
 /** The query bar: colours, completion, and errors where they are. */
 
 import { completionsAt } from "./complete.js";
-import { byId, el } from "./dom.js";
+import { byId, el, inputById } from "./dom.js";
 import { PARSERS, wordsOf } from "./logql.js";
 
 const OPTIONS_MAX = 50;
-const area = byId("query");
+const area = inputById("query");
 const shade = byId("shade");
 const list = byId("completions");
 let [wrong, options, chosen, latest, onRun] = [null, [], -1, 0, null];
@@ -51,7 +51,9 @@ const nameKind = ({ text, end }, before) =>
     ? "keyword"
     : area.value[end] === "(" || /^(line_format|label_format|drop|keep|pattern|regexp)$/.test(text)
       ? "function"
-      : before?.text === "[" ? "number" : "name";
+      : before?.text === "["
+        ? "number"
+        : "name";
 
 function press(event) {
   const move = { ArrowDown: 1, ArrowUp: -1 }[event.key];
@@ -61,7 +63,10 @@ function press(event) {
     accept(options[Math.max(0, chosen)]);
   } else if (event.key === "Enter" && !event.shiftKey) {
     if (chosen >= 0 && !event.ctrlKey) accept(options[chosen]);
-    else close(), onRun();
+    else {
+      close();
+      onRun();
+    }
   } else if (event.key === "Escape") {
     if (options.length) close();
     else area.blur();
@@ -82,7 +87,10 @@ async function offer() {
         "li",
         {
           ...{ id: `completion-${place}`, role: "option", "aria-selected": "false" },
-          onpointerdown: (event) => (event.preventDefault(), accept(option)),
+          onpointerdown: (event) => {
+            event.preventDefault();
+            accept(option);
+          },
         },
         option.text,
         el("span.note", option.note ?? ""),
@@ -98,8 +106,9 @@ async function offer() {
 function leftOf(place) {
   const range = document.createRange();
   const walker = document.createTreeWalker(shade, NodeFilter.SHOW_TEXT);
-  let node;
-  while ((node = walker.nextNode()) && place > node.length) place -= node.length;
+  let node = walker.nextNode();
+  for (; node && place > node.nodeValue.length; node = walker.nextNode())
+    place -= node.nodeValue.length;
   if (!node) return 0;
   range.setStart(node, place);
   const left = range.getBoundingClientRect().left - shade.getBoundingClientRect().left;

@@ -1,86 +1,112 @@
-/** The side of the page: labels and fields of the lines, with their top values. */
+/** The sidebar: labels and fields of the lines, with their top values and percentiles. */
 
-import { askLoki, isAborted, topValuesOf } from "./api.js";
-import { fieldsOf } from "./complete.js";
-import { button, byId, el } from "./dom.js";
 import { signOf } from "./detail.js";
-import { logPart, partsOf, withParser } from "./logql.js";
+import { button, byId, el, inputById, link } from "./dom.js";
+import { estimateOf, insightsOf, percentOf, sampleNote } from "./insights.js";
+import { logPart } from "./logql.js";
 import { go, kept, state } from "./state.js";
-import { countOf, nsOf, shortOf } from "./time.js";
+import { numberOf, shortOf, sizeOf } from "./time.js";
 
+const VALUES_MAX = 6;
+const FIELDS_MAX = 300;
 const OPEN_VALUES_MAX = 20;
+const AMOUNTS = {
+  number: numberOf,
+  bytes: sizeOf,
+  duration: (s) => (s < 1 ? `${numberOf(s * 1e3)} ms` : `${numberOf(s)} s`),
+};
 const host = byId("fields");
-const typed = byId("find-field");
+const typed = inputById("find-field");
+/** @type {SampledField[]} */
 let shown = [];
 
 typed.addEventListener("input", filter);
 
-/** Show what the lines of a query have; ask only for what a reader can see. */
-export async function showFields(asked, range, signal) {
-  const query = logPart(asked);
-  const { selector = query } = partsOf(query) ?? {};
-  const [start, end] = [nsOf(range.fromMs), nsOf(range.toMs)];
-  const [{ detectedLabels: labels }, fields] = await Promise.all([
-    askLoki("detected_labels", { query: selector, start, end }, { signal }),
-    fieldsOf(query, signal),
-  ]);
-  const names = new Set((labels ?? []).map(({ label }) => label));
-  shown = [
-    ...(labels ?? []).map(({ label, cardinality }) => ({ name: label, kind: "label", cardinality })),
-    ...fields
-      .filter(({ label }) => !names.has(label))
-      .map(({ label, cardinality, parsers }) => ({ name: label, kind: "field", cardinality, parser: parsers?.[0] })),
-  ];
-  const opened = kept.get("opened", null) ?? usualOf(shown);
-  const draw = (field) => fieldRow(field, opened.includes(field.name), { query, range, signal });
-  const group = (title, kind) => {
-    const own = shown.filter((field) => field.kind === kind);
-    return own.length ? [el("h2", title), ...own.map(draw)] : [];
+/** Show the labels and fields of a query's lines.
+ * @param {TimeRange} range
+ */
+export async function showFields(query, range, signal) {
+  const limits = { limit: VALUES_MAX, field_limit: FIELDS_MAX };
+  const found = await insightsOf("fields", logPart(query), range, signal, limits);
+  shown = found.fields;
+  const opened = openedNames();
+  const group = (title, isLabel) => {
+    const own = shown.filter(({ source }) => (source === "label") === isLabel);
+    const rows = own.map((field) => fieldRow(field, opened.includes(field.name), found.sampled));
+    return rows.length ? [el("h2", title), ...rows] : [];
   };
-  host.replaceChildren(...group("Labels", "label"), ...group("Fields", "field"));
+  host.replaceChildren(
+    el("p.note.sample", sampleNote(found)),
+    ...group("Labels", true),
+    ...group("Fields", false),
+  );
   filter();
 }
 
-/** Return the fields that are opened for somebody who has opened none. */
-const usualOf = (fields) =>
-  ["label", "field"].flatMap((kind) => {
-    const few = ({ cardinality }) => cardinality > 1 && cardinality <= OPEN_VALUES_MAX;
-    const found = fields.filter((field) => field.kind === kind && few(field));
-    return found.slice(0, 1).map(({ name }) => name);
-  });
+/** Return the fields that the reader left open, or a label and a field with few values. */
+function openedNames() {
+  const few = shown.filter(({ distinct }) => distinct > 1 && distinct <= OPEN_VALUES_MAX);
+  const usual = ["label", "parsed"].flatMap(
+    (wanted) => few.find(({ source }) => source === wanted)?.name ?? [],
+  );
+  return kept.get("opened", usual);
+}
 
-function fieldRow(field, isOpen, asked) {
-  const props = { class: "column", title: "As a column", "aria-label": `Column ${field.name}` };
+/** @param {SampledField} field */
+function fieldRow(field, isOpen, isSampled) {
+  const props = {
+    class: "column",
+    title: "Show as a column",
+    "aria-label": `Column ${field.name}`,
+  };
   const column = button("▥", () => toggleColumn(field.name), props);
-  const values = el("div.values");
-  const name = el("summary", el("span", field.name), column, el("span.note", shortOf(field.cardinality)));
-  const row = el("details.field", { "data-name": field.name, open: isOpen }, name, values);
-  row.addEventListener("toggle", async () => {
-    const others = kept.get("opened", null) ?? usualOf(shown);
-    const opened = others.filter((each) => each !== field.name);
-    kept.set("opened", row.open ? [...opened, field.name] : opened);
-    if (row.open && !values.childElementCount) await drawValues(values, field, asked);
+  const count = el(
+    "span.note",
+    { title: "Distinct values in the sample" },
+    shortOf(field.distinct),
+  );
+  const summary = el("summary", el("span", field.name), column, count);
+  const row = el("details.field", { "data-name": field.name, open: isOpen }, summary);
+  summary.addEventListener("click", ({ target }) => {
+    if (target === column) return;
+    const others = openedNames().filter((each) => each !== field.name);
+    kept.set("opened", row.open ? others : [...others, field.name]);
   });
+  row.addEventListener("toggle", () => row.append(valuesOf(field, isSampled)), { once: true });
   return row;
 }
 
-async function drawValues(host, field, { query, range, signal }) {
-  const read = withParser(query, field.parser);
-  try {
-    const { total, top } = await topValuesOf(read, field.name, range, signal);
-    host.replaceChildren(
-      ...top.map(({ value, count }) => {
-        const share = `${Math.round((count / total) * 100) || "<1"} %`;
-        const bar = el("div.value", { title: `${countOf(count)} lines` });
-        bar.style.setProperty("--share", `${(count / total) * 100}%`);
-        bar.append(el("b", value), signOf(field, value, true), signOf(field, value, false), el("span", share));
-        return bar;
-      }),
+/** @param {SampledField} field */
+function valuesOf(field, isSampled) {
+  const bars = field.values.map(({ value, lines, share }) => {
+    const bar = el("div.value", { title: `${value}\n${estimateOf(lines, isSampled)} lines` });
+    bar.style.setProperty("--share", `${share * 100}%`);
+    bar.append(
+      el("b", value),
+      signOf(field, value, true),
+      signOf(field, value, false),
+      el("span", percentOf(share, isSampled)),
     );
-    if (!top.length) host.append(el("p.note", "no values"));
-  } catch (error) {
-    if (!isAborted(error)) host.replaceChildren(el("p.note", error.message));
-  }
+    return bar;
+  });
+  const graph = (text, stat) =>
+    link(text, () =>
+      go({ view: "graph", query: logPart(state.query), by: `${field.name}|${field.source}`, stat }),
+    );
+  const percentiles = Object.entries(field.percentiles ?? {}).map(([name, amount]) =>
+    el(
+      "div",
+      el("dt", name),
+      el("dd", isSampled && "~", (AMOUNTS[field.type] ?? numberOf)(amount)),
+    ),
+  );
+  const isNumeric = percentiles.length > 0;
+  return el(
+    "div.values",
+    bars,
+    isNumeric && el("dl.percentiles", percentiles),
+    el("p.graphs", graph("Graph values", ""), isNumeric && graph("Graph percentiles", field.type)),
+  );
 }
 
 function toggleColumn(name) {
@@ -91,7 +117,7 @@ function toggleColumn(name) {
 
 function filter() {
   const wanted = typed.value.toLowerCase();
-  for (const row of host.querySelectorAll(".field")) {
+  for (const row of host.querySelectorAll("details")) {
     row.hidden = !row.dataset.name.toLowerCase().includes(wanted);
   }
 }

@@ -1,10 +1,14 @@
 /** The list of lines: only those that are visible are in the page. */
 
-import { el } from "./dom.js";
+import { el, link } from "./dom.js";
+import { cellValue, summaryOf } from "./parse.js";
 import { drawLine } from "./text.js";
 import { dayOf, msOf, stampOf } from "./time.js";
 
 const ROW_PX = 21;
+const TEXT_LINE_PX = 19;
+/** In a narrow window the message has its own line; style.css has the same width. */
+const narrow = matchMedia("(max-width: 700px)");
 const AROUND = 6;
 const WRAPPED_CHARS_MAX = 4_000;
 const OPEN_CHARS_MAX = 100_000;
@@ -12,10 +16,7 @@ const MORE_BELOW_PX = 4_000;
 const REST_MS = 200;
 const BLOCK = 256;
 
-/** Shows entries {ns, line, stream, metadata, parsed, level}.
- *
- * `detailOf(entry)` returns what an opened line shows, `valueOf(entry, name)` what a
- * column does; `onEnd` is called when the reader comes near the last line. */
+/** Shows entries, with the callbacks that its users set. */
 export class LineList {
   #rows = new Map();
   #spare = [];
@@ -24,20 +25,45 @@ export class LineList {
   #isDue = false;
   #rest = 0;
   #cellPx = 7.2;
+  /** @type {Entry[]} */
+  entries = [];
+  /** @type {RegExp | null} */
+  sought = null;
+  /** @type {string[]} */
+  columns = [];
+  isWrapped = false;
+  isRaw = false;
+  /** Returns what an opened line shows.
+   * @type {(entry: Entry) => Node | string}
+   */
+  detailOf = () => "";
+  /** Called when the reader comes near the last line.
+   * @type {() => void}
+   */
+  onEnd = () => {};
+  /** Called when a line is opened, or without one when it is closed.
+   * @type {(entry?: Entry) => void}
+   */
+  onOpen = () => {};
+  /** Called for a click on a column's heading.
+   * @type {(name: string) => void}
+   */
+  onSort = () => {};
 
   constructor(host) {
     this.host = host;
-    this.detailOf = this.valueOf = this.onEnd = () => "";
     this.heads = host.appendChild(el("div.heads.head", { hidden: true }));
     this.space = host.appendChild(el("div.space", { role: "feed", "aria-label": "Lines" }));
-    Object.assign(this, { entries: [], sought: null, columns: [], isWrapped: false });
+    narrow.addEventListener("change", () => this.#measureAll());
     this.chosen = this.opened = -1;
     host.addEventListener("scroll", () => this.#drawSoon(), { passive: true });
     host.addEventListener("click", ({ target }) => {
       const at = [...this.#rows].find(([, row]) => row.firstChild.contains(target))?.[0];
       if (at >= 0 && getSelection().isCollapsed) this.choose(at, { isOpen: at !== this.opened });
     });
-    new ResizeObserver(() => (this.isWrapped ? this.#measureAll() : this.#drawSoon())).observe(host);
+    new ResizeObserver(() => (this.isWrapped ? this.#measureAll() : this.#drawSoon())).observe(
+      host,
+    );
     // The branches of a JSON tree open and close.
     this.growth = new ResizeObserver(() => this.#fitOpened());
   }
@@ -52,13 +78,32 @@ export class LineList {
   }
 
   /** Change how the same entries look. */
-  look({ columns, isWrapped }) {
-    const isSame = String(columns) === String(this.columns) && isWrapped === this.isWrapped;
+  look({ columns, isWrapped, isRaw, sort }) {
+    const isSame =
+      String(columns) === String(this.columns) &&
+      isWrapped === this.isWrapped &&
+      isRaw === this.isRaw;
     if (isSame && !columns.length) return;
-    Object.assign(this, { columns, isWrapped });
+    Object.assign(this, { columns, isWrapped, isRaw });
     this.heads.hidden = !this.columns.length;
-    const stamp = el("time", this.entries[0] ? stampOf(msOf(this.entries[0].ns), this.hasDays) : "");
-    this.heads.replaceChildren(stamp, ...this.columns.map((name) => el("span.cell", name)));
+    const stamp = el(
+      "time",
+      this.entries[0] ? stampOf(msOf(this.entries[0].ns), this.hasDays) : "",
+    );
+    const heading = (name) => {
+      const order = { [name]: "ascending", [`-${name}`]: "descending" }[sort];
+      return el(
+        "span.cell",
+        { "data-sort": order },
+        link(name, () => this.onSort(name), { title: `Sort by ${name}` }),
+      );
+    };
+    this.heads.replaceChildren(
+      stamp,
+      el("span.service", "service"),
+      el("span.level", "level"),
+      ...columns.map(heading),
+    );
     this.#measureAll();
   }
 
@@ -94,12 +139,38 @@ export class LineList {
     const changed = new Set([this.chosen, at, before]);
     this.chosen = at;
     this.opened = isOpen ? at : before === at ? -1 : before;
-    if (before >= 0 && before !== this.opened) this.#heights.set(before, this.#heightOf(this.entries[before]));
+    if (before >= 0 && before !== this.opened)
+      this.#heights.set(before, this.#heightOf(this.entries[before]));
     for (const each of changed) this.#fill(this.#rows.get(each), each);
     this.draw();
     this.bring(at);
     this.draw();
     this.#rows.get(at)?.focus({ preventScroll: true });
+    if (this.opened !== before) this.onOpen(this.entries[this.opened]);
+  }
+
+  /** Return the entries and the reader's place among them, for `restore`. */
+  position() {
+    const { entries, sought, chosen, opened, hasDays } = this;
+    return {
+      entries,
+      sought,
+      chosen,
+      opened,
+      hasDays,
+      heights: this.#heights,
+      top: this.host.scrollTop,
+    };
+  }
+
+  /** Go back to a `position`. */
+  restore({ heights, top, ...shown }) {
+    Object.assign(this, shown);
+    this.#heights = heights;
+    this.#forget();
+    this.space.style.height = `${heights.topOf(this.entries.length)}px`;
+    this.host.scrollTop = top;
+    this.draw();
   }
 
   /** Scroll as little as makes a line visible. */
@@ -120,15 +191,16 @@ export class LineList {
   }
 
   #heightOf({ line }) {
-    if (!this.isWrapped) return ROW_PX;
+    const least = narrow.matches ? ROW_PX + TEXT_LINE_PX : ROW_PX;
+    if (!this.isWrapped) return least;
     const chars = Math.min(line.length, WRAPPED_CHARS_MAX);
-    return ROW_PX + 19 * Math.max(0, Math.ceil(chars / (this.fitting || 100)) - 1);
+    return least + TEXT_LINE_PX * Math.max(0, Math.ceil(chars / (this.fitting || 100)) - 1);
   }
 
   #measureAll() {
-    const stamp = this.hasDays ? 150 : 110;
+    const stamp = narrow.matches ? 0 : this.hasDays ? 330 : 290;
     this.fitting = Math.floor((this.host.clientWidth - stamp - 24) / this.#cellPx);
-    this.entries.forEach((entry, at) => this.#heights.set(at, this.#heightOf(entry)));
+    for (const [at, entry] of this.entries.entries()) this.#heights.set(at, this.#heightOf(entry));
     this.#forget();
     this.#drawSoon();
   }
@@ -168,7 +240,20 @@ export class LineList {
     for (let at = first; at <= last; at++) {
       if (this.#rows.has(at)) continue;
       // A row that is used again costs half of what a new one does.
-      const row = this.#spare.pop() ?? this.space.appendChild(el("article", el("div.head", el("time", " "), el("p"))));
+      const row =
+        this.#spare.pop() ??
+        this.space.appendChild(
+          el(
+            "article",
+            el(
+              "div.head",
+              el("time", " "),
+              el("span.service"),
+              el("span.level"),
+              el("p", el("span"), el("span.rest")),
+            ),
+          ),
+        );
       this.#rows.set(at, row);
       this.#fill(row, at);
     }
@@ -192,25 +277,49 @@ export class LineList {
     if (!row) return;
     const [entry, isOpen, isChosen] = [this.entries[at], at === this.opened, at === this.chosen];
     const isWrapped = this.isWrapped || isOpen;
-    const classes = ["row", `level-${entry.level}`, isOpen && "open", isChosen && "chosen", isWrapped && "wrapped"];
+    const classes = [
+      "row",
+      `level-${entry.level}`,
+      isOpen && "open",
+      isChosen && "chosen",
+      isWrapped && "wrapped",
+    ];
     row.className = classes.filter(Boolean).join(" ");
-    Object.assign(row, { tabIndex: isChosen ? 0 : -1, ariaPosInSet: at + 1, ariaSetSize: this.entries.length });
+    Object.assign(row, {
+      tabIndex: isChosen ? 0 : -1,
+      ariaPosInSet: at + 1,
+      ariaSetSize: this.entries.length,
+    });
     const head = row.firstChild;
-    const [time, text] = [head.firstChild, head.lastChild];
+    const [time, service, level] = head.children;
+    const text = head.lastChild;
     time.title = entry.ns;
     time.firstChild.data = stampOf(msOf(entry.ns), this.hasDays);
-    drawLine(text, entry.line, this.sought, isOpen ? OPEN_CHARS_MAX : isWrapped ? WRAPPED_CHARS_MAX : undefined);
-    const cells = this.columns.map((name) => el("span.cell", this.valueOf(entry, name)));
-    if (cells.length || head.childElementCount > 2) head.replaceChildren(time, ...cells, text);
-    if (isOpen || row.childElementCount > 1) row.replaceChildren(head, isOpen ? this.detailOf(entry) : "");
+    service.textContent = service.title =
+      entry.stream.service_name ?? Object.values(entry.stream)[0];
+    level.textContent = entry.level === "other" ? "" : entry.level;
+    const { message, rest } = this.isRaw ? { message: entry.line, rest: "" } : summaryOf(entry);
+    const most = isOpen ? OPEN_CHARS_MAX : isWrapped ? WRAPPED_CHARS_MAX : undefined;
+    drawLine(text.firstChild, message, this.sought, most);
+    drawLine(text.lastChild, rest && ` ${rest}`, this.sought, most);
+    const cells = this.columns.map((name) =>
+      el("span.cell", cellValue(entry, name).replace(/\s+/g, " ")),
+    );
+    if (cells.length || head.childElementCount > 4)
+      head.replaceChildren(time, service, level, ...cells, text);
+    if (isOpen || row.childElementCount > 1)
+      row.replaceChildren(head, isOpen ? this.detailOf(entry) : "");
     if (isWrapped) this.#unmeasured.push([at, row]);
-    if (isOpen) this.growth.disconnect(), this.growth.observe(row);
+    if (isOpen) {
+      this.growth.disconnect();
+      this.growth.observe(row);
+    }
   }
 
   /** Put the rows in the order of their lines, in which people select text. */
   #sort() {
     if (!getSelection().isCollapsed) return;
-    const focused = document.activeElement;
+    const focused = /** @type {HTMLElement} */ (document.activeElement);
     const sorted = [...this.#rows].sort(([a], [b]) => a - b).map(([, row]) => row);
     if (sorted.every((row, at) => row === this.space.children[at])) return;
     this.space.append(...sorted);

@@ -19,7 +19,11 @@ export async function enter() {
   for (let why = ""; session.needs_token && !session.name; ) {
     const kind = { type: "password", autocomplete: "current-password" };
     const token = el("input", { ...kind, required: true, "aria-label": "Token" });
-    const form = [why && el("p.refused", { role: "alert" }, why), el("p", "This store asks for a token."), token];
+    const form = [
+      why && el("p.refused", { role: "alert" }, why),
+      el("p", "This store asks for a token."),
+      token,
+    ];
     await openDialog("Log in", el("div", form), [["enter", "Log in"]]);
     const body = new URLSearchParams({ token: token.value });
     try {

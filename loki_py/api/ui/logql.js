@@ -30,7 +30,11 @@ export const isMetric = (query) =>
   !["{", undefined].includes(meant(query).find(({ text }) => text !== "(")?.text);
 
 /** Return a text as LogQL writes it. */
-export const quote = (text) => JSON.stringify(text);
+export const quote = (text) =>
+  /["\\]/.test(text) && !/[`\p{Cc}]/u.test(text) ? `\`${text}\`` : JSON.stringify(text);
+
+/** Return a regular expression that matches exactly this text. */
+export const escaped = (text) => text.replace(/[.*+?^${}()|[\]\\]/g, "\\$&");
 
 /** Return what a string of LogQL stands for. */
 export function unquote(text) {
@@ -60,7 +64,17 @@ export function partsOf(query) {
   const stages = stagesOf(query, words.slice(last + 1));
   const end = stages.at(-1)?.end ?? words[last].end;
   const selector = query.slice(words[first].start, words[last].end);
-  return { matchers, stages, start: words[first].start, inner: words[first].end, end, selector };
+  const unwrap = stages.findIndex((stage) => stage.words[1]?.text === "unwrap");
+  const linesEnd = unwrap < 0 ? end : (stages[unwrap - 1] ?? words[last]).end;
+  return {
+    matchers,
+    stages,
+    linesEnd,
+    start: words[first].start,
+    inner: words[first].end,
+    end,
+    selector,
+  };
 }
 
 /** Return the stages that begin with these words, up to the end of the pipeline. */
@@ -74,7 +88,7 @@ function stagesOf(query, words) {
     }
     if (")]}".includes(word.text) && --depth < 0) break;
     if (depth === 0 && beginsStage(word, words[at - 1], words[at - 2])) {
-      stages.push({ start: word.start, words: [] });
+      stages.push({ start: word.start, end: word.end, words: [] });
     }
     if (!stages.length) break;
     stages.at(-1).words.push(word);
@@ -93,7 +107,7 @@ function beginsStage(word, before, beforeIt) {
 /** Return the log query that a metric query is about, or the query itself. */
 export function logPart(query) {
   const parts = partsOf(query);
-  return parts ? query.slice(parts.start, parts.end) : query;
+  return parts ? query.slice(parts.start, parts.linesEnd) : query;
 }
 
 /** Return the query without what stands at a place, or with something else there. */
@@ -112,7 +126,7 @@ export function replaced(query, { start, end }, text = "") {
 export function withStage(query, stage) {
   const parts = partsOf(query || ALL);
   const text = query || ALL;
-  return parts ? `${text.slice(0, parts.end)} ${stage}${text.slice(parts.end)}` : text;
+  return parts ? `${text.slice(0, parts.linesEnd)} ${stage}${text.slice(parts.linesEnd)}` : text;
 }
 
 /** Return the query with a matcher, in the place of one that it makes needless. */
@@ -124,7 +138,11 @@ export function withMatcher(query, name, op, value) {
   const old = parts.matchers.find(
     (each) =>
       (each.name === name && (op === "=" || each.value === value)) ||
-      (op === "=" && each.op === "=~" && ANYTHING.test(each.value)),
+      (op[0] === "=" &&
+        value &&
+        each.op === "=~" &&
+        each.name === "service_name" &&
+        ANYTHING.test(each.value)),
   );
   if (old) return replaced(text, old, made);
   const comma = parts.matchers.length ? ", " : "";
@@ -132,31 +150,36 @@ export function withMatcher(query, name, op, value) {
 }
 
 /** Return the query that keeps, or leaves out, lines with a value.
- *
- * `field` is {name, kind, parser}: a label, metadata, or what a parser finds. */
+ * @param {string} query
+ * @param {Field} field
+ * @param {string} value
+ */
 export function withValue(query, field, value, isKept = true) {
   const op = isKept ? "=" : "!=";
-  if (field.kind === "label") return withMatcher(query, field.name, op, value);
-  const read = withParser(query, field.parser);
-  const condition = `| ${field.name}${op}${quote(value)}`;
-  const known = partsOf(read || ALL)?.stages.some(({ text }) => text === condition);
-  return known ? read : withStage(read, condition);
-}
-
-/** Return the query with a parser, if it has none yet. */
-export function withParser(query, parser) {
-  const stages = partsOf(query || ALL)?.stages ?? [];
-  const has = stages.some(({ words }) =>
-    ["json", "logfmt", "unpack", "pattern", "regexp"].includes(words[1]?.text),
+  if (field.source === "label") return withMatcher(query, field.name, op, value);
+  return withCondition(
+    field.source === "parsed" ? withParsers(query) : query,
+    [[field.name, value]],
+    op,
   );
-  return parser && !has ? withStage(query, `| ${parser}`) : query;
 }
 
-/** Return what somebody typed as a query: words alone are looked for in all lines. */
-export function queryOf(typed) {
-  const text = typed.trim();
-  const isQuery = /[{}()]/.test(text) || !text;
-  return isQuery ? text : `${ALL} |= ${quote(text)}`;
+/** Return the query with a label filter that any of these [name, value] pairs satisfies. */
+export function withCondition(query, pairs, op) {
+  const condition = `| ${pairs.map(([name, value]) => name + op + quote(value)).join(" or ")}`;
+  const known = partsOf(query || ALL)?.stages.some(({ text }) => text === condition);
+  return known ? query : withStage(query, condition);
+}
+
+/** The stage that lets lines pass that are not in a parser's format. */
+export const DROP_ERRORS = "| drop __error__, __error_details__";
+
+/** Return the query with both usual parsers, because services differ in their formats. */
+export function withParsers(query) {
+  const stages =
+    partsOf(query || ALL)?.stages.map(({ text }) => text.replace(/^\|\s*/, "| ")) ?? [];
+  const missing = ["| json", "| logfmt"].filter((parser) => !stages.includes(parser));
+  return missing.length ? withStage(query, [...missing, DROP_ERRORS].join(" ")) : query;
 }
 
 /** Return an expression for the texts that a query looks for, null if there are none. */
@@ -166,7 +189,7 @@ export function soughtBy(query) {
     if (!["|=", "|~"].includes(words[0].text)) continue;
     for (const { kind, text } of words) {
       if (kind !== "string" || !unquote(text)) continue;
-      const plain = unquote(text).replace(/[.*+?^${}()|[\]\\]/g, "\\$&");
+      const plain = escaped(unquote(text));
       sources.push(words[0].text === "|=" ? plain : unquote(text));
     }
   }

@@ -1,41 +1,89 @@
-/** Finds fields in a line as the store's parsers do, for queries that have no parser. */
+/** Finds the fields and the message of a line, as the store's parsers would. */
 
-const PAIR = /(?:^|\s)([A-Za-z_][\w.-]*)=("(?:\\.|[^"\\])*"|[^\s"]*)/g;
+const PAIR = /(?:^|\s)([A-Za-z_@][\w.-]*)=("(?:\\.|[^"\\])*"|[^\s"]*)/g;
+const JSON_SCALAR = /"(?:\\.|[^"\\])*"|-?\d[\d.eE+-]*/g;
+const ESCAPES = { n: "\n", t: "\t", r: "\r" };
 const PARSED_CHARS_MAX = 200_000;
 const DEPTH_MAX = 20;
+const MESSAGES = [/^(msg|message|_msg|_m)$/i, /^(event|log|body|text)$/i];
+const ERRORS = /(^|_)(err|error|exception|cause|reason|stack|stack_?trace)$/i;
+/** Rows show the time and the level in columns of their own. */
+const TIMES = /^_?(t|ts|time|timestamp|logged_at)$/i;
+const LEADING_TIME =
+  /^(\d{4}[-/]\d\d[-/]\d\d[T ]|[A-Z][a-z]{2} [ \d]\d )\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:?\d\d)?\s[\s|]*(?=\S)/;
+const LEVELS = /^(level|lvl|severity|log_?level)$/i;
 
-/** Return the JSON that a line is, null if it is none. */
+/** A number as its line spells it: JavaScript would round one above 2^53. */
+export class JsonNumber {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+
+  toString() {
+    return this.text;
+  }
+}
+
+/** Return the JSON that a line is, with `JsonNumber`s; null if it is none.
+ * @param {string} line
+ */
 export function jsonOf(line) {
   if (!/^\s*[{[]/.test(line) || line.length > PARSED_CHARS_MAX) return null;
   try {
-    return JSON.parse(line);
+    JSON.parse(line);
+    const numbers = [];
+    const indexed = line.replace(JSON_SCALAR, (token) =>
+      token[0] === '"' ? token : String(numbers.push(new JsonNumber(token)) - 1),
+    );
+    return JSON.parse(indexed, (_, value) => (typeof value === "number" ? numbers[value] : value));
   } catch {
     return null;
   }
 }
 
-/** Return the fields that the store's parsers find in a line. */
+/** Return whether a value of `jsonOf` is an object or an array. */
+export const isBranch = (value) =>
+  value !== null && typeof value === "object" && !(value instanceof JsonNumber);
+
+/** Return the fields that the store's parsers find in a line.
+ * @param {string} line
+ * @returns {Labels}
+ */
 export function fieldsIn(line, json = jsonOf(line)) {
   if (json) return Array.isArray(json) ? {} : Object.fromEntries(scalarsOf(json, ""));
   const text = line.slice(0, PARSED_CHARS_MAX);
   const pairs = [...text.matchAll(PAIR)].map(([, name, value]) => [
     name.replace(/[^\w]/g, "_"),
-    value.startsWith('"') ? value.slice(1, -1).replace(/\\(.)/g, "$1") : value,
+    value.startsWith('"') ? unescaped(value) : value,
   ]);
   return pairs.length > 1 ? Object.fromEntries(pairs) : {};
 }
 
-function* scalarsOf(value, prefix, depth = 0) {
-  for (const [name, each] of Object.entries(value)) {
-    const path = prefix + name.replace(/[^\w]/g, "_");
-    if (each !== null && typeof each === "object") {
-      if (!Array.isArray(each) && depth < DEPTH_MAX) yield* scalarsOf(each, `${path}_`, depth + 1);
-    } else if (each !== null) yield [path, String(each)];
+function unescaped(quoted) {
+  try {
+    return JSON.parse(quoted);
+  } catch {
+    return quoted.slice(1, -1).replace(/\\(.)/g, (_, letter) => ESCAPES[letter] ?? letter);
   }
 }
 
-/** Return the value of a label, of metadata or of a field, "" if there is none. */
-export function valueOf(entry, name) {
+function* scalarsOf(value, prefix, { depth = 0, withArrays = false } = {}) {
+  for (const [name, each] of Object.entries(value)) {
+    const path = prefix + name.replace(/[^\w]/g, "_");
+    if (!isBranch(each)) {
+      if (each !== null) yield [path, String(each)];
+    } else if (depth < DEPTH_MAX && (withArrays || !Array.isArray(each))) {
+      yield* scalarsOf(each, `${path}_`, { depth: depth + 1, withArrays });
+    }
+  }
+}
+
+/** Return the value of a label, of metadata or of a field, "" if there is none.
+ * @param {Entry} entry
+ * @param {string} name
+ */
+export function cellValue(entry, name) {
   const { stream, metadata, parsed } = entry;
   const known = parsed[name] ?? metadata[name] ?? stream[name];
   if (known !== undefined) return known;
@@ -43,14 +91,54 @@ export function valueOf(entry, name) {
   return entry.fields[name] ?? "";
 }
 
-/** Return the fields that tell lines apart and that most lines have, for a table. */
+/** Return a line's message with its error, and its other fields. Plain text is all message.
+ * @param {Entry} entry
+ */
+export function summaryOf(entry) {
+  entry.summary ??= summarize(entry);
+  return entry.summary;
+}
+
+/** The same for a line that is no entry. */
+export function summarize({ line, level }) {
+  const json = jsonOf(line);
+  const isLogfmt = !json && line.length <= PARSED_CHARS_MAX && !line.replace(PAIR, "").trim();
+  const pairs = json
+    ? [...scalarsOf(json, "", { withArrays: true })]
+    : Object.entries(isLogfmt ? fieldsIn(line, null) : {});
+  const shown = pairs.filter(
+    ([name]) => !TIMES.test(name) && (level === "other" || !LEVELS.test(name)),
+  );
+  if (!shown.length || Array.isArray(json)) {
+    return { message: line.replace(LEADING_TIME, ""), rest: "" };
+  }
+  const message = MESSAGES.map((names) => shown.find(([name]) => names.test(name))).find(Boolean);
+  const errors = shown.filter(
+    ([name, value]) => ERRORS.test(name) && !/^(true|false|)$/.test(value),
+  );
+  const first = [message, ...errors].filter(Boolean);
+  const rest = shown
+    .filter((pair) => !first.includes(pair))
+    .map(([name, value]) => `${name}=${/\s/.test(value) ? `"${value}"` : value}`)
+    .join(" ");
+  if (!first.length) return { message: rest, rest: "" };
+  return { message: first.map(([, value]) => value.trimEnd()).join(": "), rest };
+}
+
+/** Return the fields that tell lines apart and that most lines have, for a table.
+ * @param {Entry[]} entries
+ */
 export function usualColumns(entries, most = 5) {
   const found = new Map();
   for (const entry of entries.slice(0, 100)) {
     for (const [name, value] of Object.entries({ ...fieldsIn(entry.line), ...entry.parsed })) {
-      found.set(name, [...(found.get(name) ?? []), value]);
+      if (!TIMES.test(name) && !LEVELS.test(name))
+        found.set(name, [...(found.get(name) ?? []), value]);
     }
   }
   const telling = [...found].filter(([, values]) => new Set(values).size > 1);
-  return telling.sort((a, b) => b[1].length - a[1].length).slice(0, most).map(([name]) => name);
+  return telling
+    .sort((a, b) => b[1].length - a[1].length)
+    .slice(0, most)
+    .map(([name]) => name);
 }

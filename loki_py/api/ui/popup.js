@@ -20,7 +20,14 @@ export function openMenu(anchor, ...children) {
 
 /** Return the entry of a menu, which closes it. */
 export const item = (text, onclick, ...more) =>
-  button([text, ...more], (event) => (closeMenu(event), onclick()), { class: "item" });
+  button(
+    [text, ...more],
+    (event) => {
+      closeMenu(event);
+      onclick();
+    },
+    { class: "item" },
+  );
 
 const closeMenu = ({ target }) => target.closest(".menu")?.hidePopover();
 
@@ -35,10 +42,12 @@ export function choose(anchor, { label, load, onChoose }) {
     const mine = ++latest;
     const options = await load(typed.value).catch((error) => [{ text: error.message }]);
     if (mine !== latest) return;
-    const shown = options.slice(0, 200).map((option) =>
-      item(option.text, () => onChoose(option), option.note && el("span.note", option.note)),
-    );
-    list.replaceChildren(...(shown.length ? shown : [el("p.note", "Nothing fits")]));
+    const shown = options
+      .slice(0, 200)
+      .map((option) =>
+        item(option.text, () => onChoose(option), option.note && el("span.note", option.note)),
+      );
+    list.replaceChildren(...(shown.length ? shown : [el("p.note", "No matches")]));
   };
   typed.addEventListener("input", refresh);
   typed.addEventListener("keydown", (event) => {

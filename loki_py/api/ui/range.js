@@ -3,18 +3,28 @@
 import { byId, el } from "./dom.js";
 import { item, openMenu } from "./popup.js";
 import { go, state } from "./state.js";
-import { RANGES, clockOf, dayOf, rangeName, rangeOf } from "./time.js";
+import { clockOf, dayOf, RANGES, rangeName, rangeOf, zoneName } from "./time.js";
 
 const button = byId("range");
+const REFRESHES = ["", "5s", "30s", "1m", "5m"];
 button.addEventListener("click", open);
+byId("zone").addEventListener("click", () => go({ zone: state.zone === "utc" ? "" : "utc" }));
+byId("refresh").addEventListener("click", () => {
+  const choice = (refresh) =>
+    item(refresh ? `Refresh every ${refresh}` : "No auto-refresh", () => go({ refresh }));
+  openMenu(byId("refresh"), REFRESHES.map(choice));
+});
 
-/** Show on the button which range it is. */
+/** Show the range, the time zone and the refresh interval on their buttons. */
 export function showRange() {
   button.textContent = `${rangeName(state)} ▾`;
+  byId("zone").textContent = zoneName();
+  byId("zone").title = state.zone === "utc" ? "Show local time" : "Show UTC";
+  byId("refresh").textContent = `↻ ${state.refresh}`.trim();
 }
 
 /** Show a range between two moments. */
-export const goTo = (fromMs, toMs) => go({ from: String(fromMs), to: String(toMs), line: "" });
+export const goTo = (fromMs, toMs) => go({ from: String(fromMs), to: String(toMs) });
 
 /** Show what was before (-1) or after (1) the range, by half of it. */
 export function move(by) {
@@ -33,17 +43,28 @@ export function stretch(times) {
 function open() {
   const { fromMs, toMs } = rangeOf(state);
   const field = (name, ms) =>
-    el("label", name, el("input", { type: "datetime-local", step: 1, value: `${dayOf(ms)}T${clockOf(ms)}` }));
+    el(
+      "label",
+      name,
+      el("input", { type: "datetime-local", step: 1, value: `${dayOf(ms)}T${clockOf(ms)}` }),
+    );
   const [from, to] = [field("From", fromMs), field("To", toMs)];
-  const form = el("form.dates", from, to, el("button.primary", "Show"));
-  const at = (label) => Date.parse(label.querySelector("input").value);
+  const form = el(
+    "form.dates",
+    from,
+    to,
+    el("span.note", zoneName()),
+    el("button.primary", "Show"),
+  );
+  const at = (label) =>
+    Date.parse(label.querySelector("input").value + (state.zone === "utc" ? "Z" : ""));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     if (at(from) < at(to)) goTo(at(from), at(to));
     menu.hidePopover();
   });
   const choices = RANGES.map((range) => {
-    const chosen = { from: `now-${range}`, to: "now", line: "" };
+    const chosen = { from: `now-${range}`, to: "now" };
     return item(rangeName(chosen), () => go(chosen));
   });
   const moves = [

@@ -1,11 +1,11 @@
 /** The view for operators: what comes in, what was refused, the parts of the store. */
 
-import { ask, askLoki, pointsOf, topValuesOf } from "./api.js";
+import { ask, askLoki, pointsOf, totalOf } from "./api.js";
 import { nameOf, sparkOf } from "./chart.js";
+import { selectorOf } from "./detail.js";
 import { el, link, tableOf, tell } from "./dom.js";
 import { ALL } from "./logql.js";
 import { openDialog } from "./popup.js";
-import { selectorOf } from "./detail.js";
 import { go, state } from "./state.js";
 import { clockOf, countOf, dayOf, durationOf, nsOf, sizeOf } from "./time.js";
 
@@ -15,6 +15,7 @@ const nothing = (text) => el("p.note", text);
 const tableOr = (text, heads, rows) => (rows.length ? tableOf(heads, rows) : nothing(text));
 
 /** Each part is drawn by itself: what the reader's token may not see says so. */
+/** @type {Record<string, (range: TimeRange, signal: AbortSignal, redraw: Function) => Promise<any>>} */
 const PARTS = {
   "Largest streams": volumes,
   "Streams with most labels": labels,
@@ -50,12 +51,17 @@ function whyNot({ status, message }) {
 }
 
 async function volumes({ fromMs, toMs, stepMs }, signal) {
-  const names = (await askLoki("labels", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal })) ?? [];
+  const names =
+    (await askLoki("labels", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal })) ?? [];
   const volumeOf = (spanMs, most = STREAMS_MAX) =>
     `topk(${most}, sum by (${names.join(", ")}) (bytes_over_time(${ALL} [${durationOf(spanMs)}])))`;
   const [sums, steps] = await Promise.all([
     askLoki("query", { query: volumeOf(toMs - fromMs), time: nsOf(toMs) }, { signal }),
-    pointsOf(volumeOf(stepMs * 4, STREAMS_MAX * 10), { fromMs, toMs, stepMs: stepMs * 4 }, signal),
+    pointsOf(
+      volumeOf(stepMs * 4, STREAMS_MAX * 10),
+      { fromMs: fromMs + stepMs * 4, toMs, stepMs: stepMs * 4 },
+      signal,
+    ),
   ]);
   const found = new Map(steps.series.map(({ labels: own, points }) => [nameOf(own), points]));
   const sorted = sums.result.toSorted((a, b) => b.value[1] - a.value[1]);
@@ -69,24 +75,38 @@ async function volumes({ fromMs, toMs, stepMs }, signal) {
 
 async function labels({ fromMs, toMs }, signal) {
   const series = await askLoki("series", { start: nsOf(fromMs), end: nsOf(toMs) }, { signal });
-  const counted = series.map((stream) => [Object.keys(stream).length, stream]).sort((a, b) => b[0] - a[0]);
-  const values = {};
+  const counted = series
+    .map((stream) => [Object.keys(stream).length, stream])
+    .sort((a, b) => b[0] - a[0]);
+  const values = Object.create(null);
   for (const stream of series) {
-    for (const [name, value] of Object.entries(stream)) (values[name] ??= new Set()).add(value);
+    for (const [name, value] of Object.entries(stream)) {
+      values[name] ??= new Set();
+      values[name].add(value);
+    }
   }
-  const widest = Object.entries(values).sort((a, b) => b[1].size - a[1].size).slice(0, 3);
+  const widest = Object.entries(values)
+    .sort((a, b) => b[1].size - a[1].size)
+    .slice(0, 3);
   const most = widest.map(([name, all]) => `${name} (${all.size})`);
   return [
     el("p", `${countOf(series.length)} streams. Most values: ${most.join(", ")}`),
-    tableOf(["stream", "labels"], counted.slice(0, 8).map(([count, stream]) => [nameOf(stream), count])),
+    tableOf(
+      ["stream", "labels"],
+      counted.slice(0, 8).map(([count, stream]) => [nameOf(stream), count]),
+    ),
   ];
 }
 
 async function samplesOf(names, signal) {
   const text = await ask("metrics", {}, { signal });
-  const found = [...text.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)].filter(([, name]) => names.includes(name));
+  const found = [...text.matchAll(/^(\w+)(?:\{(.*)\})? (\S+)$/gm)].filter(([, name]) =>
+    names.includes(name),
+  );
   return found.map(([, name, given = "", value]) => {
-    const own = Object.fromEntries([...given.matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)].map((pair) => pair.slice(1)));
+    const own = Object.fromEntries(
+      [...given.matchAll(/(\w+)="((?:\\.|[^"\\])*)"/g)].map((pair) => pair.slice(1)),
+    );
     return { name, labels: own, value: Number(value) };
   });
 }
@@ -95,12 +115,21 @@ async function refused(_, signal) {
   const samples = await samplesOf(["loki_discarded_samples_total"], signal);
   const hit = samples.filter(({ value }) => value);
   const rows = hit.map(({ labels: own, value }) => [own.reason, own.tenant, countOf(value)]);
-  return tableOr("No limit was hit since the start", ["limit", "tenant", "lines since the start"], rows);
+  return tableOr(
+    "No limit was hit since the start",
+    ["limit", "tenant", "lines since the start"],
+    rows,
+  );
 }
 
 async function ring(_, signal) {
   const { shards } = await ask("ring", {}, { signal });
-  const rows = shards.map(({ id, state: its, address, ownership }) => [id, its, address, `${Math.round(ownership * 100)} %`]);
+  const rows = shards.map(({ id, state: its, address, ownership }) => [
+    id,
+    its,
+    address,
+    `${Math.round(ownership * 100)} %`,
+  ]);
   return tableOf(["ingester", "state", "address", "owns"], rows);
 }
 
@@ -111,12 +140,17 @@ async function disk(_, signal) {
     loki_ingester_block_files_bytes: "recent lines",
   };
   const samples = await samplesOf(Object.keys(names), signal);
-  return tableOf(["", "bytes"], samples.map(({ name, value }) => [names[name], sizeOf(value)]));
+  return tableOf(
+    ["", "bytes"],
+    samples.map(({ name, value }) => [names[name], sizeOf(value)]),
+  );
 }
 
 async function compactor(_, signal) {
   const { running, due, done, set_aside: aside } = await ask("compactor", {}, { signal });
-  const now = running.length ? `Merging ${running[0].day} of ${running[0].tenant}` : "Nothing to merge now";
+  const now = running.length
+    ? `Merging ${running[0].day} of ${running[0].tenant}`
+    : "Nothing to merge now";
   const problems = [...done.filter(({ problem }) => problem), ...aside];
   const rows = problems.map((each) => [each.day, each.tenant, each.problem ?? each.reason]);
   return [
@@ -127,21 +161,34 @@ async function compactor(_, signal) {
 
 async function rules(_, signal) {
   const { data } = await ask("prometheus/api/v1/rules", {}, { signal });
-  const all = data.groups.flatMap((group) => group.rules.map((rule) => ({ ...rule, group: group.name })));
-  const rows = all.map((rule) => [rule.name, rule.group, rule.state ?? rule.type, rule.lastError || rule.health]);
+  const all = data.groups.flatMap((group) =>
+    group.rules.map((rule) => ({ ...rule, group: group.name })),
+  );
+  const rows = all.map((rule) => [
+    rule.name,
+    rule.group,
+    rule.state ?? rule.type,
+    rule.lastError || rule.health,
+  ]);
   return tableOr("No rules", ["rule", "group", "state", "health"], rows);
 }
 
 async function alerts(_, signal) {
   const { data } = await ask("prometheus/api/v1/alerts", {}, { signal });
-  const rows = data.alerts.map((alert) => [nameOf(alert.labels), alert.state, (alert.activeAt ?? "").slice(0, 19)]);
+  const rows = data.alerts.map((alert) => [
+    nameOf(alert.labels),
+    alert.state,
+    (alert.activeAt ?? "").slice(0, 19),
+  ]);
   return tableOr("No alerts", ["alert", "state", "since"], rows);
 }
 
 async function deletes(range, signal, redraw) {
   const found = await askLoki("delete", {}, { signal });
   const cancel = async (id) => {
-    await askLoki("delete", { request_id: id }, { method: "DELETE" }).catch((error) => tell(error.message));
+    await askLoki("delete", { request_id: id }, { method: "DELETE" }).catch((error) =>
+      tell(error.message),
+    );
     redraw();
   };
   const rows = found.map((each) => [
@@ -151,7 +198,9 @@ async function deletes(range, signal, redraw) {
     each.status === "received" && link("cancel", () => cancel(each.request_id)),
   ]);
   const query = state.query || ALL;
-  const begin = link("Delete what this query finds…", () => remove(query, range, redraw), { id: "delete" });
+  const begin = link("Delete what this query finds…", () => remove(query, range, redraw), {
+    id: "delete",
+  });
   const table = tableOr("No delete requests", ["query", "range", "state", ""], rows);
   return [table, el("p", begin, " ", el("code", query))];
 }
@@ -160,10 +209,16 @@ async function deletes(range, signal, redraw) {
 async function remove(query, { fromMs, toMs }, redraw) {
   const endMs = Math.min(toMs, Date.now());
   try {
-    const { total } = await topValuesOf(query, "service_name", { fromMs, toMs: endMs });
+    const total = await totalOf(query, { fromMs, toMs: endMs });
     const text = `${countOf(total)} lines from ${when(fromMs / 1e3)} to ${when(endMs / 1e3)} will be gone for ever:`;
     const what = el("div", el("p", text), el("code", query));
-    if ((await openDialog("Delete lines", what, [["", "Keep them"], ["delete", "Delete"]])) !== "delete") return;
+    if (
+      (await openDialog("Delete lines", what, [
+        ["", "Keep them"],
+        ["delete", "Delete"],
+      ])) !== "delete"
+    )
+      return;
     const [start, end] = [fromMs, endMs].map((ms) => new Date(ms).toISOString());
     await askLoki("delete", { query, start, end }, { method: "POST" });
   } catch (error) {

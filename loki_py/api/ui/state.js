@@ -3,14 +3,26 @@
 const DEFAULTS = {
   tenant: "",
   query: "",
+  /** What was typed, if `query` is its translation. */
+  search: "",
   from: "now-1h",
   to: "now",
   view: "lines",
   order: "newest",
   wrap: "",
+  raw: "",
+  /** A column, with `-` before it for descending order. */
+  sort: "",
+  zone: "",
+  refresh: "",
   columns: "",
   by: "",
+  /** The type of the field `by`, if the graph shows its percentiles. */
+  stat: "",
   shape: "lines",
+  /** The opened line. */
+  open: "",
+  /** The time and the stream of the line whose context is shown. */
   line: "",
   stream: "",
 };
@@ -22,9 +34,9 @@ const listeners = [];
 
 function read() {
   const given = new URLSearchParams(location.search);
-  return Object.fromEntries(
-    Object.entries(DEFAULTS).map(([name, value]) => [name, given.get(name) ?? value]),
-  );
+  const values = { ...DEFAULTS };
+  for (const name of Object.keys(values)) values[name] = given.get(name) ?? values[name];
+  return values;
 }
 
 /** Return the address of the page with these changes. */
@@ -37,8 +49,16 @@ export function addressOf(changes) {
   return location.pathname + (query ? `?${query}` : "");
 }
 
-/** Change the state and the address; the browser's way back leads here. */
-export function go(changes, { replace = false, isQuiet = false } = {}) {
+/** Change the state and the address; the browser's way back leads here.
+ * @param {Partial<typeof DEFAULTS>} given
+ */
+export function go(given, { replace = false, isQuiet = false } = {}) {
+  const isOtherResult = ["query", "from", "to", "tenant"].some((name) => name in given) && !isQuiet;
+  const changes = {
+    ...(isOtherResult && { open: "" }),
+    ...("query" in given && { search: "" }),
+    ...given,
+  };
   const address = addressOf(changes);
   const isSame = address === location.pathname + location.search;
   history[replace || isSame ? "replaceState" : "pushState"](null, "", address);
@@ -81,7 +101,11 @@ const HISTORY_MAX = 30;
 
 /** Remember a query that was run. */
 export function remember(query) {
-  if (query) kept.set("history", [query, ...queriesBefore().filter((each) => each !== query)].slice(0, HISTORY_MAX));
+  if (query)
+    kept.set(
+      "history",
+      [query, ...queriesBefore().filter((each) => each !== query)].slice(0, HISTORY_MAX),
+    );
 }
 
 /** Return the queries that were run before, the newest first. */

@@ -1,18 +1,28 @@
 /** What a query is about as a whole: lines by level over time, what it reads, what it costs. */
 
-import { LEVEL_NAMES, askLoki, countsOf } from "./api.js";
+import { askLoki, countsOf, LEVEL_NAMES, LEVEL_VALUES } from "./api.js";
 import { byId, el, link, svg, tableOf } from "./dom.js";
-import { isMetric, partsOf } from "./logql.js";
+import { isMetric, partsOf, quote, withStage } from "./logql.js";
 import { choose, openDialog } from "./popup.js";
 import { goTo } from "./range.js";
 import { isQuick } from "./reading.js";
-import { kept } from "./state.js";
-import { clockOf, countOf, dayOf, nsOf, sizeOf, spanOf, ticksOf } from "./time.js";
+import { go, kept, state } from "./state.js";
+import {
+  clockOf,
+  countOf,
+  dayOf,
+  nsOf,
+  shortOf,
+  sizeOf,
+  spanOf,
+  ticksOf,
+  withBaseline,
+} from "./time.js";
 
 const HIGH = 96;
 
 /** Queries that may read more than this are asked about first. */
-const DEAR_BYTES = 5e9;
+const CONFIRM_BYTES = 5e9;
 const WAIT_MS = 5_000;
 const SIZES = [1e6, 1e9, 5e9, 2e10, 1e11, 1e12];
 
@@ -22,10 +32,13 @@ class Histogram {
     this.host = host;
     this.onZoom = onZoom;
     this.bars = [];
+    this.stepMs = 0;
+    this.scale = el("div.scale", { "aria-hidden": "true" });
     this.picture = svg("svg", { preserveAspectRatio: "none", role: "img" });
     this.axis = el("div.axis", { "aria-hidden": "true" });
     this.told = el("div.pointed", { hidden: true });
-    host.append(this.picture, this.axis, this.told);
+    host.append(this.picture, this.scale, this.axis, this.told);
+    new ResizeObserver(() => this.#drawAxis()).observe(this.axis);
     host.addEventListener("pointerdown", (event) => this.#begin(event));
     host.addEventListener("pointermove", (event) => this.#move(event));
     host.addEventListener("pointerup", () => this.#end());
@@ -33,24 +46,42 @@ class Histogram {
     host.addEventListener("pointercancel", () => this.#select(null));
   }
 
-  /** Draw other bars. */
-  show(bars, stepMs) {
+  /** Draw other bars; those before `paleBeforeMs` are only there for comparison. */
+  show(bars, stepMs, paleBeforeMs = 0) {
     Object.assign(this, { bars, stepMs, started: null });
     const most = Math.max(1, ...bars.map(({ counts }) => sumOf(counts)));
-    const rects = bars.flatMap(({ counts }, at) => {
+    const rects = bars.flatMap(({ ms, counts }, at) => {
       let bottom = HIGH;
       return LEVEL_NAMES.filter((level) => counts[level]).map((level) => {
         const height = Math.max(1, (counts[level] / most) * (HIGH - 4));
         bottom -= height;
-        const place = { x: at * 10 + 1, y: bottom, width: 8, height };
+        const place = {
+          x: at * 10 + 1,
+          y: bottom,
+          width: 8,
+          height,
+          opacity: ms + stepMs / 2 < paleBeforeMs && 0.4,
+        };
         return svg(`rect.fill-${level}`, place);
       });
     });
     this.chosen = svg("rect.picked", { y: 0, height: HIGH, width: 0 });
     this.picture.setAttribute("viewBox", `0 0 ${Math.max(1, bars.length) * 10} ${HIGH}`);
-    this.picture.setAttribute("aria-label", `${sumOf(this.totals())} lines over time`);
+    this.picture.setAttribute("aria-label", `${sumOf(totalsOf(bars))} lines over time`);
     this.picture.replaceChildren(this.chosen, ...rects);
-    const [fromMs, spanMs, width] = [bars[0].ms, bars.length * stepMs, this.host.clientWidth];
+    this.scale.replaceChildren(
+      ...(bars.length ? [most, most / 2, 0] : []).map((count) =>
+        el("span", count % 1 && count < 10 ? "" : shortOf(count)),
+      ),
+    );
+    this.#drawAxis();
+  }
+
+  #drawAxis() {
+    const { bars, stepMs } = this;
+    if (!bars.length) return this.axis.replaceChildren();
+    const fromMs = bars[0].ms;
+    const [spanMs, width] = [bars.length * stepMs, this.axis.clientWidth || 1];
     this.axis.replaceChildren(
       ...ticksOf(fromMs, fromMs + spanMs * (1 - 45 / width), width / 90).map(([ms, text]) => {
         const tick = el("span", text);
@@ -58,15 +89,6 @@ class Histogram {
         return tick;
       }),
     );
-  }
-
-  /** Return the lines of the whole range by level. */
-  totals() {
-    const totals = {};
-    for (const { counts } of this.bars) {
-      for (const level in counts) totals[level] = (totals[level] ?? 0) + counts[level];
-    }
-    return totals;
   }
 
   #barAt(event) {
@@ -124,7 +146,10 @@ let stored = 0;
 /** Return how much the streams of a query have in a range, 0 if nobody says. */
 async function bytesOf(query, { fromMs, toMs }, signal) {
   const asked = { query: partsOf(query)?.selector, start: nsOf(fromMs), end: nsOf(toMs) };
-  return askLoki("index/stats", asked, { signal }).then(({ bytes }) => bytes, () => 0);
+  return askLoki("index/stats", asked, { signal }).then(
+    ({ bytes }) => bytes,
+    () => 0,
+  );
 }
 
 /** Return whether to run a query: the reader is asked if it may cost much. */
@@ -133,31 +158,55 @@ export async function isWanted(query, range, signal) {
   if (isQuick(query)) return true;
   const soon = new Promise((resolve) => setTimeout(resolve, WAIT_MS, 0));
   stored = await Promise.race([bytesOf(query, range, signal), soon]);
-  if (stored <= kept.get("dear", DEAR_BYTES)) return true;
+  if (stored <= kept.get("dear", CONFIRM_BYTES)) return true;
   const text = `These streams have ${sizeOf(stored)} in this range. A shorter range or one more label reads less.`;
-  const choice = await openDialog("This may take long", el("p", text), [["", "Cancel"], ["run", "Run it"]]);
+  const choice = await openDialog("This query may be expensive", el("p", text), [
+    ["", "Cancel"],
+    ["run", "Run it"],
+  ]);
   return choice === "run";
 }
 
 /** Let the reader choose from how many bytes on to be asked. */
-export const chooseDear = () =>
+export const chooseCostLimit = () =>
   choose(byId("more"), {
-    label: "Ask before more than",
+    label: "Confirm queries that may read more than",
     load: async () => SIZES.map((bytes) => ({ text: sizeOf(bytes), bytes })),
     onChoose: ({ bytes }) => kept.set("dear", bytes),
   });
 
-/** Draw how many lines a query has, by level. */
+/** Draw how many lines a query has, by level; in "What changed?" also in the time before. */
 export async function drawCounts(query, range, signal) {
   host.hidden = isMetric(query);
-  if (host.hidden) return;
-  histogram.show(await countsOf(query, range, signal), range.stepMs);
-  const totals = histogram.totals();
+  if (host.hidden) return byId("counts").replaceChildren();
+  const drawn = state.view === "changes" ? withBaseline(range) : range;
+  const ranges = [...new Set([range, drawn])];
+  const bars = await Promise.all(ranges.map((each) => countsOf(query, each, signal))).catch(
+    (error) => {
+      if (!signal.aborted) histogram.show([], 0);
+      throw error;
+    },
+  );
+  histogram.show(bars.at(-1), drawn.stepMs, range.fromMs);
+  const totals = totalsOf(bars[0]);
   const levels = LEVEL_NAMES.filter((level) => totals[level]);
   byId("counts").replaceChildren(
     el("span", el("b", countOf(sumOf(totals))), " lines"),
-    ...levels.map((level) => el(`span.key.level-${level}`, `${level} ${countOf(totals[level])}`)),
+    ...levels.map((level) => {
+      const known = Object.values(LEVEL_VALUES).join("|");
+      const filter = LEVEL_VALUES[level] ? `=~${quote(LEVEL_VALUES[level])}` : `!~${quote(known)}`;
+      const only = () => go({ query: withStage(state.query, `| detected_level${filter}`) });
+      const props = { class: `link key level-${level}`, title: "Only lines of this level" };
+      return link(`${level} ${countOf(totals[level])}`, only, props);
+    }),
   );
+}
+
+/** Remove the bars, the counts and the cost of the previous query. */
+export function clearSurvey() {
+  histogram.show([], 0);
+  byId("counts").replaceChildren();
+  byId("cost").replaceChildren();
 }
 
 /** Show that the store works, or no longer. */
@@ -169,25 +218,43 @@ export async function drawCost(stats, query, range, signal) {
   stored ||= await bytesOf(query, range, signal);
   const rest = stored > bytes * 1.5 ? ` of ${sizeOf(stored)}, skipped the rest` : "";
   const text = ["read ", el("b", sizeOf(bytes)), `${rest} · `, el("b", spanOf(execTime))];
-  byId("cost").replaceChildren(link(text, () => openDialog("What the query read", costTable(stats))));
+  byId("cost").replaceChildren(
+    link(text, () => openDialog("What the query read", costTable(stats))),
+  );
 }
 
-function costTable({ summary, skipped = {}, cache = {} }) {
+function costTable({ summary, skipped = {}, cache = null }) {
   const rows = [
     ["lines read", summary.totalLinesProcessed],
     ["lines that match", summary.totalPostFilterLines],
     ["bytes read", summary.totalBytesProcessed],
     ["seconds in the queue", +summary.queueTime.toFixed(3)],
     ["seconds of work", +summary.execTime.toFixed(3)],
-    ["partial results from the cache", cache.result?.entriesFound ?? 0],
+    ["partial results from the cache", cache?.result?.entriesFound ?? 0],
   ];
   for (const [kind, reasons] of Object.entries(skipped)) {
     for (const [reason, count] of Object.entries(reasons)) {
-      if (count) rows.push([`${kind}, ${reason.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}`, count]);
+      if (count)
+        rows.push([
+          `${kind}, ${reason.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)}`,
+          count,
+        ]);
     }
   }
-  return tableOf(["", "number"], rows.map(([name, count]) => [name, countOf(count)]));
+  return tableOf(
+    ["", "number"],
+    rows.map(([name, count]) => [name, countOf(count)]),
+  );
 }
 
 /** Return the sum of counts by level. */
 const sumOf = (counts) => Object.values(counts).reduce((sum, one) => sum + one, 0);
+
+/** Return the lines of all bars by level. */
+function totalsOf(bars) {
+  const totals = {};
+  for (const { counts } of bars) {
+    for (const level in counts) totals[level] = (totals[level] ?? 0) + counts[level];
+  }
+  return totals;
+}

@@ -1,7 +1,7 @@
 /** New lines as they arrive, over a websocket that is opened again without a gap. */
 
 import { CATEGORIES, entriesOf, keyOf, linesAfter, linesOf, urlOf } from "./api.js";
-import { button, el, link } from "./dom.js";
+import { button, el, link, warn } from "./dom.js";
 import { soughtBy } from "./logql.js";
 import { state } from "./state.js";
 import { nsOf } from "./time.js";
@@ -12,17 +12,32 @@ const OVERLAP_NS = 30_000_000_000n;
 const PAGE = 1_000;
 const AGAIN_MS = 1_000;
 const RATE_S = 5;
+const REFUSED =
+  "Queries work, but the WebSocket connection for live lines is refused. A proxy in front of the store" +
+  " must forward the Upgrade and Connection headers of /loki/api/v1/tail, and keep the Host header.";
 
 /** Follow a query in `list` until `signal` ends it; `bar` has the controls. */
 export async function follow(list, bar, query, signal) {
   // A websocket does not say why it was refused; a query does.
-  await linesOf(query, { start: nsOf(Date.now()), end: nsOf(Date.now() + 1), limit: 1 }, signal);
+  const probe = () =>
+    linesOf(query, { start: nsOf(Date.now()), end: nsOf(Date.now() + 1), limit: 1 }, signal);
+  await probe();
+  let refusals = 0;
   let [isPaused, wanted, waiting, known, last] = [false, "", [], null, null];
   const arrivals = [];
   const rate = el("span.note", { role: "status" }, "connecting");
   const pause = button("Pause", null, { id: "pause", "aria-pressed": "false" });
-  const filter = el("input", { type: "search", placeholder: "Only lines with…", "aria-label": "Only lines with" });
-  bar.append(pause, filter, link("Clear", () => list.show([])), rate);
+  const filter = el("input", {
+    type: "search",
+    placeholder: "Only lines with…",
+    "aria-label": "Only lines with",
+  });
+  bar.append(
+    pause,
+    filter,
+    link("Clear", () => list.show([])),
+    rate,
+  );
   list.onEnd = () => {};
   list.show([], { sought: soughtBy(query) });
 
@@ -41,7 +56,7 @@ export async function follow(list, bar, query, signal) {
     const fresh = known ? entries.filter((entry) => !known.has(keyOf(entry))) : entries;
     if (!fresh.length) return;
     for (const entry of known ? fresh : []) known.add(keyOf(entry));
-    last = fresh.reduce((most, { ns }) => (ns > most ? ns : most), last ?? "");
+    last = [last ?? "", ...fresh.map(({ ns }) => ns)].sort().at(-1);
     arrivals.push([Date.now(), fresh.length]);
     waiting.push(...fresh);
     if (waiting.length > KEPT_MAX) waiting = waiting.slice(-KEPT_MAX);
@@ -50,7 +65,7 @@ export async function follow(list, bar, query, signal) {
   pause.addEventListener("click", () => {
     isPaused = !isPaused;
     pause.setAttribute("aria-pressed", String(isPaused));
-    pause.textContent = isPaused ? "Go on" : "Pause";
+    pause.textContent = isPaused ? "Resume" : "Pause";
     if (!isPaused) show(waiting.splice(0));
   });
   filter.addEventListener("input", () => (wanted = filter.value.toLowerCase()));
@@ -74,7 +89,8 @@ export async function follow(list, bar, query, signal) {
   const open = () => {
     if (signal.aborted) return;
     const since = last && String(BigInt(last) - OVERLAP_NS);
-    known = since && new Set([...list.entries, ...waiting].filter(({ ns }) => ns >= since).map(keyOf));
+    known =
+      since && new Set([...list.entries, ...waiting].filter(({ ns }) => ns >= since).map(keyOf));
     let held = since ? [] : null;
     // A page cannot send headers with a websocket.
     const headers = { "X-Scope-OrgID": state.tenant, ...CATEGORIES };
@@ -84,6 +100,8 @@ export async function follow(list, bar, query, signal) {
     signal.addEventListener("abort", end);
     socket.onopen = async () => {
       delete rate.dataset.why;
+      refusals = 0;
+      warn("");
       if (!since) return;
       try {
         await catchUp(since);
@@ -98,9 +116,18 @@ export async function follow(list, bar, query, signal) {
       if (held) held.push(...entries);
       else take(entries);
     };
-    socket.onclose = ({ reason }) => {
+    socket.onclose = async ({ reason }) => {
       signal.removeEventListener("abort", end);
       rate.dataset.why = rate.textContent = `${reason || "interrupted"}; connecting again`;
+      // One refusal while queries work may be a store that has just come back.
+      const failure = await probe().then(
+        () => "",
+        (error) => error.message,
+      );
+      if (signal.aborted) return;
+      refusals = failure ? 0 : refusals + 1;
+      if (failure) warn(`The store does not answer: ${failure}`);
+      else if (refusals > 1) warn(reason || REFUSED);
       setTimeout(open, AGAIN_MS);
     };
   };

@@ -5,10 +5,13 @@ import { el } from "./dom.js";
 /** Characters of a line that are drawn before somebody asks for all. */
 export const DRAWN_MAX = 1_000;
 
+// biome-ignore-start lint/suspicious/noControlCharactersInRegex: they are what is looked for
 const COLOUR = /\x1b\[([\d;]*)m/g;
 const HUES = ["black", "red", "green", "yellow", "blue", "magenta", "cyan", "white"];
 // Control characters, those that change the direction of text, and those without width.
-const UNSEEN = /[\0-\x08\x0a-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/gu;
+const UNSEEN =
+  /[\0-\x08\x0a-\x1f\x7f-\x9f\xad\u061c\u180e\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb]/gu;
+// biome-ignore-end lint/suspicious/noControlCharactersInRegex: see above
 
 /** Fill an element with a line; `sought` is a global expression or null. */
 export function drawLine(host, line, sought, drawnMax = DRAWN_MAX) {
@@ -30,14 +33,15 @@ function* colouredParts(text) {
   if (!text.includes("\x1b[")) return yield { part: text, classes: "" };
   let [start, style] = [0, {}];
   for (const found of text.matchAll(COLOUR)) {
-    if (found.index > start) yield { part: text.slice(start, found.index), classes: classesOf(style) };
+    if (found.index > start)
+      yield { part: text.slice(start, found.index), classes: classesOf(style) };
     style = styleAfter(style, found[1]);
     start = found.index + found[0].length;
   }
   if (start < text.length) yield { part: text.slice(start), classes: classesOf(style) };
 }
 
-const classesOf = ({ hue, bold }) =>
+const classesOf = ({ hue = "", bold = false }) =>
   [hue && `ansi-${hue}`, bold && "ansi-bold"].filter(Boolean).join(" ");
 
 function styleAfter(style, codes) {
@@ -45,7 +49,7 @@ function styleAfter(style, codes) {
   const numbers = codes.split(";").map(Number);
   while (numbers.length) {
     const code = numbers.shift();
-    if (code === 0) delete next.hue, delete next.bold;
+    if (code === 0) Object.assign(next, { hue: "", bold: false });
     else if (code === 1) next.bold = true;
     else if (code === 22) delete next.bold;
     else if (code === 39) delete next.hue;
@@ -71,8 +75,11 @@ function drawSeen(place, text) {
   for (const found of text.matchAll(UNSEEN)) {
     const code = found[0].codePointAt(0);
     const hex = code.toString(16).toUpperCase();
-    const shown = code === 10 ? "↵" : code < 256 ? `\\x${hex.padStart(2, "0")}` : `U+${hex}`;
-    place.append(text.slice(start, found.index), el("span.unseen", shown));
+    const shown = code < 256 ? `\\x${hex.padStart(2, "0")}` : `U+${hex}`;
+    // The style sheet makes a line break real where a row has room for it.
+    const mark = code === 10 ? el("span.break", el("span", "\n")) : el("span.unseen", shown);
+    const isCrLf = code === 13 && text[found.index + 1] === "\n";
+    place.append(text.slice(start, found.index), isCrLf ? "" : mark);
     start = found.index + found[0].length;
   }
   if (start < text.length) place.append(text.slice(start));

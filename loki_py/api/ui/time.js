@@ -1,11 +1,15 @@
 /** Times, spans and sizes: read from the address, printed for people. */
 
+import { state } from "./state.js";
+
 const UNITS_MS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5, w: 6048e5 };
 const STEPS_S = [
   ...[1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800],
   ...[21600, 43200, 86400, 172800, 604800],
 ];
 const BARS_MAX = 150;
+/** By default the store refuses a query that is more than an hour longer than this. */
+const LONGEST_MS = 30 * UNITS_MS.d;
 
 /** Ranges that end now. */
 export const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"];
@@ -13,7 +17,7 @@ export const RANGES = ["5m", "15m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", 
 /** Return the milliseconds of `now-1h`, of unix time in any unit, or of a date. */
 export function momentOf(text, nowMs = Date.now()) {
   const ago = /^now(?:-(\d+)([smhdw]))?$/.exec(text);
-  if (ago) return nowMs - (ago[1] ? ago[1] * UNITS_MS[ago[2]] : 0);
+  if (ago) return nowMs - (ago[1] ? Number(ago[1]) * UNITS_MS[ago[2]] : 0);
   if (/^\d+$/.test(text)) {
     return Number(text) * 10 ** (text.length <= 10 ? 3 : text.length <= 13 ? 0 : -6);
   }
@@ -30,29 +34,40 @@ export function rangeOf({ from, to }, nowMs = Date.now()) {
   const isWide = (s) => (toMs - fromMs) / s <= 1e3 * BARS_MAX;
   const nice = 1e3 * (STEPS_S.find(isWide) ?? STEPS_S.at(-1));
   if (/now/.test(from + to)) {
-    fromMs = Math.floor(fromMs / nice) * nice;
+    const longestMs = toMs - fromMs <= LONGEST_MS ? LONGEST_MS : Infinity;
     toMs = Math.ceil(toMs / nice) * nice;
+    fromMs = Math.max(Math.floor(fromMs / nice) * nice, toMs - longestMs);
   }
   const fits = fromMs % nice === 0 && toMs % nice === 0;
   return { fromMs, toMs, stepMs: fits ? nice : Math.ceil((toMs - fromMs) / 100) };
+}
+
+/** Return a range together with the time before it that the store compares it with. */
+export function withBaseline({ fromMs, toMs }) {
+  const spanMs = Math.max(toMs - fromMs, Math.min(5 * (toMs - fromMs), LONGEST_MS));
+  return rangeOf({ from: `now-${Math.ceil(spanMs / 1e3)}s`, to: "now" }, toMs);
 }
 
 /** Return nanoseconds as text, as the API takes and gives them. */
 export const nsOf = (ms) => `${Math.round(ms)}000000`;
 export const msOf = (ns) => Number(ns.slice(0, -6));
 
-const two = (number) => String(number).padStart(2, "0");
+/** Return how far the chosen time zone is ahead of UTC at a moment. */
+const offsetMs = (ms) => (state.zone === "utc" ? 0 : -new Date(ms).getTimezoneOffset() * 6e4);
+const wallClockOf = (ms) => (Number.isFinite(ms) ? new Date(ms + offsetMs(ms)).toISOString() : "");
 
-/** Return the date in the reader's own time zone, as `2026-01-31`. */
-export function dayOf(ms) {
-  const at = new Date(ms);
-  return `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
-}
+/** Return the date in the chosen time zone, as `2026-01-31`. */
+export const dayOf = (ms) => wallClockOf(ms).slice(0, 10);
 
-/** Return the time of day, to the second. */
-export function clockOf(ms) {
-  const at = new Date(ms);
-  return `${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`;
+/** Return the time of day in the chosen time zone, to the second. */
+export const clockOf = (ms) => wallClockOf(ms).slice(11, 19);
+
+/** Return the name of the chosen time zone. */
+export function zoneName() {
+  if (state.zone === "utc") return "UTC";
+  const format = new Intl.DateTimeFormat("en", { timeZoneName: "shortOffset" });
+  const offset = format.formatToParts().find(({ type }) => type === "timeZoneName").value;
+  return `Local time (${offset.replace("GMT", "UTC")})`;
 }
 
 /** Return the time of a line, with its day if there are several. */
@@ -61,10 +76,13 @@ export function stampOf(ms, hasDay) {
   return hasDay ? `${dayOf(ms).slice(5)} ${clock}` : clock;
 }
 
-/** Return round moments of a range with their labels, for an axis: [[ms, "10:30"]]. */
+/** Return round moments of a range with their labels, for an axis.
+ * @returns {[ms: number, label: string][]}
+ */
 export function ticksOf(fromMs, toMs, most = 8) {
   const stepMs = 1e3 * (STEPS_S.find((s) => (toMs - fromMs) / 1e3 / s <= most) ?? STEPS_S.at(-1));
-  const zoneMs = new Date(fromMs).getTimezoneOffset() * 6e4;
+  const zoneMs = -offsetMs(fromMs);
+  /** @type {[number, string][]} */
   const ticks = [];
   for (let ms = Math.ceil((fromMs - zoneMs) / stepMs) * stepMs + zoneMs; ms <= toMs; ms += stepMs) {
     const clock = stepMs < 6e4 ? clockOf(ms) : clockOf(ms).slice(0, 5);
@@ -82,7 +100,8 @@ export function rangeName({ from, to }) {
   }
   const [fromMs, toMs] = [momentOf(from), momentOf(to)];
   const end = dayOf(fromMs) === dayOf(toMs) ? "" : `${dayOf(toMs).slice(5)} `;
-  return `${dayOf(fromMs).slice(5)} ${clockOf(fromMs)} – ${end}${clockOf(toMs)}`;
+  const isThisYear = dayOf(fromMs).slice(0, 4) === dayOf(Date.now()).slice(0, 4);
+  return `${dayOf(fromMs).slice(isThisYear ? 5 : 0)} ${clockOf(fromMs)} – ${end}${clockOf(toMs)}`;
 }
 
 const scaled = (value, base, units) => {
@@ -103,6 +122,9 @@ export const shortOf = (number) => scaled(number, 1e3, ["", "k", "M", "G", "T"])
 
 /** Return a number as people write it, as `1,284`. */
 export const countOf = (number) => number.toLocaleString("en");
+
+/** Return a measured number with four significant digits. */
+export const numberOf = (number) => number.toLocaleString("en", { maximumSignificantDigits: 4 });
 
 /** Return a duration given in seconds, as `38 ms`. */
 export const spanOf = (s) =>

@@ -1,11 +1,27 @@
 /** Queries of before and saved views, which this browser keeps for each tenant. */
 
+import { searchableFields } from "./complete.js";
 import { button, el, link } from "./dom.js";
 import { openDialog } from "./popup.js";
+import { translate } from "./search.js";
 import { go, kept, queriesBefore, state } from "./state.js";
 import { rangeName } from "./time.js";
 
-const SAVED = ["query", "from", "to", "view", "order", "wrap", "columns", "by", "shape"];
+const SAVED = [
+  "query",
+  "search",
+  "from",
+  "to",
+  "view",
+  "order",
+  "wrap",
+  "columns",
+  "by",
+  "shape",
+  "raw",
+  "sort",
+  "stat",
+];
 
 /** Show saved views and earlier queries, and let the reader save this view. */
 export async function openViews() {
@@ -13,6 +29,10 @@ export async function openViews() {
   const open = (changes) => (event) => {
     event.target.closest("dialog").close();
     go({ line: "", ...changes });
+  };
+  const rerun = async (event, typed) => {
+    const query = await translate(typed, searchableFields);
+    open({ query, search: query === typed ? "" : typed })(event);
   };
   const draw = () => {
     const views = kept.get("views", {});
@@ -22,7 +42,7 @@ export async function openViews() {
         kept.set("views", others);
         draw();
       };
-      const query = el("code", view.query || "all lines");
+      const query = el("code", view.search || view.query || "all lines");
       return el("p", link(name, open(view)), query, rangeName(view), link("remove", remove));
     });
     list.replaceChildren(...(rows.length ? rows : [el("p.note", "None yet")]));
@@ -35,8 +55,21 @@ export async function openViews() {
     name.value = "";
     draw();
   };
+  name.addEventListener("keydown", (event) => {
+    if (event.key !== "Enter") return;
+    event.preventDefault(); // it would close the dialog
+    save();
+  });
   draw();
-  const before = queriesBefore().map((query) => el("p", link(query, open({ query }))));
+  const before = queriesBefore().map((query) =>
+    el(
+      "p",
+      link(query, (event) => rerun(event, query)),
+    ),
+  );
   const form = el("p.row-form", name, button("Save", save));
-  await openDialog("Saved views", el("div", list, form, el("h2", "Queries before"), el("div.saved", before)));
+  await openDialog(
+    "Saved views",
+    el("div", list, form, el("h2", "Recent queries"), el("div.saved", before)),
+  );
 }

@@ -1,6 +1,6 @@
 /** How to send the first line to a store that has none. */
 
-import { BASE, ask } from "./api.js";
+import { ask, BASE } from "./api.js";
 import { button, copy, el, link, tell } from "./dom.js";
 import { state } from "./state.js";
 
@@ -51,8 +51,9 @@ logging.info("hello")`,
   };
 }
 
-/** Draw the ways in; `refresh` is called when a sample was pushed. */
-export function drawWelcome(host, refresh) {
+/** Draw the ways in and return their heading; `refresh` is called when a sample was pushed. */
+export function drawWelcome(host, title, refresh) {
+  const heading = el("h2", title);
   const text = el("pre.code", { tabindex: 0 });
   const ways = waysOf();
   const tabs = Object.keys(ways).map((name) => button(name, () => show(name)));
@@ -68,7 +69,11 @@ export function drawWelcome(host, refresh) {
     }));
     const headers = { "Content-Type": "application/json" };
     try {
-      await ask("loki/api/v1/push", {}, { method: "POST", headers, body: JSON.stringify({ streams }) });
+      await ask(
+        "loki/api/v1/push",
+        {},
+        { method: "POST", headers, body: JSON.stringify({ streams }) },
+      );
       refresh();
     } catch (error) {
       tell(error.message);
@@ -78,10 +83,11 @@ export function drawWelcome(host, refresh) {
   show("loki-py");
   document.body.dataset.view = "welcome";
   host.replaceChildren(
-    el("h2", "This store has no lines yet"),
+    heading,
     el("p", "Send it some; this page shows them as soon as they are there. ", push),
     el("nav", { "aria-label": "Ways to send lines" }, tabs),
     text,
     link("Copy", () => copy(text.textContent)),
   );
+  return heading;
 }

@@ -1,0 +1,61 @@
+/** What the store computes from a sample of a query's lines: fields, patterns, changes. */
+
+import { askLoki, countingQuery, pointsOf } from "./api.js";
+import { escaped, quote, withStage } from "./logql.js";
+import { countOf, nsOf } from "./time.js";
+
+const TOP_SERIES = 40;
+
+/** Call one of the routes below `insights/`.
+ * @param {"fields" | "patterns" | "changes"} route
+ * @param {string} query
+ * @param {TimeRange} range
+ * @param {AbortSignal} [signal]
+ */
+export const insightsOf = (route, query, { fromMs, toMs }, signal, params = {}) =>
+  askLoki(
+    `insights/${route}`,
+    { query, start: nsOf(fromMs), end: nsOf(toMs), ...params },
+    { signal },
+  );
+
+/** Return the most frequent values of one label or field.
+ * @returns {Promise<{values: SampledField["values"], sampled: boolean}>}
+ */
+export async function topValuesOf(query, field, range, signal, limit) {
+  const { fields, sampled } = await insightsOf("fields", query, range, signal, { field, limit });
+  return { values: fields.flatMap(({ values }) => values), sampled };
+}
+
+/** Return a count, marked if it is an estimate. */
+export const estimateOf = (count, isSampled) => (isSampled ? "~" : "") + countOf(Math.round(count));
+
+/** Return a share as a percentage, marked if it is an estimate. */
+export function percentOf(share, isSampled = false) {
+  if (share > 0 && share < 0.001) return "<0.1 %";
+  return `${isSampled ? "~" : ""}${+(share * 100).toFixed(share < 0.1 ? 1 : 0)} %`;
+}
+
+/** Return the sentence that explains the marks, "" if every line was read. */
+export const sampleNote = ({ sampled, sampleLines, lines }) =>
+  sampled ? `~ estimated from ${countOf(sampleLines)} of ${countOf(lines)} lines` : "";
+
+/** Count a query's lines over time for each value of a label or field.
+ *
+ * If there are more values than the series limit allows, only the most frequent ones
+ * are counted, and `isPartial` is true.
+ * @param {TimeRange} range
+ */
+export async function countsBy(query, name, range, signal) {
+  // A point counts the step before it.
+  const ends = { ...range, fromMs: range.fromMs + range.stepMs };
+  const count = (lines) => pointsOf(countingQuery(lines, [name], range.stepMs), ends, signal);
+  try {
+    return { ...(await count(query)), isPartial: false };
+  } catch (error) {
+    if (!/maximum (number )?of series/.test(error.message)) throw error;
+  }
+  const { values } = await topValuesOf(query, name, range, signal, TOP_SERIES);
+  const any = values.map(({ value }) => escaped(value)).join("|");
+  return { ...(await count(withStage(query, `| ${name}=~${quote(any)}`))), isPartial: true };
+}

@@ -1,0 +1,84 @@
+/** The overview of services: lines and errors of each over time. */
+
+import { LEVEL_VALUES } from "./api.js";
+import { el, link, svg, tableOf } from "./dom.js";
+import { countsBy } from "./insights.js";
+import { withMatcher, withStage } from "./logql.js";
+import { go } from "./state.js";
+import { countOf } from "./time.js";
+
+const BARS = 30;
+const HEIGHT = 20;
+
+/** Draw a row for each service, those with most errors first.
+ * @param {HTMLElement} host
+ * @param {TimeRange} range
+ */
+export async function drawServices(host, query, range, signal) {
+  const onlyErrors = (lines) => withStage(lines, `| detected_level=~"${LEVEL_VALUES.error}"`);
+  const [all, failed] = await Promise.all(
+    [query, onlyErrors(query)].map((lines) => countsBy(lines, "service_name", range, signal)),
+  );
+  const errorBars = barsByService(failed.series, range);
+  const services = [...barsByService(all.series, range)].map(([name, lines]) => ({
+    name,
+    lines,
+    errors: errorBars.get(name) ?? [],
+  }));
+  services.sort((a, b) => sumOf(b.errors) - sumOf(a.errors) || sumOf(b.lines) - sumOf(a.lines));
+  const rows = services.map(({ name, lines, errors }) => {
+    const own = withMatcher(query, "service_name", "=", name);
+    const show = (text, chosen, title) =>
+      link(text, () => go({ view: "lines", query: chosen }), { title });
+    return [
+      show(name, own, `Lines of ${name}`),
+      chartOf(lines, errors),
+      countOf(sumOf(lines)),
+      sumOf(errors) ? show(countOf(sumOf(errors)), onlyErrors(own), `Errors of ${name}`) : "0",
+    ];
+  });
+  const table = tableOf(["service", "", "lines", "errors"], rows);
+  const note = all.isPartial && el("p.note", `Only the ${rows.length} busiest services`);
+  host.replaceChildren(el("div.overview", table, note));
+}
+
+const sumOf = (counts) => counts.reduce((sum, count) => sum + count, 0);
+
+/** Return each service's counts in at most `BARS` bars of whole steps.
+ * @param {Series[]} series
+ */
+function barsByService(series, { fromMs, toMs, stepMs = 1 }) {
+  const barMs = Math.ceil((toMs - fromMs) / stepMs / BARS) * stepMs;
+  const count = Math.ceil((toMs - fromMs) / barMs);
+  const found = new Map();
+  for (const { labels, points } of series) {
+    const name = labels.service_name ?? "";
+    const bars = found.get(name) ?? Array(count).fill(0);
+    for (const [endMs, lines] of points) {
+      const at = Math.floor((endMs - 1 - fromMs) / barMs);
+      if (at >= 0) bars[Math.min(at, count - 1)] += lines;
+    }
+    found.set(name, bars);
+  }
+  return found;
+}
+
+function chartOf(lines, errors) {
+  const most = Math.max(1, ...lines);
+  const path = (counts) =>
+    counts
+      .map((count, at) =>
+        count ? `M${at} ${HEIGHT}v-${Math.max(1, (count / most) * HEIGHT)}h.8V${HEIGHT}z` : "",
+      )
+      .join("");
+  return svg(
+    "svg.spark",
+    {
+      viewBox: `0 0 ${lines.length} ${HEIGHT}`,
+      preserveAspectRatio: "none",
+      "aria-hidden": "true",
+    },
+    svg("path.fill-other", { d: path(lines) }),
+    svg("path.fill-error", { d: path(errors) }),
+  );
+}

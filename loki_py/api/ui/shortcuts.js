@@ -1,0 +1,63 @@
+/** The keyboard shortcuts. */
+
+import { aroundOf } from "./detail.js";
+import { byId, copy, el, keys } from "./dom.js";
+import { openDialog } from "./popup.js";
+import { move, stretch } from "./range.js";
+import { list } from "./reading.js";
+import { go, state } from "./state.js";
+
+const withChosen = (act) => () => list.entries[list.chosen] && act(list.entries[list.chosen]);
+const closeLine = () => list.choose(list.opened, { isOpen: false });
+const keyRow = ([key, action]) => el("div", el("dt", keys(key)), el("dd", action[0]));
+
+/** Act on keys that are pressed outside of input fields. */
+export function listenToKeys({ toggleLive, refresh, openViews, leaveView }) {
+  /** @type {Record<string, [description: string, act: () => unknown]>} */
+  const actions = {
+    "/": ["search", () => byId("query").focus()],
+    j: ["next line", () => list.choose(list.chosen + 1, { isOpen: false })],
+    k: ["previous line", () => list.choose(Math.max(0, list.chosen - 1), { isOpen: false })],
+    Enter: [
+      "open or close a line",
+      () => list.choose(list.chosen, { isOpen: list.opened !== list.chosen }),
+    ],
+    c: ["lines around it", withChosen(({ stream, ns }) => go(aroundOf(stream, ns)))],
+    y: ["copy it", withChosen(({ line }) => copy(line))],
+    g: ["first line", () => list.choose(0)],
+    G: ["last line", () => list.choose(list.entries.length - 1)],
+    t: ["live tail, and back", toggleLive],
+    w: ["wrap long lines", () => go({ wrap: state.wrap ? "" : "1" })],
+    "[": ["earlier", () => move(-1)],
+    "]": ["later", () => move(1)],
+    "+": ["half as long", () => stretch(0.5)],
+    "-": ["twice as long", () => stretch(2)],
+    r: ["run again", refresh],
+    v: ["saved views and history", openViews],
+    Escape: [
+      "close it, or back to the lines",
+      () => (state.view === "lines" ? closeLine() : leaveView()),
+    ],
+    "?": [
+      "these keys",
+      () => openDialog("Keys", el("dl.keys", Object.entries(actions).map(keyRow))),
+    ],
+  };
+  addEventListener("keydown", (event) => {
+    const target = /** @type {Element} */ (event.target);
+    const isTyping = target.closest("input, textarea, select, dialog, [popover]");
+    // Buttons and links have their own Enter.
+    const isTaken = event.key === "Enter" && target.closest("button, a, summary");
+    if (
+      isTyping ||
+      isTaken ||
+      event.ctrlKey ||
+      event.metaKey ||
+      event.altKey ||
+      !actions[event.key]
+    )
+      return;
+    event.preventDefault();
+    actions[event.key][1]();
+  });
+}

@@ -1,0 +1,64 @@
+/** The bar above the result: the tabs of the views, and the options of the current one. */
+
+import { chooseField } from "./chips.js";
+import { button, byId, el } from "./dom.js";
+import { isMetric } from "./logql.js";
+import { go, state } from "./state.js";
+import { rangeOf } from "./time.js";
+
+const TABS = {
+  lines: "Lines",
+  changes: "What changed?",
+  patterns: "Patterns",
+  services: "Services",
+  table: "Table",
+  graph: "Graph",
+};
+
+/** Draw the bar for a view; `onBack` leaves one that has no tab. */
+export function drawToolbar(view, query, onBack) {
+  const tools = el("span", { id: "tools" }, toolsOf(view, query));
+  byId("tabs").replaceChildren(...tabsOf(view, query, onBack), el("span.gap"), tools);
+}
+
+function tabsOf(view, query, onBack) {
+  const title = {
+    context: `Lines around one of ${state.stream}`,
+    live: "New lines",
+    running: "The store",
+  }[view];
+  if (title) return [button("‹ Back", onBack), el("b.title", title)];
+  // Narrow windows have room for the fields or for the result.
+  const fields = () => document.body.classList.toggle("with-fields");
+  const tabs = (isMetric(query) ? ["graph", "table"] : Object.keys(TABS)).map((name) =>
+    button(TABS[name], () => go({ view: name }), {
+      id: `tab-${name}`,
+      "aria-current": String(name === view),
+    }),
+  );
+  return [button("Fields", fields, { id: "show-fields" }), ...tabs];
+}
+
+const toggle = (text, key, value, other) =>
+  button(text, () => go({ [key]: state[key] === value ? other : value }), {
+    "aria-pressed": String(state[key] === value),
+  });
+
+function toolsOf(view, query) {
+  const looks = [toggle("Raw", "raw", "1", ""), toggle("Wrap", "wrap", "1", "")];
+  if (view === "context") return [...looks, button("More lines", null, { id: "widen" })];
+  if (view === "graph") {
+    const countBy = ({ name, source }) => go({ by: `${name}|${source}`, stat: "" });
+    const label = `${state.stat ? "percentiles of" : "by"} ${state.by.split("|")[0] || "level"} ▾`;
+    const by = button(label, () => chooseField(by, query, countBy));
+    return [!isMetric(query) && by, toggle("Bars", "shape", "bars", "lines")];
+  }
+  if (!["lines", "table"].includes(view) || isMetric(query)) return [];
+  const download = async ({ currentTarget: anchor }) =>
+    (await import("./download.js")).openDownload(anchor, query, rangeOf(state));
+  return [
+    toggle(state.order === "newest" ? "Newest first" : "Oldest first", "order", "oldest", "newest"),
+    ...looks,
+    button("Download", download, { id: "download" }),
+  ];
+}

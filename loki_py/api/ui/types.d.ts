@@ -1,0 +1,53 @@
+/** Shapes that the modules share. Only the type checker reads this file. */
+
+type Labels = Record<string, string>;
+
+/** A log line as the API returns it; `fields` and `summary` cache what was parsed from it. */
+interface Entry {
+  ns: string;
+  line: string;
+  level: string;
+  stream: Labels;
+  metadata: Labels;
+  parsed: Labels;
+  fields?: Labels;
+  summary?: { message: string; rest: string };
+}
+
+interface TimeRange {
+  fromMs: number;
+  toMs: number;
+  stepMs?: number;
+}
+
+/** One page of a log query, between two times in nanoseconds. */
+interface Page {
+  start: string;
+  end: string;
+  limit: number;
+  isNewestFirst?: boolean;
+}
+
+interface Series {
+  labels: Labels;
+  points: [ms: number, value: number][];
+}
+
+/** What a filter or a graph can refer to. A parsed field needs parser stages before it. */
+interface Field {
+  name: string;
+  source: "label" | "metadata" | "parsed";
+}
+
+/** A field as `insights/fields` describes it. */
+interface SampledField extends Field {
+  type: "string" | "number" | "duration" | "bytes";
+  lines: number;
+  distinct: number;
+  percentiles: Record<string, number> | null;
+  values: { value: string; lines: number; share: number }[];
+}
+
+interface WindowEventMap {
+  warning: CustomEvent<string>;
+}
