@@ -16,4 +16,6 @@ lies in `ui/`; `cookies` keeps its reader's token.
 Pushes do not go through FastAPI: `push`, `backfill`, `otlp` and `otlp_grpc` (served by
 `otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies` and
 `large_bodies`. `context` is what the API needs of the process.
+
+For the lake, `iceberg` is the catalog.
 """

@@ -59,6 +59,8 @@ def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access
     """
     if is_change and path.startswith(_RULES):
         return Access.ADMIN
+    if path.startswith("/iceberg/"):
+        return Access.KNOWN  # the tenant is in the path, see `api.iceberg`
     default = Access.READ if has_tenant else Access.ADMIN
     return _ACCESS_OF_PATH.get(path, default)
 

@@ -6,4 +6,5 @@ Reading order: `serve`, `wiring`, `components` and `parts`, with `stores`,
 `memory` are about the machine, `http_protocol` and `websockets` about connections.
 `body_process` and `merge_process` are processes of their own, `store_checks` and
 `local_checks` serve commands. `stop_deadline` bounds the stop.
+`lake` constructs the optional lake.
 """

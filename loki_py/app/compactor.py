@@ -20,15 +20,23 @@ def compactor_brings(parts: Parts) -> Brought:
     """Raise ConfigInvalid if `disk_share_max` is set but the disk is not ours alone."""
     ring = parts.cluster.compactors if parts.cluster else None
     own = parts.config.compactor
+    jobs = MergeProcess((parts.config, parts.instance_id))
+    lake = Brought()
+    tables = None
+    if parts.config.lake.enabled:
+        from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
+
+        tables, lake = tables_of(parts, jobs)
     tools = Tools(
         parts.store.store,
-        MergeProcess((parts.config, parts.instance_id)),
+        jobs,
         _policy_of(parts),
         parts.local_copies,
         parts.pattern_scrubber,
         parts.clock,
         closed_ns=own.closed_ns,
         delay_ns=own.grace_ns,
+        tables=tables,
         on_changed=(
             parts.reader.index.look_again
             if "querier" in parts.roles
@@ -43,7 +51,10 @@ def compactor_brings(parts: Parts) -> Brought:
         disk=_disk_of(parts),
     )
     members: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
-    return Brought({**members, "compactor": compactor}, asked={"compactor": compactor})
+    return Brought(
+        {**members, **lake.services, "compactor": compactor},
+        asked={"compactor": compactor, **lake.asked},
+    )
 
 
 def _policy_of(parts: Parts) -> Policy:

@@ -60,6 +60,7 @@ def _querier_brings(parts: Parts) -> Brought:
         "queries": querier,
         "index": IndexQuerier(querier, executor, parts.query_limits, clock),
         "patterns": None,
+        "lake": parts.store.store,
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(
             feed,

@@ -1,17 +1,18 @@
-"""Verify a whole store, or rebuild its index, from the command line."""
+"""Verify a whole store, rebuild its index, or run SQL on it, from the command line."""
 
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 
 from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
-from loki_py.app.stores import store_of
+from loki_py.app.stores import WiredStore, store_of
 from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
@@ -22,6 +23,11 @@ from loki_py.ring.watcher import RingWatcher
 from loki_py.runtime.clock import Clock, SystemClock
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyConnection
+
+    from loki_py.lake.table import Table
 
 
 def verify_all(
@@ -34,22 +40,36 @@ def verify_all(
 
     Raises: ConfigInvalid if the store or a tenant does not exist; Unavailable.
     """
-    is_local = not config.common.storage.s3.bucket
-    if is_local and not Path(config.chunks_directory).is_dir():
-        raise ConfigInvalid(
-            f"there is no store in {config.chunks_directory}; name the server's "
-            "directory with --data-dir, or its configuration with --config"
-        )
-    # Opening a directory would tidy it, and it may be a read-only backup.
-    with _store_of(config, opened=not is_local) as store:
+    with _store_to_read(config) as wired:
+        store = wired.store
         chosen = _chosen(store, tenants)
-        if not chosen and not is_local:
+        if not chosen and config.common.storage.s3.bucket:
             raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
         for tenant in chosen:
             yield from findings_of(store, tenant, partial(on_pack, tenant))
     if not tenants:
         folders = config.wal_directory, config.block_directory
         yield from local_findings(*map(Path, folders))
+
+
+@contextlib.contextmanager
+def sql_database(
+    config: Config, tenant: str
+) -> "Iterator[tuple[DuckDBPyConnection, Table]]":
+    """Yield a database with the table of a tenant, or of the only one.
+
+    Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
+    """
+    from loki_py.lake.sql import connect, live_table  # noqa: PLC0415  # an extra
+
+    with _store_to_read(config) as wired:
+        tenants = _chosen(wired.store, [tenant] if tenant else [])
+        if len(tenants) > 1:
+            raise ConfigInvalid(f"name one of the {len(tenants)} tenants with --org-id")
+        space = Workspace(wired.store, "sql", Path(), SystemClock())
+        table = live_table(space, tenants[0] if tenants else config.no_auth_tenant)
+        with connect(wired.store, table, wired.location()) as database:
+            yield database, table
 
 
 def rebuild_all(
@@ -65,7 +85,8 @@ def rebuild_all(
     lock = DataLock(folder)
     asyncio.run(lock.start())
     try:
-        with _store_of(config, opened=True) as store:
+        with _store_of(config, opened=True) as wired:
+            store = wired.store
             space = Workspace(store, "rebuild", folder, clock)
             for tenant in _chosen(store, tenants):
                 for found in rebuild_index(space, tenant):
@@ -74,13 +95,24 @@ def rebuild_all(
         asyncio.run(lock.stop())
 
 
+def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
+    is_local = not config.common.storage.s3.bucket
+    if is_local and not Path(config.chunks_directory).is_dir():
+        raise ConfigInvalid(
+            f"there is no store in {config.chunks_directory}; name the server's "
+            "directory with --data-dir, or its configuration with --config"
+        )
+    # Opening a directory would tidy it, and it may be a read-only backup.
+    return _store_of(config, opened=not is_local)
+
+
 @contextlib.contextmanager
-def _store_of(config: Config, *, opened: bool) -> Iterator[ObjectStore]:
+def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
     wired = store_of(config, SystemClock(), CollectorRegistry())
     if opened:
         wired.open()
     try:
-        yield wired.store
+        yield wired
     finally:
         for close in wired.closing:
             close()

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -35,6 +36,7 @@ class WiredStore:
         store: for writing.
         reads: for queries; the same store, or a cache in front of it.
         open: connects; may block.
+        location: returns the URL that other programs put before keys; may block.
         closing: called in this order at the stop.
         buckets: the clients of S3 behind `store`.
         shared: memcached, which other processes read too; None without.
@@ -43,6 +45,7 @@ class WiredStore:
     store: ObjectStore
     reads: ObjectStore
     open: Callable[[], None]
+    location: Callable[[], str]
     closing: tuple[Callable[[], None], ...] = ()
     buckets: "Sequence[S3Store]" = ()
     shared: Cache | None = None
@@ -103,7 +106,10 @@ def _uncached(config: Config, registry: CollectorRegistry) -> WiredStore:
     closing = tuple(bucket.close for bucket in buckets)
     configured, former = stores[0], stores[-1]
     if former is configured:
-        return WiredStore(configured, configured, configured.start, closing, buckets)
+        url = partial(_url_of, config, storage)
+        return WiredStore(
+            configured, configured, configured.start, url, closing, buckets
+        )
 
     def choose() -> ObjectStore:
         chosen = choose_store(config, configured, former)
@@ -123,7 +129,16 @@ def _uncached(config: Config, registry: CollectorRegistry) -> WiredStore:
         if all(bucket.answered_at_start for bucket in buckets):
             deferred.chosen()
 
-    return WiredStore(deferred, deferred, open_both, closing, buckets)
+    def location() -> str:
+        return _url_of(config, places[deferred.chosen() is former])
+
+    return WiredStore(deferred, deferred, open_both, location, closing, buckets)
+
+
+def _url_of(config: Config, place: StorageConfig) -> str:
+    if place.s3.bucket:
+        return f"s3://{place.s3.bucket}/{place.prefix}"
+    return f"file://{Path(config.directory_of(place)).resolve()}/"
 
 
 def _buckets_of(

@@ -164,6 +164,7 @@ def _has(parts: Parts) -> set[str]:
     more = {
         "deletion": parts.deletion is not None and "querier" in roles,
         "rule-changes": config.ruler.enable_api and "ruler" in roles,
+        "lake": config.lake.enabled and "querier" in roles,
         "page": config.ui.enabled and "querier" in roles,
     }
     return {*roles, "process", *(name for name, is_there in more.items() if is_there)}

@@ -16,6 +16,7 @@ import typer
 from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
 from loki_py.cli.index_commands import verify
+from loki_py.cli.sql_commands import sql
 from loki_py.cli.inert import read_text, say, shown, shown_json
 from loki_py.cli.options import (
     Coloured,
@@ -276,5 +277,6 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "detected-fields": detected_fields,
     "compact": compact,
     "verify": verify,
+    "sql": sql,
     "fmt": fmt,
 }

@@ -50,7 +50,7 @@ def verify(
                 f"{tenant}: {done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB read"
             )
 
-    settings, count = _settings_of(config, data_dir, assignments), 0
+    settings, count = settings_of(config, data_dir, assignments), 0
     for each in verify_all(settings, tenants or (), show_progress):
         count += 1
         print(f"{shown(each.problem)}\n  repair: {each.repair}")
@@ -73,7 +73,7 @@ def rebuild(
     """Make the index match the packs; no server may write to the store."""
     from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
 
-    settings, has_problems = _settings_of(config, data_dir, assignments), False
+    settings, has_problems = settings_of(config, data_dir, assignments), False
     for tenant, found in rebuild_all(settings, tenants or ()):
         has_problems |= bool(found.problems)
         for line in (
@@ -86,7 +86,7 @@ def rebuild(
         raise typer.Exit(1)
 
 
-def _settings_of(
+def settings_of(
     config: Path | None, data_dir: str, assignments: list[str] | None
 ) -> "Config":
     from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start

@@ -39,12 +39,14 @@ class MergeJob:
 
     Attributes:
         known: all index files of the tenant when the job was planned.
+        upgrades: rewrite the packs in any case, to get them in the current format.
     """
 
     tenant: str
     files: tuple[FileSummary, ...]
     due: Due
     known: Collection[str] = ()
+    upgrades: bool = False
 
     @property
     def keys(self) -> set[str]:
@@ -147,7 +149,7 @@ def _planned(space: Workspace, job: MergeJob) -> tuple[Stored, StreamRemovals, P
         applied=frozenset.intersection(*(file.deletes_applied for file in files)),
     )
     removals = (due.removals() if due else NO_REMOVALS).over(stored.streams)
-    rewrite_all = bool(others) or not first.is_in_place
+    rewrite_all = job.upgrades or bool(others) or not first.is_in_place
     return stored, removals, plan_of(stored, removals, rewrite_all=rewrite_all)
 
 

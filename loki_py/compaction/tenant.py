@@ -6,7 +6,8 @@ time.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 from typing import Protocol
@@ -31,7 +32,7 @@ from loki_py.compaction.workspace import AtStep
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
-from loki_py.errors import CorruptData, NotReady, ObjectNotFound
+from loki_py.errors import CorruptData, LokiError, NotReady, ObjectNotFound
 from loki_py.model.components import LocalCopies
 from loki_py.model.removals import FOR_EVER, Removals, Retention
 from loki_py.runtime.clock import Clock
@@ -44,6 +45,9 @@ PASSES_MAX = 8
 
 FAILURES_MAX = 3
 """After this many failed merges, the tenant's others wait for the next round."""
+
+UPGRADES_MAX = 4
+"""Files that one pass rewrites only for their format, so that a round stays short."""
 
 UNINDEXED_NS_MAX = 10 * MINUTE_NS
 """How long the writer of a pack gets to index it; the delay, if that is shorter."""
@@ -63,6 +67,16 @@ class PatternFiles(Protocol):
         self, tenant: str, removals: Removals, *, before_ns: int = 0
     ) -> Sequence[tuple[str, Reason]]:
         """Return the objects that `scrub` would remove."""
+        ...
+
+
+class Tables(Protocol):
+    """The views of the index that other query engines read. Blocking."""
+
+    def update(
+        self, tenant: str, catalog: Catalog, *, may_remove: bool
+    ) -> Collection[str]:
+        """Publish the live packs; return those whose format is too old for that."""
         ...
 
 
@@ -86,6 +100,7 @@ class Tools:
     delay_ns: int
     on_changed: Callable[[str], None] = lambda _: None
     at_step: AtStep = lambda _: None
+    tables: Tables | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +138,7 @@ class TenantCompactor:
         self._due = Due()
         self._evicted: list[DeleteRequest] = []
         self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
+        self._outdated: Collection[str] = ()
         self._scrubbed: tuple[Removals, int] | None = None
         self._merge_ages = Ages[str](tools.clock)
         self._pack_ages = Ages[str](tools.clock)
@@ -134,6 +150,7 @@ class TenantCompactor:
         catalog, now_ns = self.catalog, self._tools.clock.now_ns()
         return bool(
             self._due.unprocessed
+            or self._outdated
             or catalog.open_merges()
             or set(catalog.unindexed()) - self.bad_packs.keys()
             or any(abs(now_ns - f.written_ns) < BUSY_NS for f in catalog.files.values())
@@ -157,6 +174,12 @@ class TenantCompactor:
         await asyncio.to_thread(self.refresh)
         await asyncio.to_thread(self._index_strays, report)
         await self._merge_all(kind, report)
+        # Before any pack is deleted. A failure must not keep deletion from going on;
+        # `finish` tries again and reports it.
+        with contextlib.suppress(LokiError, OSError):
+            await self._update_table()
+        if self._outdated:
+            await self._merge_all(kind, report)
 
     async def finish(self, kind: Round, disk: Cutoff, report: Report) -> None:
         """Apply size limits, end merges, and mark delete requests as processed.
@@ -173,6 +196,7 @@ class TenantCompactor:
         if any(work.merges_undone for work in report.days.values()):
             await self._merge_all(kind, report)
         await asyncio.to_thread(self._mark_processed, kind)
+        await self._update_table()
 
     def update_due(self) -> Due:
         """List the delete requests. Blocking."""
@@ -208,7 +232,13 @@ class TenantCompactor:
         groups = groups_of(sound, now_ns=tools.clock.now_ns(), closed_ns=closed_ns)
         grouped = {file.key for group in groups for file in group}
         groups += [(f,) for f in live if f.key not in grouped and self._is_new(f, due)]
-        return [MergeJob(self.tenant, group, due) for group in groups]
+        old = [f for f in sound if not pack_keys_of([f]).isdisjoint(self._outdated)]
+        grouped = {file.key for group in groups for file in group}
+        alone = [(file,) for file in reversed(old) if file.key not in grouped]
+        return [
+            MergeJob(self.tenant, group, due, upgrades=group[0] in old)
+            for group in (*groups, *alone[:UPGRADES_MAX])
+        ]
 
     def cleaner(self, cutoff: Cutoff, report: Report) -> Cleaner:
         tools = self._tools
@@ -241,6 +271,13 @@ class TenantCompactor:
         """Return whether something may be due for a file that was not tried on it."""
         own = file.due_of(due)
         return own is not None and self._tried.get(file.key, (None,))[0] != own
+
+    async def _update_table(self) -> None:
+        if (tables := self._tools.tables) is not None:
+            is_held = bool(self._tools.policy.holds.reason())
+            self._outdated = await asyncio.to_thread(
+                tables.update, self.tenant, self.catalog, may_remove=not is_held
+            )
 
     async def _evict(self, request: DeleteRequest) -> bool:
         return await self._tools.copies.evict(

@@ -2,6 +2,7 @@
 
 Reading order: `scalars`, `telling`, `units`, `mistakes`, `sections`;
 `otlp`, `ruler_schema`, `limits`; `schema` and its other parts `grpc_schema`,
-`ring_schema`, `security_schema`, `storage_schema`, `feeder_schema`; `yaml_text`,
-`key_paths`, `loki_keys`, `loki_refusals`, `loki_storage`, `loki_files`, `loader`.
+`ring_schema`, `security_schema`, `storage_schema`, `feeder_schema`, `lake_schema`;
+`yaml_text`, `key_paths`, `loki_keys`, `loki_refusals`, `loki_storage`, `loki_files`,
+`loader`.
 """

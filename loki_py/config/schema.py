@@ -20,6 +20,7 @@ from pydantic import (
 
 from loki_py.config.feeder_schema import FeederConfig
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
+from loki_py.config.lake_schema import LakeConfig
 from loki_py.config.limits import Limits
 from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.config.ring_schema import RingConfig
@@ -334,6 +335,7 @@ class Config(Section):
         ChunkStoreConfig.model_construct(), alias="chunk_store_config"
     )
     compactor: CompactorConfig = CompactorConfig.model_construct()
+    lake: LakeConfig = LakeConfig.model_construct()
     storage: DiskConfig = DiskConfig.model_construct()
     frontend: FrontendConfig = FrontendConfig.model_construct()
     pattern_ingester: PatternsConfig = PatternsConfig.model_construct()

@@ -6,6 +6,7 @@
     <tenant>/deletes/…                                         see `deletion.store`
     <tenant>/rules/…                                           see `ruler.store`
     <tenant>/alerts/…                                          see `ruler.alert_store`
+    <tenant>/lake/…                                            see `lake.snapshots`
     @compactor/…                                               see `compaction.holds`
     @feeder/…                                                  see `feeder.ledger`
 
@@ -20,7 +21,7 @@ from datetime import UTC, datetime
 from typing import Literal
 from urllib.parse import quote, unquote
 
-ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts"]
+ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts", "lake"]
 
 ULID_RANDOM_BYTES = 10
 _ULID_CHARS = 26

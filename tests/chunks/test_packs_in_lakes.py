@@ -31,7 +31,6 @@ def pack(tmp_path):
 
 
 def test_duckdb_groups_by_a_label_and_filters_by_metadata(pack):
-    """docs/storage.md shows this query."""
     found = duckdb.sql(
         f"""
         SELECT labels['app'] AS app, count(*) AS lines

@@ -111,9 +111,13 @@ class World:
             closed_ns=HOUR,
             delay_ns=DELAY,
             at_step=self.space.at_step,
+            tables=self.new_tables(InProcess(self.space)),
         )
         self.registry = CollectorRegistry()
         self.compactor = Compactor(tools, CompactorMetrics(self.registry), 0, **options)
+
+    def new_tables(self, jobs):
+        return None
 
     def set_limits(self, **limits):
         self._limits = Limits.from_mapping(limits)

@@ -81,6 +81,7 @@ http {
     location /api/prom/rules { proxy_pass http://backend; }
     location /prometheus/api/v1/ { proxy_pass http://backend; }
     location /loki/api/ { proxy_pass http://read; }
+    location /iceberg/ { proxy_pass http://read; }
     location /api/prom/ { proxy_pass http://read; }
     location = / { proxy_pass http://read; }
     location /ui/ { proxy_pass http://read; }

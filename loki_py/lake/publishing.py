@@ -1,0 +1,136 @@
+"""Publish a snapshot when a tenant's live packs have changed, and remove old ones.
+
+`Publisher` runs on a thread of the compactor, `write_snapshot` in its merge process.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
+
+from loki_py.compaction.catalog import Catalog
+from loki_py.compaction.policy import Ages
+from loki_py.compaction.process import JobRunner
+from loki_py.compaction.workspace import Workspace
+from loki_py.config.units import HOUR_NS
+from loki_py.lake.selection import inputs_of, table_of
+from loki_py.lake.snapshots import (
+    Part,
+    State,
+    committed,
+    current_state,
+    key_of,
+    snapshots_of,
+)
+from loki_py.lake.table import Table, digest_of
+from loki_py.model.object_keys import made_ns_of
+from loki_py.runtime.clock import Clock, new_ulid
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
+
+
+class Published(NamedTuple):
+    """The current snapshot of a tenant.
+
+    Attributes:
+        outdated: the packs that must be rewritten to enter the table.
+        is_final: whether the same index would give the same table again.
+    """
+
+    ulid: str
+    outdated: frozenset[str]
+    is_final: bool
+
+
+def write_snapshot(
+    space: Workspace, tenant: str, catalog: Catalog, location: str, flushed_ns: int
+) -> Published:
+    """Write a snapshot of the catalog, unless the current one is the same.
+
+    Args:
+        flushed_ns: entries before this time have left the ingesters.
+
+    Raises: Unavailable.
+    """
+    store, now_ns = space.store, space.clock.now_ns()
+    ulid, before = current_state(store, tenant) or ("", State(Table(), "", 0, 0))
+    table = table_of(store, catalog, before.table)
+    complete_ns = flushed_ns if table.missing_ns is None else table.missing_ns
+    state = State(table, location, before.sequence, min(complete_ns, flushed_ns))
+    if state != before:
+        from loki_py.lake.iceberg import files_of  # noqa: PLC0415  # slow to import
+
+        state = msgspec.structs.replace(state, sequence=state.sequence + 1)
+        ulid = new_ulid(now_ns, after=max(snapshots_of(store, tenant), default=""))
+        key = partial(key_of, tenant, ulid)
+        files = dict(files_of(state, lambda part: location + key(part), now_ns=now_ns))
+        files[Part.STATE] = msgspec.json.encode(state)
+        for part in filter(files.__contains__, Part):
+            store.put(key(part), files[part])
+            space.at_step(f"{part.value} written")
+    is_final = all(day.is_final for day in table.days.values())
+    return Published(ulid, table.outdated, is_final)
+
+
+@dataclass(slots=True)
+class Publisher:
+    """Keeps the tables up to date; the compactor's `Tables`.
+
+    Attributes:
+        location: returns the URL of the store.
+        flush_ns: how long an entry stays in an ingester at most.
+        delay_ns: how long a replaced snapshot stays, for the scans that use it.
+        on_current: called with a tenant and its current snapshot in each round.
+    """
+
+    store: ObjectStore
+    jobs: JobRunner
+    clock: Clock
+    location: Callable[[], str]
+    flush_ns: int
+    delay_ns: int
+    on_current: Callable[[str, str], None] = lambda *_: None
+    _published: dict[str, tuple[str, Published]] = field(default_factory=dict)
+    _ages: dict[str, Ages[str]] = field(default_factory=dict)
+
+    def update(
+        self, tenant: str, catalog: Catalog, *, may_remove: bool
+    ) -> Collection[str]:
+        snapshots, live = snapshots_of(self.store, tenant), catalog.live()
+        if not (snapshots or live):
+            return ()
+        # In whole hours, and not far beyond the newest entry, so that the table of an
+        # idle tenant stops changing.
+        newest_ns = max((file.newest_ns for file in live), default=0)
+        flushed_ns = min(self.clock.now_ns() - self.flush_ns, newest_ns + HOUR_NS)
+        flushed_ns -= flushed_ns % HOUR_NS
+        inputs = digest_of([inputs_of(live), str(flushed_ns), *catalog.damaged])
+        known, last = self._published.get(tenant, ("", None))
+        # Another compactor may have published an older view since.
+        is_current = last and committed(snapshots)[-1:] == [last.ulid]
+        if not (last and is_current and last.is_final and known == inputs):
+            last = self.jobs.run(
+                write_snapshot, tenant, catalog, self.location(), flushed_ns
+            )
+            self._published[tenant] = inputs, last
+            snapshots = snapshots_of(self.store, tenant)
+        self.on_current(tenant, last.ulid)
+        if may_remove:
+            self._remove_replaced(tenant, snapshots)
+        return last.outdated
+
+    def _remove_replaced(
+        self, tenant: str, snapshots: Mapping[str, Sequence[Part]]
+    ) -> None:
+        """Remove the snapshots, whole or not, that were replaced a delay ago."""
+        ages = self._ages.setdefault(tenant, Ages(self.clock))
+        made = {ulid: made_ns_of(ulid) for ulid in committed(snapshots)}
+        ripe = (ulid for ulid, age in ages.of(made).items() if age >= self.delay_ns)
+        first_needed = max(ripe, default="")
+        for ulid, parts in snapshots.items():
+            if ulid < first_needed:
+                for part in filter(parts.__contains__, reversed(Part)):
+                    key = key_of(tenant, ulid, part)
+                    remove_object(self.store, key, Reason.REPLACED, quiet=True)

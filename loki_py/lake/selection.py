@@ -1,0 +1,161 @@
+"""Choose the live packs that hold no entry twice.
+
+Queries drop duplicates while they read, but other engines cannot. The packs of one
+index file have none. Two files can share an entry only where a stream has overlapping
+times in both; then the smaller is left out until the compactor has merged them.
+
+Blocking; reads the footers of the days that have changed.
+"""
+
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from datetime import date
+from functools import partial
+
+import polars as pl
+
+from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_schema import SERVICE
+from loki_py.compaction.catalog import Catalog, FileSummary, folder_of
+from loki_py.config.units import DAY_NS
+from loki_py.errors import CorruptData, ObjectNotFound
+from loki_py.index.files import PackRef
+from loki_py.lake.table import DataFile, Day, Layout, Table, columns_of, digest_of
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.packs import open_pack
+
+FIELD_IDS_VERSION = 3
+"""The first version of packs whose columns have field ids."""
+
+FETCH_THREADS = 8
+
+_SPANS = {"fingerprint": pl.UInt64, "from": pl.Int64, "through": pl.Int64}
+
+
+@dataclass(frozen=True, slots=True)
+class _Pack:
+    """What is needed of a footer.
+
+    Attributes:
+        file: takes the position of the layout; None if the format is too old.
+        spans: the times of each chunk, if they were asked for.
+    """
+
+    key: str
+    file: Callable[[int], DataFile] | None
+    layout: Layout
+    spans: pl.DataFrame | None
+
+
+def inputs_of(files: Sequence[FileSummary]) -> str:
+    """Return a digest that changes with the packs of these files, not their keys."""
+    return digest_of(" ".join(pack.key for pack in file.packs) for file in files)
+
+
+def table_of(store: ObjectStore, catalog: Catalog, before: Table) -> Table:
+    """Return the table of a tenant; unchanged days are taken from an earlier one.
+
+    Raises: Unavailable.
+    """
+    by_day: dict[str, list[FileSummary]] = {}
+    missing = [_start_ns_of(folder_of(key)) for key in catalog.damaged]
+    for file in catalog.live():
+        if file.is_in_place:
+            by_day.setdefault(file.day, []).append(file)
+        else:
+            missing.append(file.oldest_ns)
+    days = {}
+    with ThreadPoolExecutor(FETCH_THREADS, "lake") as pool:
+        for name, files in sorted(by_day.items()):
+            day = before.days.get(name)
+            if day is None or day.inputs != inputs_of(files) or not day.is_final:
+                read = partial(_read, store, has_spans=len(files) > 1)
+                day = _day_of(files, partial(pool.map, read))  # type: ignore[arg-type]
+            days[name] = day
+    missing += [day.missing_ns for day in days.values() if day.missing_ns is not None]
+    columns = columns_of(days.values(), before.columns)
+    schema_id = before.schema_id + (columns != before.columns)
+    return Table(days, columns, schema_id, min(missing, default=None))
+
+
+def _day_of(
+    files: Sequence[FileSummary], read: Callable[[Sequence[PackRef]], Sequence[_Pack]]
+) -> Day:
+    chosen: list[DataFile] = []
+    layouts: list[Layout] = []
+    missing: list[int] = []
+    outdated: list[str] = []
+    taken, is_final = pl.DataFrame(schema=_SPANS), True
+    for file in sorted(files, key=lambda file: -file.size_bytes):
+        try:
+            packs = list(read(file.packs))
+        except (CorruptData, ObjectNotFound):
+            missing.append(file.oldest_ns)
+            is_final = False
+            continue
+        old = [pack.key for pack in packs if pack.file is None]
+        spans = _spans_of(packs) if len(files) > 1 else taken
+        if old or _overlap(taken, spans):
+            missing.append(file.oldest_ns)
+            outdated += old
+            continue
+        taken = pl.concat([taken, spans])
+        for pack in packs:
+            assert pack.file is not None
+            if pack.layout not in layouts:
+                layouts.append(pack.layout)
+            chosen.append(pack.file(layouts.index(pack.layout)))
+    return Day(
+        inputs_of(files),
+        tuple(chosen),
+        tuple(layouts),
+        min(missing, default=None),
+        tuple(outdated),
+        is_final,
+    )
+
+
+def _read(store: ObjectStore, ref: PackRef, *, has_spans: bool) -> _Pack:
+    footer = open_pack(store, ref).footer
+    layout = Layout(dict(footer.metadata_columns), footer.has_rest)
+    spans = footer.chunks.select(*_SPANS) if has_spans else None
+    if footer.version < FIELD_IDS_VERSION:
+        return _Pack(ref.key, None, layout, spans)
+    times = int(footer.min_ns.min()), int(footer.max_ns.max())
+    sizes = ref.object_bytes, ref.footer_bytes, footer.rows
+    file = partial(DataFile, ref.key, *sizes, *times, _services_of(footer))
+    return _Pack(ref.key, file, layout, spans)
+
+
+def _services_of(footer: PackFooter) -> tuple[str, str] | None:
+    """Return the bounds of the service names, if every row group has them."""
+    parquet, column = footer.parquet, footer.column_names.index(SERVICE)
+    names: list[str] = []
+    for number in range(parquet.num_row_groups):
+        statistics = parquet.row_group(number).column(column).statistics
+        if statistics is None or not statistics.has_min_max or statistics.null_count:
+            return None
+        names += statistics.min, statistics.max
+    return min(names), max(names)
+
+
+def _spans_of(packs: Sequence[_Pack]) -> pl.DataFrame:
+    """Return the oldest and the newest time of each stream."""
+    chunks = pl.concat([pack.spans for pack in packs if pack.spans is not None])
+    return chunks.group_by("fingerprint").agg(pl.min("from"), pl.max("through"))
+
+
+def _overlap(some: pl.DataFrame, others: pl.DataFrame) -> bool:
+    if some.is_empty():
+        return False
+    return not (
+        some.join(others, on="fingerprint")
+        .filter(pl.col("from") <= pl.col("through_right"))
+        .filter(pl.col("from_right") <= pl.col("through"))
+        .is_empty()
+    )
+
+
+def _start_ns_of(day: str) -> int:
+    return (date.fromisoformat(day) - date(1970, 1, 1)).days * DAY_NS

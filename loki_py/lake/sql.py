@@ -1,0 +1,128 @@
+"""Run SQL on a tenant's table with DuckDB, in this process.
+
+The table is chosen from the index as for a snapshot, so nothing need be published.
+Objects of a bucket are read through our own client, because DuckDB would have to
+download an extension. Blocking.
+"""
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import duckdb
+from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
+
+from loki_py.chunks.pack_schema import REST, SERVICE
+from loki_py.compaction.catalog import Catalog
+from loki_py.compaction.index_jobs import summarize
+from loki_py.compaction.workspace import Superseded, Workspace
+from loki_py.lake.selection import table_of
+from loki_py.lake.snapshots import TRIES_MAX, current_state
+from loki_py.lake.table import TABLE, Layout, Table
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import keys_of
+
+_PROTOCOL = "packs"
+_MAP = "MAP(VARCHAR, VARCHAR)"
+_TYPES = {
+    "timestamp": "TIMESTAMPTZ",
+    "nanos": "INTEGER",
+    SERVICE: "VARCHAR",
+    "labels": _MAP,
+    "line": "VARCHAR",
+}
+
+
+class _File(AbstractBufferedFile):  # type: ignore[misc]
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        if not hasattr(self, "input"):
+            self.input = self.fs.store.open_input(self.path)
+        return bytes(self.input.read_at(end - start, start))
+
+
+class _Packs(AbstractFileSystem):  # type: ignore[misc]
+    """The packs of a table as a file system."""
+
+    protocol = _PROTOCOL
+    cachable = False
+
+    def __init__(self, store: ObjectStore, table: Table) -> None:
+        super().__init__()
+        self.store = store
+        self._sizes = {file.key: file.size_bytes for file in table.files}
+
+    def info(self, path: str, **_: object) -> dict[str, Any]:
+        key = self._strip_protocol(path)
+        if key not in self._sizes:
+            raise FileNotFoundError(key)
+        return {"name": key, "size": self._sizes[key], "type": "file"}
+
+    def modified(self, _path: str) -> datetime:
+        return datetime.fromtimestamp(0, UTC)  # packs never change
+
+    def _open(self, path: str, **_: object) -> _File:
+        return _File(self, path, cache_type="none")
+
+
+def live_table(space: Workspace, tenant: str) -> Table:
+    """Return the table of the index as it is now.
+
+    Raises: Unavailable, UnknownVersion.
+    """
+    store = space.store
+    for _ in range(TRIES_MAX):
+        keys = list(keys_of(store, tenant, "index"))
+        files, damaged = summarize(space, keys)
+        if len(files) + len(damaged) == len(keys):
+            catalog = Catalog(damaged=damaged)
+            catalog.add(files)
+            published = current_state(store, tenant)
+            return table_of(store, catalog, published[1].table if published else Table())
+    raise Superseded("the index keeps changing; try again")
+
+
+def connect(
+    store: ObjectStore, table: Table, location: str
+) -> duckdb.DuckDBPyConnection:
+    """Return a database in memory with the view `logs`."""
+    database = duckdb.connect(config={"autoinstall_known_extensions": False})
+    database.execute("SET TimeZone = 'UTC'")
+    folder = location.removeprefix("file://")
+    if folder == location:
+        database.register_filesystem(_Packs(store, table))
+        folder = f"{_PROTOCOL}://"
+    # A column's name has no fixed meaning across packs, so each layout is read apart.
+    paths: dict[str, list[str]] = {}
+    for day in table.days.values():
+        selected = [_columns_of(table, layout) for layout in day.layouts]
+        for file in day.files:
+            paths.setdefault(selected[file.layout], []).append(folder + file.key)
+    nothing = [f"NULL::{kind} AS {_name(name)}" for name, kind in _TYPES.items()]
+    no_rows = _columns_of(table, Layout({}, has_rest=False), nothing)
+    parts = [
+        f"SELECT {columns} FROM read_parquet([{', '.join(map(_text, files))}], "  # noqa: S608
+        "hive_partitioning = false)"
+        for columns, files in paths.items()
+    ]
+    union = " UNION ALL ".join(parts) or f"SELECT {no_rows} LIMIT 0"
+    database.execute(f"CREATE VIEW {TABLE} AS {union}")
+    return database
+
+
+def _columns_of(table: Table, layout: Layout, fixed: Sequence[str] = ()) -> str:
+    """Return the expressions for the table's columns in packs of this layout."""
+    columns = [*(fixed or map(_name, _TYPES))]
+    columns.append(REST if layout.has_rest else f"NULL::{_MAP} AS {REST}")
+    for name, column in table.columns.items():
+        stored = layout.metadata.get(name)
+        value = "NULL::VARCHAR" if stored is None else _name(stored)
+        columns.append(f"{value} AS {_name(column)}")
+    return ", ".join(columns)
+
+
+def _name(text: str) -> str:
+    return '"' + text.replace('"', '""') + '"'
+
+
+def _text(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"

@@ -1,0 +1,120 @@
+"""The table of a tenant: its packs by day, and its columns. Pure."""
+
+import hashlib
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from msgspec import Struct
+
+from loki_py.chunks.pack_schema import REST, SERVICE, metadata_id_of
+from loki_py.model.rollups import ROLLUP_NAMES
+
+TABLE = "logs"
+
+FIXED_COLUMNS = ("timestamp", "nanos", SERVICE, "labels", "line", REST)
+
+METADATA_COLUMNS_MAX = 1_000
+"""Further names of structured metadata are not in the table."""
+
+
+class DataFile(Struct, frozen=True):
+    """A pack of the table.
+
+    Attributes:
+        oldest_ns, newest_ns: bounds of its entries, both included.
+        services: the lowest and the highest service name; None if unknown.
+        layout: its position in `Day.layouts`.
+    """
+
+    key: str
+    size_bytes: int
+    footer_bytes: int
+    rows: int
+    oldest_ns: int
+    newest_ns: int
+    services: tuple[str, str] | None
+    layout: int
+
+
+class Layout(Struct, frozen=True):
+    """The optional columns of a pack.
+
+    Attributes:
+        metadata: the column of each metadata name that has one.
+        has_rest: whether there is a map of other names.
+    """
+
+    metadata: dict[str, str]
+    has_rest: bool
+
+
+class Day(Struct, frozen=True):
+    """What the table has of one day (UTC).
+
+    Attributes:
+        inputs: the digest of the live packs that `files` were chosen from.
+        missing_ns: the oldest entry that was left out; None if there is none.
+        outdated: the packs that were left out because of their format.
+        is_final: False if a pack could not be read, which is tried again.
+    """
+
+    inputs: str
+    files: tuple[DataFile, ...] = ()
+    layouts: tuple[Layout, ...] = ()
+    missing_ns: int | None = None
+    outdated: tuple[str, ...] = ()
+    is_final: bool = True
+
+
+class Table(Struct, frozen=True):
+    """One state of the table.
+
+    Attributes:
+        days: by yyyy-mm-dd.
+        columns: the table's column for each metadata name.
+        schema_id: changes whenever `columns` do.
+        missing_ns: the oldest flushed entry that may be missing; None if there is none.
+    """
+
+    days: dict[str, Day] = {}
+    columns: dict[str, str] = {}
+    schema_id: int = 0
+    missing_ns: int | None = None
+
+    @property
+    def files(self) -> list[DataFile]:
+        return [file for day in self.days.values() for file in day.files]
+
+    @property
+    def outdated(self) -> frozenset[str]:
+        return frozenset(key for day in self.days.values() for key in day.outdated)
+
+
+def digest_of(texts: Iterable[str]) -> str:
+    """Return a name for a set of texts."""
+    return hashlib.sha256("\n".join(sorted(texts)).encode()).hexdigest()[:32]
+
+
+def columns_of(days: Iterable[Day], before: Mapping[str, str]) -> dict[str, str]:
+    """Return the table's column for each metadata name.
+
+    A column keeps its name as long as it exists. A new one gets `_` appended while its
+    name is taken, ignoring case, as some engines do. Names with the same field id get
+    no column, because readers could not tell their values apart.
+    """
+    names = {name for day in days for each in day.layouts for name in each.metadata}
+    names.update(ROLLUP_NAMES)
+    ids = Counter(map(metadata_id_of, names))
+    wanted: Sequence[str] = sorted(
+        (name for name in names if ids[metadata_id_of(name)] == 1),
+        key=lambda name: (name not in before, name not in ROLLUP_NAMES, name),
+    )
+    taken = {"", *FIXED_COLUMNS}
+    columns = {}
+    for name in wanted[:METADATA_COLUMNS_MAX]:
+        column = before.get(name, name)
+        while column.lower() in taken:
+            column += "_"
+        taken.add(column.lower())
+        columns[name] = column
+    return dict(sorted(columns.items()))

@@ -1,0 +1,140 @@
+"""Other engines count what LogQL counts, on a real server with tokens."""
+
+import csv
+import io
+import re
+import shlex
+from pathlib import Path
+
+import polars as pl
+import pytest
+from fakes.lakes import (
+    call,
+    client_of,
+    counts_of,
+    delete_and_compact,
+    entries_of,
+    expected_counts,
+    frame_counts,
+    logql_counts,
+    run_sql,
+    secret_of,
+    settings_of,
+)
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.exceptions import ForbiddenError, NoSuchTableError
+
+from bench.server import Server
+
+pytestmark = pytest.mark.slow
+
+PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
+ENTRIES = list(entries_of())
+COUNTS = expected_counts(ENTRIES)
+
+
+@pytest.fixture(scope="module")
+def server():
+    """Has each entry in three packs, as replicas flush them; then deletes some."""
+    with Server(settings_of()) as server:
+        server.start()
+        for tenant, start in (("bank", 2_990), ("shop", 0), ("shop", 1), ("shop", 2)):
+            with client_of(server, tenant=tenant) as client:
+                client.push(ENTRIES[start:])
+            call(server, "POST", "/flush").raise_for_status()
+        delete_and_compact(server)
+        yield server
+
+
+def catalog_of(server, token="shop"):
+    return RestCatalog("loki", uri=f"{server.url}/iceberg", token=secret_of(token))
+
+
+def sql_of(server, *arguments):
+    return run_sql("--data-dir", server.data, "--org-id", "shop", *arguments)
+
+
+def test_logql(server):
+    assert logql_counts(server) == COUNTS
+
+
+def test_pyiceberg_and_polars(server):
+    table = catalog_of(server).load_table("shop.logs")
+
+    assert frame_counts(pl.from_arrow(table.scan().to_arrow())) == COUNTS
+    assert frame_counts(pl.scan_iceberg(table).collect()) == COUNTS
+
+
+def test_chdb(server):
+    import chdb
+
+    found = chdb.query(
+        "SELECT service_name, detected_level, intDiv(toUnixTimestamp(timestamp), 3600),"
+        f" count() FROM icebergLocal('{server.data}/chunks/shop/lake/') GROUP BY ALL"
+    )
+
+    assert counts_of(csv.reader(io.StringIO(str(found)))) == COUNTS
+
+
+def test_sql_prints_csv(server):
+    done = sql_of(
+        server,
+        "SELECT service_name, detected_level, epoch_ms(timestamp) // 3600000 AS hour,"
+        " count(*) AS lines FROM logs GROUP BY ALL",
+        "--output=csv",
+    )
+
+    assert (done.returncode, done.stderr) == (0, "")
+    header, *rows = csv.reader(io.StringIO(done.stdout))
+    assert header == ["service_name", "detected_level", "hour", "lines"]
+    assert counts_of(rows) == COUNTS
+
+
+def test_sql_writes_parquet_and_reports_mistakes(server, tmp_path):
+    path = tmp_path / "logs.parquet"
+
+    sql_of(server, "FROM logs", "-o", "parquet", "--file", path).check_returncode()
+    wrong = sql_of(server, "SELECT absent FROM logs")
+    unnamed = run_sql("--data-dir", server.data, "FROM logs")
+
+    assert frame_counts(pl.read_parquet(path)) == COUNTS
+    assert (wrong.returncode, "absent" in wrong.stderr) == (1, True)
+    assert (unnamed.returncode, "--org-id" in unnamed.stderr) == (2, True)
+
+
+def test_tokens_see_only_their_tenants(server):
+    def status_of(path, token):
+        return call(server, "GET", path, token=token, tenant="").status_code
+
+    assert catalog_of(server).list_namespaces() == [("shop",)]
+    assert catalog_of(server, "admin").list_namespaces() == [("bank",), ("shop",)]
+    assert catalog_of(server).list_tables("shop") == [("shop", "logs")]
+    for path in ("", "/tables", "/tables/logs"):
+        own, other = (f"/iceberg/v1/namespaces/{t}{path}" for t in ("shop", "bank"))
+        assert [status_of(own, t) for t in ("shop", "agent", "")] == [200, 403, 401]
+        assert status_of(other, "shop") == 403
+    with pytest.raises(NoSuchTableError):
+        catalog_of(server).load_table("shop.metrics")
+
+
+def test_changes_are_refused(server):
+    catalog = catalog_of(server, "admin")
+
+    with pytest.raises(ForbiddenError, match="read-only"):
+        catalog.purge_table("shop.logs")
+    with pytest.raises(ForbiddenError, match="read-only"):
+        catalog.create_namespace("new")
+
+
+def test_examples_of_the_page(server):
+    commands = re.findall(r'^loki-py sql ((?:[^"\n]|"[^"]*")+)', PAGE, re.MULTILINE)
+    printed = [sql_of(server, *shlex.split(each)).stdout for each in commands]
+    names = {"TOKEN": secret_of("shop")}
+    for code in re.findall(r"```python\n(.+?)```", PAGE, re.DOTALL):
+        exec(code.replace("http://localhost:3100", server.url), names)
+
+    assert [" ".join(each.split()) for each in printed] == [
+        "service_name errors cart 171 checkout 200 search 200",
+        "service_name lines cart 171 search 200",
+    ]
+    assert len(names["errors"]) == 200

@@ -1,0 +1,235 @@
+"""The Iceberg table follows the index: each entry once, and nothing that is gone."""
+
+import contextlib
+import tarfile
+from itertools import count
+from pathlib import Path
+
+import pytest
+from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
+from fakes.flushes import flush
+from fakes.lakes import LakeWorld, lines_of
+
+from loki_py.chunks.pack_schema import metadata_id_of
+from loki_py.compaction.catalog import pack_keys_of
+from loki_py.errors import ConfigInvalid, Unavailable
+from loki_py.lake import table as tables
+from loki_py.lake.extra import require_extra
+from loki_py.lake.iceberg import COMPLETE_PROPERTY
+from loki_py.lake.snapshots import Part, committed, current_state
+from loki_py.lake.sql import connect, live_table
+
+ARCHIVES = sorted(Path(__file__).parents[1].glob("stored/*.tar.gz"))
+
+
+@pytest.fixture
+def world(tmp_path):
+    return LakeWorld(tmp_path)
+
+
+async def stored_lines(world, tenant="t"):
+    return sorted(row[2] for row in await world.rows(tenant))
+
+
+async def test_copies_across_midnight_count_once_and_deleted_lines_not(world):
+    for writer in ("i-0", "i-1", "i-2"):
+        world.flush(11, 13, writer=writer)
+    world.delete('{app="app1"} |= "3"')
+
+    await world.run()
+
+    assert len(lines_of(world.table())) == 28
+    assert lines_of(world.table()) == await stored_lines(world)
+
+
+async def test_unmerged_file_is_left_out_only_if_a_stream_overlaps(world):
+    large = rows(24, count=8_000)
+    flush(world.store, large, now_ns=NOON + DAY)
+    flush(world.store, [({"app": "new"}, large[9][1], "other")], now_ns=NOON + DAY)
+    world.clock.advance(5 * HOUR)
+    await world.run(closed=False)
+    assert len(world.live()) == 2
+    assert len(lines_of(world.table())) == 24_001
+    assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T15:00:00+00:00"
+
+    flush(world.store, large[60:62], now_ns=NOON + DAY)
+    await world.run(closed=False)
+
+    assert len(lines_of(world.table())) == 24_001
+    assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-15T12:01:00+00:00"
+
+
+async def test_time_and_service_prune_files(world):
+    for hour, service in ((0, "cart"), (-24, "cart"), (-48, "search")):
+        at_ns = NOON + hour * HOUR
+        flush(world.store, [({"service_name": service}, at_ns, "x")], now_ns=at_ns)
+    await world.run()
+
+    def files_count(condition):
+        return len(list(world.table().scan(condition).plan_files()))
+
+    assert files_count("service_name = 'cart'") == 2
+    assert files_count("timestamp >= '2023-11-14T12:00:00+00:00'") == 1
+
+
+async def test_running_scan_survives_and_old_snapshots_go_after_the_delay(world):
+    world.flush(0)
+    await world.run()
+    old = world.table()
+    foreign = "t/lake/notes.txt"
+    world.store.put(foreign, b"not ours")
+
+    world.flush(1)
+    await world.run(after=10 * DELAY)
+    await world.run(after=DELAY - 1)
+    assert len(lines_of(old)) == 15
+    assert len(world.snapshots()) == 2
+
+    await world.run(after=1)
+    assert [set(parts) for parts in world.snapshots().values()] == [set(Part)]
+    assert len(lines_of(world.table())) == 30
+    assert world.store.get(foreign)
+
+
+async def test_nothing_is_removed_while_deletion_is_held(world):
+    for hour in (0, 1):
+        world.flush(hour)
+        await world.run()
+    world.clock.error_ns = 1_000 * DAY
+
+    await world.run()
+
+    assert world.compactor.held()
+    assert len(world.snapshots()) == 2
+
+
+async def test_expired_lines_leave_the_table_and_return_with_the_old_retention(world):
+    world.flush(-72)
+    await world.run()
+    world.set_limits(retention_period="48h")
+    await world.run()
+    assert lines_of(world.table()) == []
+
+    world.set_limits()
+    await world.run()
+
+    assert len(lines_of(world.table())) == 15
+
+
+async def test_crash_at_each_step_leaves_a_whole_table(tmp_path):
+    """From the crash on, nothing more is written until the restart."""
+    for last in count():
+        left = [10**6]
+
+        def at_step(_name, left=left):
+            left[0] -= 1
+            if left[0] < 0:
+                raise OSError("crashed")
+
+        world = LakeWorld(tmp_path / str(last), at_step)
+        world.flush(11)
+        await world.run()
+        before = lines_of(world.table())
+        world.flush(11, 13, writer="i-1")
+        left[0] = last
+        with contextlib.suppress(OSError):
+            await world.run()
+        after, has_crashed = await stored_lines(world), left[0] < 0
+        assert lines_of(world.table()) in (before, after), last
+
+        left[0] = 10**6
+        world.restart()
+        for _ in range(4):
+            await world.run(after=DELAY)
+        assert lines_of(world.table()) == after, last
+        assert committed(world.snapshots())[0] == next(iter(world.snapshots()))
+        if not has_crashed:
+            break
+    assert last > len(Part)
+
+
+async def test_failure_to_publish_is_reported_and_deletion_goes_on(world, monkeypatch):
+    def put(key, source, real=world.store.put):
+        if "/lake/" in key:
+            raise Unavailable("no right to write there")
+        real(key, source)
+
+    monkeypatch.setattr(world.store, "put", put)
+    world.flush(0)
+    world.delete('{app="app1"}')
+
+    done = await world.settle()
+
+    assert done[-1].problem == "no right to write there"
+    assert len(world.lines_on_disk()) == 10
+
+
+async def test_unreadable_pack_is_left_out_until_it_is_back(world):
+    world.flush(0)
+    world.flush(-24)
+    backup = world.backup()
+    world.store.delete(world.objects("packs")[0])
+    await world.run()
+    assert len(lines_of(world.table())) == 15
+    assert world.table().properties[COMPLETE_PROPERTY] == "2023-11-13T12:00:00+00:00"
+
+    world.restore(backup)
+    await world.run()
+
+    assert len(lines_of(world.table())) == 30
+
+
+async def test_columns_keep_their_names_and_meaning(world):
+    many = {f"name{n:03}": str(n) for n in range(105)}
+    for day, metadata in enumerate([{"user": "a"}, {"User": "b", "line": "c"}, many]):
+        at_ns = NOON - day * DAY
+        flush(world.store, [({"app": "a"}, at_ns, str(day), metadata)], now_ns=at_ns)
+        await world.run()
+    wanted = [
+        {"line": "0", "user": "a", "User_": None, "line_": None, "name000": None},
+        {"line": "1", "user": None, "User_": "b", "line_": "c", "name000": None},
+        {"line": "2", "user": None, "User_": None, "line_": None, "name000": "0"},
+    ]
+    table = live_table(world.space, "t")
+
+    with connect(world.store, table, "s3://bucket/") as database:
+        by_sql = database.sql("FROM logs").to_arrow_table()
+
+    for found in (world.table().scan().to_arrow(), by_sql):
+        ordered = found.sort_by("line")
+        assert ordered.select(list(wanted[0])).to_pylist() == wanted
+        assert dict(ordered["metadata"][2].as_py())["name104"] == "104"
+    assert by_sql.column_names == world.table().schema().as_arrow().names
+
+
+def test_names_with_one_field_id_get_no_column(monkeypatch):
+    monkeypatch.setattr(tables, "metadata_id_of", lambda n: metadata_id_of(n.upper()))
+    layouts = tuple(tables.Layout({n: n}, has_rest=False) for n in ("a", "A", "b"))
+
+    columns = tables.columns_of([tables.Day("", layouts=layouts)], {"a": "a"})
+
+    assert [*columns] == ["b", "detected_level", "level"]
+
+
+@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name)
+async def test_packs_of_earlier_releases_are_rewritten(tmp_path, world, archive):
+    with tarfile.open(archive) as opened:
+        opened.extractall(tmp_path / "old", filter="data")
+    root = tmp_path / "old" / "data" / "chunks"
+    for kind in ("packs", "index"):
+        for path in root.glob(f"shop/{kind}/*/*"):
+            world.store.put(str(path.relative_to(root)), path)
+    old = set(world.objects("packs", "shop"))
+    wanted = await stored_lines(world, "shop")
+
+    await world.run()
+
+    assert wanted
+    assert lines_of(world.table("shop")) == wanted
+    assert pack_keys_of(world.live("shop")).isdisjoint(old)
+    assert current_state(world.store, "shop")[1].table.missing_ns is None
+
+
+def test_missing_library_says_how_to_install_it():
+    with pytest.raises(ConfigInvalid, match=r"lake.enabled needs absent.*\[lake\]"):
+        require_extra("absent", needed_by="lake.enabled")
