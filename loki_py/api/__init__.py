@@ -17,5 +17,5 @@ Pushes do not go through FastAPI: `push`, `backfill`, `otlp` and `otlp_grpc` (se
 `otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies` and
 `large_bodies`. `context` is what the API needs of the process.
 
-For the lake, `iceberg` is the catalog.
+For the lake, `iceberg` is the catalog, and `flight` listens for Arrow Flight.
 """

@@ -57,12 +57,14 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
     """What is due, running, done, held and set aside; JSON where that is accepted."""
     progress = compactor.progress
     running = () if progress.running is None else (progress.running,)
-    shown = {
+    shown: dict[str, list[dict[str, Any]]] = {
         "running": [{"tenant": tenant, "day": ""} for tenant in running],
         "due": [{"tenant": tenant, "day": ""} for tenant in progress.due],
         "done": [asdict(work) for work in progress.done],
         **_problems(compactor),
     }
+    if sinks := getattr(request.app.state, "sinks", ()):
+        shown["clickhouse"] = [row for sink in sinks for row in sink.status()]
     if "application/json" in request.headers.get("accept", ""):
         return json_answer(shown)
     return HTMLResponse(_page(shown))

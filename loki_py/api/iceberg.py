@@ -73,10 +73,10 @@ async def table(request: LokiRequest, store: Store, tenant: str, name: str) -> A
     if found is None or name != TABLE:
         text = f"no table {tenant}.{name}; a compaction publishes {tenant}.{TABLE}"
         return _error(404, "NoSuchTableException", text)
-    ulid, metadata = found
+    snapshot, metadata = found
     folder = msgspec.json.decode(metadata, type=_Metadata).location
     body = {
-        "metadata-location": f"{folder}/{ulid}.{Part.METADATA.value}",
+        "metadata-location": f"{folder}/metadata/{snapshot}.{Part.METADATA.value}",
         "metadata": msgspec.Raw(metadata),
         "config": {},
     }

@@ -21,12 +21,13 @@ def compactor_brings(parts: Parts) -> Brought:
     ring = parts.cluster.compactors if parts.cluster else None
     own = parts.config.compactor
     jobs = MergeProcess((parts.config, parts.instance_id))
-    lake = Brought()
+    metrics = CompactorMetrics(parts.registry)
+    lake = Brought({})
     tables = None
     if parts.config.lake.enabled:
         from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
 
-        tables, lake = tables_of(parts, jobs)
+        tables, lake = tables_of(parts, jobs, metrics.failures)
     tools = Tools(
         parts.store.store,
         jobs,
@@ -45,7 +46,7 @@ def compactor_brings(parts: Parts) -> Brought:
     )
     compactor = Compactor(
         tools,
-        CompactorMetrics(parts.registry),
+        metrics,
         own.interval_ns,
         owns=(lambda _: True) if ring is None else ring.owns,
         disk=_disk_of(parts),

@@ -120,7 +120,7 @@ def _distributor_brings(parts: Parts) -> Brought:
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
         BACKFILL_PATH: backfill_route(parts.backfill, parts.api, caps),
     }
-    return Brought(services, checks, pushes=pushes)
+    return Brought(services, checks, {"batches": (distributor, caps)}, pushes)
 
 
 @dataclass(frozen=True, slots=True)

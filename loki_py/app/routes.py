@@ -13,7 +13,6 @@ from loki_py.api import (
     compactor,
     deletes,
     feeder,
-    iceberg,
     index,
     labels,
     query,
@@ -32,7 +31,6 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "querier": [query.router, labels.router, index.router, tail.router],
     "deletion": [deletes.router],
     "compactor": [compactor.router, compactor.actions],
-    "lake": [iceberg.router, iceberg.refusals],
     "ruler": [rules.router, rules.trials],
     "rule-changes": [rules.changes],
     "feeder": [feeder.events, feeder.actions, feeder.router],
@@ -54,7 +52,7 @@ def server_of(
     """Return the routes of a listener.
 
     Args:
-        has: names of `ROUTERS`.
+        has: names of `ROUTERS`, and "lake".
         asked: what the routes get from `api.dependencies.component`, by name.
         is_first: False for the listener of administrators.
     """
@@ -67,6 +65,10 @@ def server_of(
         return is_on_both or route.gate.has_tenant == is_first
 
     routers = [each for name, row in ROUTERS.items() if name in has for each in row]
+    if "lake" in has:
+        from loki_py.api import iceberg  # noqa: PLC0415  # rarely needed
+
+        routers += [iceberg.router, iceberg.refusals]
     return Server(
         routers, asked, pushes, context, version=process.version, has_route=has_route
     )

@@ -153,6 +153,10 @@ def _brought(parts: Parts) -> Brought:
             checks += brought.checks
             asked |= brought.asked
             pushes |= brought.pushes
+    if parts.config.lake.flight_listen_port and asked.keys() & {"queries", "batches"}:
+        from loki_py.app.lake import flight_of  # noqa: PLC0415  # rarely needed
+
+        services["flight"] = flight_of(parts, asked)
     if parts.cluster is not None:
         checks += parts.cluster.checks
     return Brought(services, checks, asked, pushes)

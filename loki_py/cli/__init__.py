@@ -7,5 +7,6 @@ for long ranges, `follow` and `live` show a tail, `push` pushes; `printing`, `mo
 and `inert` make the text. `inspect_commands` and `inspect_wal` show files,
 `index_commands` checks a store and repairs its index, `import_commands`, `importer` and
 `loki_import` import logs, `delete_commands` delete lines, `rules_commands` manage
-rules, `new_token` makes tokens, `explain` prints the plan of a query, `sql_commands` runs SQL.
+rules, `new_token` makes tokens, `explain` prints the plan of a query,
+`sql_commands` runs SQL.
 """

@@ -16,7 +16,6 @@ import typer
 from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
 from loki_py.cli.index_commands import verify
-from loki_py.cli.sql_commands import sql
 from loki_py.cli.inert import read_text, say, shown, shown_json
 from loki_py.cli.options import (
     Coloured,
@@ -33,6 +32,7 @@ from loki_py.cli.options import (
 from loki_py.cli.printing import Look, print_labels
 from loki_py.cli.push import push
 from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
+from loki_py.cli.sql_commands import sql
 from loki_py.client.connection import API, QUERY, Params, path_of
 from loki_py.querier.sizes import decimal_size_text
 

@@ -2,7 +2,7 @@
 
 Read in this order: `entries` (what goes in and comes out), `connection` (HTTP,
 retries), `bodies` (makes push bodies), `answers` and `frames` (decode
-answers), `paging`, `client`, `tail`, `delivery` and `handler`.
+answers), `paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
 
 Importing it is cheap: each name is imported when it is first used, and Arrow,
 polars, pandas and websockets by the methods that need them.
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from loki_py.client.connection import RequestFailed
     from loki_py.client.delivery import Bounds
     from loki_py.client.entries import Entry
+    from loki_py.client.flight import FlightClient
     from loki_py.client.frames import Entries, Samples
     from loki_py.client.handler import LokiHandler
     from loki_py.client.tail import Tail
@@ -26,6 +27,7 @@ __all__ = [
     "Client",
     "Entries",
     "Entry",
+    "FlightClient",
     "LokiHandler",
     "RequestFailed",
     "Samples",
@@ -38,6 +40,7 @@ _HOMES = {
     "Client": "client",
     "Entries": "frames",
     "Entry": "entries",
+    "FlightClient": "flight",
     "LokiHandler": "handler",
     "RequestFailed": "connection",
     "Samples": "frames",

@@ -208,7 +208,7 @@ class Client:
         if page_entries < 1:
             raise ValueError(f"a page has one entry at least, not {page_entries}")
         fetch = partial(fetch_page, self._connections, query)
-        whole = Page(*_range_of(start, end), page_entries, direction == "forward")
+        whole = Page(*range_of(start, end), page_entries, direction == "forward")
         return pages(fetch, whole, entries_max=limit)
 
     def query_samples(
@@ -295,7 +295,7 @@ class Client:
         )
 
 
-def _range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
+def range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
     """Return start and end in ns; the default end is after entries pushed just now."""
     end_ns = time.time_ns() + NS_PER_S if end is None else ns_of(end)
     start_ns = end_ns - ns_of_span(HOUR) if start is None else ns_of(start)
@@ -305,7 +305,7 @@ def _range_of(start: Moment | None, end: Moment | None) -> tuple[int, int]:
 def _range_params(
     start: Moment | None, end: Moment | None, *, selector: str | None = None
 ) -> list[tuple[str, str]]:
-    start_ns, end_ns = _range_of(start, end)
+    start_ns, end_ns = range_of(start, end)
     params = [("start", str(start_ns)), ("end", str(end_ns))]
     if selector is not None:
         params.append(("query", selector))

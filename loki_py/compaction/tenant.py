@@ -32,7 +32,7 @@ from loki_py.compaction.workspace import AtStep
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
-from loki_py.errors import CorruptData, LokiError, NotReady, ObjectNotFound
+from loki_py.errors import CorruptData, NotReady, ObjectNotFound
 from loki_py.model.components import LocalCopies
 from loki_py.model.removals import FOR_EVER, Removals, Retention
 from loki_py.runtime.clock import Clock
@@ -176,7 +176,7 @@ class TenantCompactor:
         await self._merge_all(kind, report)
         # Before any pack is deleted. A failure must not keep deletion from going on;
         # `finish` tries again and reports it.
-        with contextlib.suppress(LokiError, OSError):
+        with contextlib.suppress(Exception):
             await self._update_table()
         if self._outdated:
             await self._merge_all(kind, report)

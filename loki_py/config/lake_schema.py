@@ -1,6 +1,17 @@
 """`lake`: how other query engines reach the logs."""
 
-from loki_py.config.sections import Section
+from typing import Annotated, Self
+from urllib.parse import urlsplit
+
+from pydantic import BeforeValidator, model_validator
+
+from loki_py.config.sections import Port, Secret, Section
+
+_SCHEMES = {"http", "https", "clickhouse", "chdb"}
+
+
+def _listed(value: object) -> object:
+    return [value] if isinstance(value, str) else value
 
 
 class LakeConfig(Section):
@@ -9,6 +20,21 @@ class LakeConfig(Section):
     Attributes:
         enabled: whether the compactor publishes Iceberg tables, and queriers serve
             their catalog.
+        clickhouse: DSNs of the databases that the tables are copied to.
+        flight_listen_port: of Arrow Flight; 0 turns it off.
     """
 
     enabled: bool = False
+    clickhouse: Annotated[tuple[Secret, ...], BeforeValidator(_listed)] = ()
+    flight_listen_port: Port = 0
+
+    @model_validator(mode="after")
+    def _check(self) -> Self:
+        if self.clickhouse and not self.enabled:
+            raise ValueError("clickhouse needs enabled: true")
+        for number, dsn in enumerate(self.clickhouse):
+            if urlsplit(dsn.get_secret_value()).scheme not in _SCHEMES:
+                raise ValueError(
+                    f"clickhouse.{number} is no DSN such as https://user:password@host/db"
+                )
+        return self

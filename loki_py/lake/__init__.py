@@ -5,5 +5,6 @@ each change, and everything else reads the newest snapshot.
 
 Reading order: `table` says what a snapshot holds, `selection` chooses its packs, and
 `snapshots` says where it is stored. `publishing` writes it with `iceberg`. `sql`
-queries it. `extra` checks that the optional libraries are installed.
+queries it. `sink` has `clickhouse` copy it. `extra` checks that the optional libraries
+are installed.
 """

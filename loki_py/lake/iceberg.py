@@ -137,7 +137,7 @@ def _entry_of(file: DataFile, state: State, snapshot_id: int) -> manifest.Manife
 def _metadata_of(
     state: State, schema: Schema, list_url: str, snapshot_id: int, now_ns: int
 ) -> dict[str, Any]:
-    folder, files = list_url.rpartition("/")[0], state.table.files
+    folder, files = list_url.rsplit("/", 2)[0], state.table.files
     stamp = {"snapshot-id": snapshot_id, "timestamp-ms": now_ns // 1_000_000}
     complete = datetime.fromtimestamp(state.complete_ns // 1_000_000_000, UTC)
     summary = {

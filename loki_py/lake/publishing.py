@@ -22,10 +22,12 @@ from loki_py.lake.snapshots import (
     committed,
     current_state,
     key_of,
+    name_of,
+    sequence_of,
     snapshots_of,
+    written_ns_of,
 )
 from loki_py.lake.table import Table, digest_of
-from loki_py.model.object_keys import made_ns_of
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
@@ -39,7 +41,7 @@ class Published(NamedTuple):
         is_final: whether the same index would give the same table again.
     """
 
-    ulid: str
+    name: str
     outdated: frozenset[str]
     is_final: bool
 
@@ -55,23 +57,24 @@ def write_snapshot(
     Raises: Unavailable.
     """
     store, now_ns = space.store, space.clock.now_ns()
-    ulid, before = current_state(store, tenant) or ("", State(Table(), "", 0, 0))
+    name, before = current_state(store, tenant) or ("", State(Table(), "", 0, 0))
     table = table_of(store, catalog, before.table)
     complete_ns = flushed_ns if table.missing_ns is None else table.missing_ns
     state = State(table, location, before.sequence, min(complete_ns, flushed_ns))
     if state != before:
         from loki_py.lake.iceberg import files_of  # noqa: PLC0415  # slow to import
 
-        state = msgspec.structs.replace(state, sequence=state.sequence + 1)
-        ulid = new_ulid(now_ns, after=max(snapshots_of(store, tenant), default=""))
-        key = partial(key_of, tenant, ulid)
+        sequence = 1 + max(map(sequence_of, snapshots_of(store, tenant)), default=0)
+        state = msgspec.structs.replace(state, sequence=sequence)
+        name = name_of(sequence, new_ulid(now_ns))
+        key = partial(key_of, tenant, name)
         files = dict(files_of(state, lambda part: location + key(part), now_ns=now_ns))
         files[Part.STATE] = msgspec.json.encode(state)
         for part in filter(files.__contains__, Part):
             store.put(key(part), files[part])
             space.at_step(f"{part.value} written")
     is_final = all(day.is_final for day in table.days.values())
-    return Published(ulid, table.outdated, is_final)
+    return Published(name, table.outdated, is_final)
 
 
 @dataclass(slots=True)
@@ -109,14 +112,14 @@ class Publisher:
         inputs = digest_of([inputs_of(live), str(flushed_ns), *catalog.damaged])
         known, last = self._published.get(tenant, ("", None))
         # Another compactor may have published an older view since.
-        is_current = last and committed(snapshots)[-1:] == [last.ulid]
+        is_current = last and committed(snapshots)[-1:] == [last.name]
         if not (last and is_current and last.is_final and known == inputs):
             last = self.jobs.run(
                 write_snapshot, tenant, catalog, self.location(), flushed_ns
             )
             self._published[tenant] = inputs, last
             snapshots = snapshots_of(self.store, tenant)
-        self.on_current(tenant, last.ulid)
+        self.on_current(tenant, last.name)
         if may_remove:
             self._remove_replaced(tenant, snapshots)
         return last.outdated
@@ -126,11 +129,11 @@ class Publisher:
     ) -> None:
         """Remove the snapshots, whole or not, that were replaced a delay ago."""
         ages = self._ages.setdefault(tenant, Ages(self.clock))
-        made = {ulid: made_ns_of(ulid) for ulid in committed(snapshots)}
-        ripe = (ulid for ulid, age in ages.of(made).items() if age >= self.delay_ns)
+        made = {name: written_ns_of(name) for name in committed(snapshots)}
+        ripe = (name for name, age in ages.of(made).items() if age >= self.delay_ns)
         first_needed = max(ripe, default="")
-        for ulid, parts in snapshots.items():
-            if ulid < first_needed:
+        for name, parts in snapshots.items():
+            if name < first_needed:
                 for part in filter(parts.__contains__, reversed(Part)):
-                    key = key_of(tenant, ulid, part)
+                    key = key_of(tenant, name, part)
                     remove_object(self.store, key, Reason.REPLACED, quiet=True)

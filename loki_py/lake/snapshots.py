@@ -1,7 +1,7 @@
 """Find and read the snapshots of a tenant's table (docs/formats/lake.md).
 
-A snapshot is four objects `<tenant>/lake/<ulid>.<part>`. The metadata is written last
-and commits it; the committed snapshot with the highest ULID is the current one.
+A snapshot is four objects `<tenant>/lake/metadata/<name>.<part>`. The metadata is
+written last and commits it; the committed snapshot with the highest name is current.
 
 Blocking.
 """
@@ -14,13 +14,13 @@ import msgspec
 
 from loki_py.errors import ObjectNotFound
 from loki_py.lake.table import Table
-from loki_py.model.object_keys import prefix_of
+from loki_py.model.object_keys import made_ns_of, prefix_of
 from loki_py.storage.abc import ObjectStore
 
 TRIES_MAX = 3
 """A snapshot can be removed between the listing and the read."""
 
-_ULID = re.compile(r"[0-7][0-9A-HJKMNP-TV-Z]{25}")
+_NAME = re.compile(r"\d{9}-[0-7][0-9A-HJKMNP-TV-Z]{25}")
 
 
 class Part(Enum):
@@ -46,34 +46,47 @@ class State(msgspec.Struct, frozen=True):
     complete_ns: int
 
 
-def key_of(tenant: str, ulid: str, part: Part) -> str:
-    return f"{prefix_of(tenant, 'lake')}{ulid}.{part.value}"
+def name_of(sequence: int, ulid: str) -> str:
+    return f"{sequence:09}-{ulid}"
+
+
+def sequence_of(name: str) -> int:
+    return int(name.partition("-")[0])
+
+
+def written_ns_of(name: str) -> int:
+    return made_ns_of(name.partition("-")[2])
+
+
+def key_of(tenant: str, name: str, part: Part) -> str:
+    return f"{prefix_of(tenant, 'lake')}metadata/{name}.{part.value}"
 
 
 def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[Part]]:
     """Return the parts that exist of each snapshot, oldest snapshot first."""
-    prefix, parts = prefix_of(tenant, "lake"), {part.value: part for part in Part}
+    prefix = prefix_of(tenant, "lake") + "metadata/"
+    parts = {part.value: part for part in Part}
     found: dict[str, list[Part]] = {}
     for key in store.list(prefix):
-        ulid, _, suffix = key.removeprefix(prefix).partition(".")
-        if suffix in parts and _ULID.fullmatch(ulid):
-            found.setdefault(ulid, []).append(parts[suffix])
+        name, _, suffix = key.removeprefix(prefix).partition(".")
+        if suffix in parts and _NAME.fullmatch(name):
+            found.setdefault(name, []).append(parts[suffix])
     return found
 
 
 def committed(snapshots: Mapping[str, Sequence[Part]]) -> list[str]:
-    return [ulid for ulid, parts in snapshots.items() if Part.METADATA in parts]
+    return [name for name, parts in snapshots.items() if Part.METADATA in parts]
 
 
 def read_current(
     store: ObjectStore, tenant: str, part: Part
 ) -> tuple[str, bytes] | None:
-    """Return the ULID of the current snapshot and one of its parts, if there is one."""
+    """Return the name of the current snapshot and one of its parts, if there is one."""
     for _ in range(TRIES_MAX):
-        if not (ulids := committed(snapshots_of(store, tenant))):
+        if not (names := committed(snapshots_of(store, tenant))):
             return None
         try:
-            return ulids[-1], store.get(key_of(tenant, ulids[-1], part))
+            return names[-1], store.get(key_of(tenant, names[-1], part))
         except ObjectNotFound:
             continue
     return None

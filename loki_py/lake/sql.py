@@ -77,7 +77,9 @@ def live_table(space: Workspace, tenant: str) -> Table:
             catalog = Catalog(damaged=damaged)
             catalog.add(files)
             published = current_state(store, tenant)
-            return table_of(store, catalog, published[1].table if published else Table())
+            return table_of(
+                store, catalog, published[1].table if published else Table()
+            )
     raise Superseded("the index keeps changing; try again")
 
 

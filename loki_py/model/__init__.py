@@ -5,5 +5,5 @@ Reading order: `labels`, `matchers`, `batch`, `views`, `words`, `label_cells`,
 `range_digests`, `fragments`, `overlaps`, `duplicates`, `stream_numbers`, `stream_list`,
 `removals`, `rollups`, `components`, `backfill`, `results`; `json_types`; `tenants`,
 `checkpoints`, `pack_digests`; `object_keys`, `chunk_refs` and `pattern_rows` for what
-is stored.
+is stored. `label_maps` serves exports.
 """

@@ -90,6 +90,18 @@ class Querier:
 
         Raises: RequestRejected, Unavailable.
         """
+        query = self._range_query(tenant, request)
+        return await self._response(tenant, query, explain=request.explain)
+
+    def log_spec(self, tenant: str, request: RangeRequest) -> QuerySpec | None:
+        """Return what the tenant's limits leave of a query; None if it is too old.
+
+        Raises: RequestRejected.
+        """
+        query = self._range_query(tenant, request)
+        return None if query.is_too_old else query.spec
+
+    def _range_query(self, tenant: str, request: RangeRequest) -> "_Query":
         limits = self._overrides.limits_of(tenant)
         expr = parse(request.query)
         rules.check_query(limits, request.query, expr, tags=request.tags)
@@ -119,8 +131,7 @@ class Querier:
             categorize=request.categorized,
             afresh=request.afresh,
         )
-        query = _Query(spec, expr, is_too_old=span is None)
-        return await self._response(tenant, query, explain=request.explain)
+        return _Query(spec, expr, is_too_old=span is None)
 
     async def query(self, tenant: str, request: InstantRequest) -> QueryResponse:
         """Return the value of a metric query at one time.

@@ -101,9 +101,10 @@ def secret_of(name):
     return f"secret-of-{name}"
 
 
-def call(server, method, path, *, token="admin", tenant="shop", **params):
+def call(server, method, path, *, token="admin", tenant="shop", accept="*/*", **params):
     headers = {"authorization": f"Bearer {secret_of(token)}"} if token else {}
     headers |= {"x-scope-orgid": tenant} if tenant else {}
+    headers["accept"] = accept
     return httpx.request(
         method, server.url + path, params=params, headers=headers, timeout=300
     )
@@ -115,7 +116,9 @@ def client_of(server, token="admin", tenant="shop", **more):
 
 def delete_and_compact(server):
     span = {"start": MIDNIGHT // S - 86_400, "end": MIDNIGHT // S + 86_000}
-    call(server, "POST", "/loki/api/v1/delete", query=DELETED, **span).raise_for_status()
+    call(
+        server, "POST", "/loki/api/v1/delete", query=DELETED, **span
+    ).raise_for_status()
     done = call(server, "POST", "/compactor/run", closed="true").json()
     assert [each for each in done["days"] if each["problem"]] == []
 

@@ -29,6 +29,7 @@ CONDA_FORGE = {
     "kube-controller-manager": "kubernetes-server",
     "minio": "minio-server",
     "nginx": "nginx",
+    "trino-server": "trino-server",
 }
 _MISSING = " is not installed"
 

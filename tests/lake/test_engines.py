@@ -24,9 +24,13 @@ from fakes.lakes import (
 from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.exceptions import ForbiddenError, NoSuchTableError
 
+from bench.ports import free_port
 from bench.server import Server
 
-pytestmark = pytest.mark.slow
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore:Iceberg scan planning with the polars_iceberg"),
+]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
 ENTRIES = list(entries_of())
@@ -36,7 +40,7 @@ COUNTS = expected_counts(ENTRIES)
 @pytest.fixture(scope="module")
 def server():
     """Has each entry in three packs, as replicas flush them; then deletes some."""
-    with Server(settings_of()) as server:
+    with Server(settings_of(**{"lake.flight_listen_port": free_port()})) as server:
         server.start()
         for tenant, start in (("bank", 2_990), ("shop", 0), ("shop", 1), ("shop", 2)):
             with client_of(server, tenant=tenant) as client:
@@ -65,9 +69,10 @@ def test_pyiceberg_and_polars(server):
     assert frame_counts(pl.scan_iceberg(table).collect()) == COUNTS
 
 
-def test_chdb(server):
+def test_chdb(server, monkeypatch):
     import chdb
 
+    monkeypatch.chdir(server.data)  # it reads only below its working directory
     found = chdb.query(
         "SELECT service_name, detected_level, intDiv(toUnixTimestamp(timestamp), 3600),"
         f" count() FROM icebergLocal('{server.data}/chunks/shop/lake/') GROUP BY ALL"
@@ -129,12 +134,14 @@ def test_changes_are_refused(server):
 def test_examples_of_the_page(server):
     commands = re.findall(r'^loki-py sql ((?:[^"\n]|"[^"]*")+)', PAGE, re.MULTILINE)
     printed = [sql_of(server, *shlex.split(each)).stdout for each in commands]
+    port = server.settings["lake.flight_listen_port"]
     names = {"TOKEN": secret_of("shop")}
     for code in re.findall(r"```python\n(.+?)```", PAGE, re.DOTALL):
-        exec(code.replace("http://localhost:3100", server.url), names)
+        local = code.replace("localhost:3100", f"127.0.0.1:{server.port}")
+        exec(local.replace("localhost:8815", f"127.0.0.1:{port}"), names)
 
     assert [" ".join(each.split()) for each in printed] == [
         "service_name errors cart 171 checkout 200 search 200",
         "service_name lines cart 171 search 200",
     ]
-    assert len(names["errors"]) == 200
+    assert len(names["errors"]) == len(names["failures"]) == 200

@@ -76,7 +76,7 @@ async def test_running_scan_survives_and_old_snapshots_go_after_the_delay(world)
     world.flush(0)
     await world.run()
     old = world.table()
-    foreign = "t/lake/notes.txt"
+    foreign = "t/lake/metadata/notes.txt"
     world.store.put(foreign, b"not ours")
 
     world.flush(1)
@@ -220,12 +220,13 @@ async def test_packs_of_earlier_releases_are_rewritten(tmp_path, world, archive)
         for path in root.glob(f"shop/{kind}/*/*"):
             world.store.put(str(path.relative_to(root)), path)
     old = set(world.objects("packs", "shop"))
-    wanted = await stored_lines(world, "shop")
+    before = set(await stored_lines(world, "shop"))
 
     await world.run()
 
-    assert wanted
-    assert lines_of(world.table("shop")) == wanted
+    found = lines_of(world.table("shop"))
+    assert found == await stored_lines(world, "shop")
+    assert set() < before <= set(found)
     assert pack_keys_of(world.live("shop")).isdisjoint(old)
     assert current_state(world.store, "shop")[1].table.missing_ns is None
 

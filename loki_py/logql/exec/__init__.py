@@ -7,4 +7,5 @@ sets), `portions`, `log_leaf` (log queries), `tail_leaf` (tails). For metric que
 `whole_windows` (range functions), `summaries`, `time_counts` (counts from timestamps
 alone), `distinct_rows`, `range_leaf`, `range_plan` (pushes groupings down); then
 `aggregate`, `empty_labels`, `binary` and `tree` (a whole expression).
+`export_leaf` streams entries as Arrow batches.
 """

@@ -1,0 +1,155 @@
+"""Make a ClickHouse table equal to a tenant's current snapshot, a day at a time.
+
+Each row carries a digest of the packs that its day was copied from, so the target
+itself says which days differ, and no cursor is needed. A day is written to a staging
+table and then replaces its partition atomically.
+
+Blocking; runs in a child process.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import date
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from loki_py.chunks.pack_reader import row_read
+from loki_py.chunks.pack_schema import SERVICE
+from loki_py.chunks.pack_selection import PackSelection
+from loki_py.compaction.workspace import Workspace
+from loki_py.errors import Unavailable
+from loki_py.index.files import PackRef
+from loki_py.lake.snapshots import current_state
+from loki_py.lake.table import DataFile, Day, digest_of
+from loki_py.model.batch import EntryBatch, with_names_in_rest
+from loki_py.model.label_maps import MAP_TYPE, map_of_labels
+from loki_py.model.labels import labels_of_canonical
+from loki_py.model.scan import Columns
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.packs import open_pack
+
+TABLE = "otel_logs"
+
+INSERT_BYTES = 32 << 20
+"""Lines that are read and inserted at once."""
+
+_CREATE = f"""
+CREATE TABLE IF NOT EXISTS {TABLE} (
+    Timestamp DateTime64(9, 'UTC') CODEC(Delta(8), ZSTD(1)),
+    TimestampTime DateTime('UTC') DEFAULT toDateTime(Timestamp),
+    TraceId String DEFAULT LogAttributes['trace_id'] CODEC(ZSTD(1)),
+    SpanId String DEFAULT LogAttributes['span_id'] CODEC(ZSTD(1)),
+    TraceFlags UInt8 DEFAULT toUInt8OrZero(LogAttributes['flags']),
+    SeverityText LowCardinality(String) DEFAULT LogAttributes['detected_level'],
+    SeverityNumber UInt8 DEFAULT toUInt8OrZero(LogAttributes['severity_number']),
+    ServiceName LowCardinality(String),
+    Body String CODEC(ZSTD(1)),
+    ResourceSchemaUrl LowCardinality(String),
+    ResourceAttributes Map(LowCardinality(String), String) CODEC(ZSTD(1)),
+    ScopeSchemaUrl LowCardinality(String),
+    ScopeName String DEFAULT LogAttributes['scope_name'] CODEC(ZSTD(1)),
+    ScopeVersion LowCardinality(String) DEFAULT LogAttributes['scope_version'],
+    ScopeAttributes Map(LowCardinality(String), String),
+    LogAttributes Map(LowCardinality(String), String) CODEC(ZSTD(1)),
+    Tenant LowCardinality(String),
+    Day Date32,
+    Digest LowCardinality(String),
+    INDEX trace_ids TraceId TYPE bloom_filter(0.001) GRANULARITY 1
+)
+ENGINE = MergeTree
+PARTITION BY (Tenant, Day)
+ORDER BY (ServiceName, TimestampTime, Timestamp)
+"""
+
+# All rows of a part have the same values, so its first row is enough.
+_DIGESTS = f"""
+SELECT toString(Day), groupUniqArray(Digest) FROM {TABLE}
+WHERE Tenant = %(tenant)s AND _part_offset = 0 GROUP BY Day
+"""  # noqa: S608  # a constant
+
+_PARTITION = "PARTITION (%(tenant)s, %(day)s)"
+
+
+def sync_tenant(space: Workspace, dsn: str, tenant: str) -> int:
+    """Replace or drop the days that differ; return their number.
+
+    Raises: Unavailable, also for errors of the target; CorruptData, ObjectNotFound.
+    """
+    import clickhouse_connect  # noqa: PLC0415  # not in the server's process
+    from clickhouse_connect.driver.exceptions import ClickHouseError  # noqa: PLC0415
+
+    current = current_state(space.store, tenant)
+    if current is None:
+        raise Unavailable(f"tenant {tenant!r} has no readable snapshot")
+    days = {name: day for name, day in current[1].table.days.items() if day.files}
+    try:
+        with closing(clickhouse_connect.get_client(dsn=dsn)) as client:
+            client.command(_CREATE)
+            rows = client.query(_DIGESTS, {"tenant": tenant}).result_rows
+            found = {row[0]: row[1] for row in rows}
+            gone = found.keys() - days.keys()
+            for name in gone:
+                where = {"tenant": tenant, "day": name}
+                client.command(f"ALTER TABLE {TABLE} DROP {_PARTITION}", where)
+            changed = [n for n, day in days.items() if found.get(n) != [_digest(day)]]
+            for name in sorted(changed, reverse=True):
+                _replace(client, space, tenant, name, days[name])
+    except ClickHouseError as error:
+        raise Unavailable(str(error)) from None
+    return len(gone) + len(changed)
+
+
+def _replace(client: Any, space: Workspace, tenant: str, name: str, day: Day) -> None:
+    staging = f"{TABLE}_staging_{digest_of([space.writer])[:16]}"
+    client.command(f"DROP TABLE IF EXISTS {staging} SYNC")
+    client.command(f"CREATE TABLE {staging} AS {TABLE}")
+    same = {"Tenant": tenant, "Day": date.fromisoformat(name), "Digest": _digest(day)}
+    for file in day.files:
+        for batch in _batches_of(space.store, file):
+            columns = {key: pa.repeat(value, len(batch)) for key, value in same.items()}
+            client.insert_arrow(staging, pa.table(_columns_of(batch) | columns))
+            space.at_step("rows inserted")
+    # A repeated insert, or another server behind a load balancer, would show here.
+    count = int(client.command(f"SELECT count() FROM {staging}"))  # noqa: S608
+    if count != (wanted := sum(file.rows for file in day.files)):
+        raise Unavailable(f"{staging} has {count} rows of {name}, not {wanted}")
+    client.command(
+        f"ALTER TABLE {TABLE} REPLACE {_PARTITION} FROM {staging}",
+        {"tenant": tenant, "day": name},
+    )
+    space.at_step("day replaced")
+    client.command(f"DROP TABLE {staging} SYNC")
+
+
+def _digest(day: Day) -> str:
+    return digest_of(file.key for file in day.files)
+
+
+def _batches_of(store: ObjectStore, file: DataFile) -> Iterator[EntryBatch]:
+    pack = open_pack(store, PackRef(file.key, file.size_bytes, file.footer_bytes, ""))
+    chunks = pack.footer.chunks
+    streams = tuple(map(labels_of_canonical, chunks["labels"]))
+    numbers = [chunks[n].to_numpy() for n in ("from", "through", "row_first", "rows")]
+    stream = np.arange(len(streams), dtype=np.uint32)
+    selection = PackSelection.of(pack.footer, streams, stream, numbers)
+    for part in selection.split(INSERT_BYTES):
+        yield pack.run(row_read(part, Columns()))
+
+
+def _columns_of(batch: EntryBatch) -> "dict[str, pa.Array]":
+    pairs = [labels.pairs for labels in batch.streams]
+    labels = map_of_labels(pairs, batch.stream.astype(np.int64))
+    service = pc.map_lookup(labels, pa.scalar(SERVICE, pa.large_string()), "first")
+    metadata = with_names_in_rest(batch, keep=()).metadata_rest
+    if metadata is None:
+        metadata = pa.array([[]], MAP_TYPE).take(np.zeros(len(batch), np.int64))
+    return {
+        "Timestamp": pa.array(batch.timestamp_ns, pa.timestamp("ns", "UTC")),
+        "ServiceName": service.fill_null(""),
+        "Body": batch.line,
+        "ResourceAttributes": labels,
+        "LogAttributes": metadata,
+    }

@@ -1,0 +1,101 @@
+"""Keep one ClickHouse target up to date, apart from the compactor and other targets.
+
+Owns a task, and a child process while it works.
+"""
+
+import asyncio
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+from prometheus_client import Counter
+
+from loki_py.compaction.process import JobRunner
+from loki_py.errors import LokiError
+from loki_py.lake.clickhouse import sync_tenant
+from loki_py.runtime.logs import logger_of
+from loki_py.runtime.tasks import end_task
+
+log = logger_of("lake")
+
+
+@dataclass(slots=True, eq=False)
+class Sink:
+    """Copies the tenants whose snapshot has changed; failures wait for the next round.
+
+    Attributes:
+        failures: counts failed copies.
+    """
+
+    dsn: str = field(repr=False)
+    jobs: JobRunner
+    failures: Counter
+    _wanted: dict[str, str] = field(default_factory=dict)
+    _copied: dict[str, str] = field(default_factory=dict)
+    _problems: dict[str, str] = field(default_factory=dict)
+    _due: dict[str, None] = field(default_factory=dict)
+    _has_work: asyncio.Event = field(default_factory=asyncio.Event)
+    _task: asyncio.Task[None] | None = None
+
+    @property
+    def target(self) -> str:
+        """The DSN without credentials."""
+        parts = urlsplit(self.dsn)
+        return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path}"
+
+    async def start(self) -> None:
+        self._task = asyncio.create_task(self._run(), name="clickhouse")
+
+    async def stop(self) -> None:
+        await end_task(self._task)
+        await asyncio.to_thread(self.jobs.release, for_good=True)
+
+    def note(self, tenant: str, name: str) -> None:
+        """Take note of a tenant's current snapshot; from any thread."""
+        if self._task is not None:
+            self._task.get_loop().call_soon_threadsafe(self._note, tenant, name)
+
+    def status(self) -> list[dict[str, object]]:
+        """Return a row for each tenant."""
+        return [
+            {
+                "target": self.target,
+                "tenant": tenant,
+                "is_current": self._copied.get(tenant) == name,
+                "problem": self._problems.get(tenant, ""),
+            }
+            for tenant, name in sorted(self._wanted.items())
+        ]
+
+    def _note(self, tenant: str, name: str) -> None:
+        self._wanted[tenant] = name
+        self._due[tenant] = None
+        self._has_work.set()
+
+    async def _run(self) -> None:
+        while await self._has_work.wait():
+            while self._due:
+                del self._due[tenant := next(iter(self._due))]
+                if self._copied.get(tenant) != self._wanted[tenant]:
+                    await self._copy(tenant, self._wanted[tenant])
+            self._has_work.clear()
+            await asyncio.to_thread(self.jobs.release)
+
+    async def _copy(self, tenant: str, name: str) -> None:
+        try:
+            days = await asyncio.to_thread(self.jobs.run, sync_tenant, self.dsn, tenant)
+        except Exception as error:  # the other tenants go on
+            self._problems[tenant] = reason = str(error) or type(error).__name__
+            self._due.pop(tenant, None)
+            self.failures.inc()
+            log.error(  # noqa: TRY400  # with a traceback only if it is unexpected
+                "copy to ClickHouse failed",
+                target=self.target,
+                tenant=tenant,
+                reason=reason,
+                exc_info=None if isinstance(error, LokiError) else error,
+            )
+            return
+        self._copied[tenant] = name
+        self._problems.pop(tenant, None)
+        if days:
+            log.info("days copied", target=self.target, tenant=tenant, days=days)

@@ -1,0 +1,74 @@
+"""Run a query whose result leaves as Arrow batches while it is being read."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import pyarrow as pa
+
+from loki_py.errors import Unavailable
+from loki_py.logql import ast
+from loki_py.logql.exec.export_leaf import BATCH_ROWS_MAX, ExportEvaluator, samples_of
+from loki_py.logql.parser import parse
+from loki_py.model.results import Matrix
+from loki_py.querier.context import QueryContext
+from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.requests import RangeRequest
+from loki_py.querier.service import LeafOutcome, Querier
+
+
+async def export(
+    querier: Querier,
+    tenant: str,
+    request: RangeRequest,
+    columns: Sequence[str] | None,
+    send: "Callable[[pa.RecordBatch], None]",
+) -> Sequence[str]:
+    """Send the whole result, under the limits of queries; return the warnings.
+
+    Args:
+        request: its limit and direction are ignored.
+        columns: see `schema_of`.
+        send: called on a thread; may block until the receiver has room.
+
+    Raises: RequestRejected, Unavailable.
+    """
+    expr = parse(request.query)
+    if not isinstance(expr, ast.LogQuery):
+        response = await querier.query_range(tenant, request)
+        assert isinstance(response.result.data, Matrix)
+        await asyncio.to_thread(_send_samples, response.result.data, columns, send)
+        return (*response.result.warnings, *response.warnings)
+    spec = querier.log_spec(tenant, request)
+    if spec is None:
+        return ()
+    has_sent = False
+
+    def send_once(batch: "pa.RecordBatch") -> None:
+        nonlocal has_sent
+        has_sent = True
+        send(batch)
+
+    async def attempt(context: QueryContext) -> tuple[None, Sequence[LeafOutcome]]:
+        if has_sent:  # another attempt would send those entries again
+            raise Unavailable(
+                "the export lost an ingester or a pack, or ran out of memory; try again"
+            )
+        evaluator = ExportEvaluator(expr, columns, send_once)
+        scan = replace(
+            spec.plan(expr).leaves[0].scan, columns=evaluator.columns, rows_wanted=0
+        )
+        return None, [await querier.scan(context, LeafScan(scan, evaluator))]
+
+    _, _, warnings = await querier.run(tenant, attempt)
+    return warnings
+
+
+def _send_samples(
+    matrix: Matrix,
+    columns: Sequence[str] | None,
+    send: "Callable[[pa.RecordBatch], None]",
+) -> None:
+    samples = samples_of(matrix, columns)
+    for start in range(0, len(samples), BATCH_ROWS_MAX):
+        send(samples.slice(start, BATCH_ROWS_MAX))

@@ -1,0 +1,113 @@
+"""The ClickHouse sink, on the real engine through the driver's chDB backend."""
+
+import contextlib
+import json
+import time
+from dataclasses import replace
+
+import clickhouse_connect
+import pytest
+from fakes.compactors import NOON
+from fakes.flushes import flush
+from fakes.lakes import (
+    LakeWorld,
+    call,
+    client_of,
+    counts_of,
+    delete_and_compact,
+    entries_of,
+    expected_counts,
+    settings_of,
+)
+
+from bench.ports import free_port
+from bench.server import Server
+from loki_py.config.loader import parse_config, print_config
+from loki_py.errors import ConfigInvalid
+from loki_py.lake.clickhouse import sync_tenant
+
+
+def rows_in(dsn, query):
+    with contextlib.closing(clickhouse_connect.get_client(dsn=dsn)) as client:
+        return client.query(query).result_rows
+
+
+async def test_retries_late_lines_and_deletes_converge(tmp_path):
+    world, dsn = LakeWorld(tmp_path), f"chdb://{tmp_path}/target"
+
+    def lines(tenant="t"):
+        query = f"SELECT Body FROM otel_logs WHERE Tenant = '{tenant}' ORDER BY Body"
+        return [line for (line,) in rows_in(dsn, query)]
+
+    def crash(_step):
+        raise OSError("crashed")
+
+    world.flush(-72, 11, 13)
+    metadata = {"trace_id": "4bf9", "detected_level": "warn"}
+    row = {"service_name": "a", "pod": "b"}, NOON + 1, "x", metadata
+    flush(world.store, [row], now_ns=NOON, tenant="u")
+    await world.run()
+    assert [sync_tenant(world.space, dsn, each) for each in "tut"] == [3, 1, 0]
+    before = lines()
+    assert len(before) == 45
+
+    world.flush(10)
+    world.delete('{app="app1"}')
+    world.set_limits(retention_period="72h")
+    await world.run()
+    with pytest.raises(OSError, match="crashed"):
+        sync_tenant(replace(world.space, at_step=crash), dsn, "t")
+    assert len(lines()) == 30  # the expired day is gone, and the others are whole
+
+    assert sync_tenant(world.space, dsn, "t") == 2
+    assert lines() == sorted(row[2] for row in await world.rows())
+    assert rows_in(dsn, "SHOW TABLES") == [("otel_logs",)]
+    assert rows_in(
+        dsn,
+        "SELECT toUnixTimestamp64Nano(Timestamp), ServiceName, TraceId, SeverityText,"
+        " ResourceAttributes, LogAttributes FROM otel_logs WHERE Tenant = 'u'",
+    ) == [(NOON + 1, "a", "4bf9", "warn", row[0], metadata)]
+
+
+@pytest.mark.slow
+def test_target_that_is_down_delays_nothing_and_is_shown(tmp_path):
+    down, up = f"http://user:hush@127.0.0.1:{free_port()}/logs", f"chdb://{tmp_path}/a"
+    entries = list(entries_of())
+    with Server(settings_of(**{"lake.clickhouse": json.dumps([down, up])})) as server:
+        server.start()
+        with client_of(server) as client:
+            client.push(entries)
+        call(server, "POST", "/flush").raise_for_status()
+        delete_and_compact(server)
+        for _ in range(600):
+            page = call(server, "GET", "/compactor", accept="application/json")
+            failed, copied = page.json()["clickhouse"]
+            if failed["problem"] and copied["is_current"]:
+                break
+            time.sleep(0.1)
+        assert server.stop() == 0
+        assert "hush" not in page.text + server.log.read_text()
+
+    assert (failed["target"], failed["is_current"]) == (
+        down.replace("user:hush@", ""),
+        False,
+    )
+    assert failed["problem"]
+    assert copied == {"target": up, "tenant": "shop", "is_current": True, "problem": ""}
+    counted = rows_in(
+        up,
+        "SELECT ServiceName, SeverityText, intDiv(toUnixTimestamp(Timestamp), 3600),"
+        " count() FROM otel_logs GROUP BY ALL",
+    )
+    assert counts_of(counted) == expected_counts(entries)
+
+
+def test_settings_take_one_dsn_and_hide_it():
+    config = parse_config("lake: {enabled: true, clickhouse: 'http://u:hush@db/logs'}")
+
+    assert len(config.lake.clickhouse) == 1
+    assert "hush" not in print_config(config)
+    with pytest.raises(ConfigInvalid, match="needs enabled"):
+        parse_config("lake: {clickhouse: 'http://db'}")
+    with pytest.raises(ConfigInvalid, match="is no DSN"):
+        parse_config("lake: {enabled: true, clickhouse: 'db:8123'}")
