@@ -18,8 +18,8 @@ from loki_py.api.requests import LokiRequest
 from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.api.tenants import only_value, parse_tenants
 from loki_py.errors import AccessDenied
-from loki_py.lake.snapshots import Part, committed, read_current, snapshots_of
-from loki_py.lake.table import TABLE
+from loki_py.lake.snapshots import committed, read_current, snapshots_of
+from loki_py.lake.table import TABLE, Part
 from loki_py.model.tenants import check_tenant
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in

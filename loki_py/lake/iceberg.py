@@ -32,8 +32,7 @@ from loki_py.chunks.pack_schema import (
     SERVICE,
     metadata_id_of,
 )
-from loki_py.lake.snapshots import Part, State
-from loki_py.lake.table import DataFile, Table, digest_of
+from loki_py.lake.table import DataFile, Part, State, Table, digest_of
 
 COMPLETE_PROPERTY = "loki_py.complete-before"
 

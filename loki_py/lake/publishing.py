@@ -17,8 +17,6 @@ from loki_py.compaction.workspace import Workspace
 from loki_py.config.units import HOUR_NS
 from loki_py.lake.selection import inputs_of, table_of
 from loki_py.lake.snapshots import (
-    Part,
-    State,
     committed,
     current_state,
     key_of,
@@ -27,7 +25,7 @@ from loki_py.lake.snapshots import (
     snapshots_of,
     written_ns_of,
 )
-from loki_py.lake.table import Table, digest_of
+from loki_py.lake.table import Part, State, Table, digest_of
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object

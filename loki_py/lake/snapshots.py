@@ -8,12 +8,11 @@ Blocking.
 
 import re
 from collections.abc import Mapping, Sequence
-from enum import Enum
 
 import msgspec
 
 from loki_py.errors import ObjectNotFound
-from loki_py.lake.table import Table
+from loki_py.lake.table import Part, State
 from loki_py.model.object_keys import made_ns_of, prefix_of
 from loki_py.storage.abc import ObjectStore
 
@@ -21,29 +20,6 @@ TRIES_MAX = 3
 """A snapshot can be removed between the listing and the read."""
 
 _NAME = re.compile(r"\d{9}-[0-7][0-9A-HJKMNP-TV-Z]{25}")
-
-
-class Part(Enum):
-    """The objects of a snapshot, in the order in which they are written."""
-
-    MANIFEST = "manifest.avro"
-    MANIFEST_LIST = "list.avro"
-    STATE = "state.json"
-    METADATA = "metadata.json"
-
-
-class State(msgspec.Struct, frozen=True):
-    """Our own record of a snapshot.
-
-    Attributes:
-        location: the URL that keys are appended to.
-        complete_ns: entries before this time are in the table.
-    """
-
-    table: Table
-    location: str
-    sequence: int
-    complete_ns: int
 
 
 def name_of(sequence: int, ulid: str) -> str:

@@ -1,8 +1,9 @@
-"""The table of a tenant: its packs by day, and its columns. Pure."""
+"""The table of a tenant: its packs by day, its columns, and its snapshots. Pure."""
 
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from enum import Enum
 
 from msgspec import Struct
 
@@ -88,6 +89,29 @@ class Table(Struct, frozen=True):
     @property
     def outdated(self) -> frozenset[str]:
         return frozenset(key for day in self.days.values() for key in day.outdated)
+
+
+class Part(Enum):
+    """The objects of a snapshot, in the order in which they are written."""
+
+    MANIFEST = "manifest.avro"
+    MANIFEST_LIST = "list.avro"
+    STATE = "state.json"
+    METADATA = "metadata.json"
+
+
+class State(Struct, frozen=True):
+    """Our own record of a snapshot.
+
+    Attributes:
+        location: the URL that keys are appended to.
+        complete_ns: entries before this time are in the table.
+    """
+
+    table: Table
+    location: str
+    sequence: int
+    complete_ns: int
 
 
 def digest_of(texts: Iterable[str]) -> str:

@@ -26,7 +26,7 @@ from fakes.minio_server import ACCESS_KEY, SECRET_KEY, MinioServer
 from fakes.trino_servers import TrinoError, trino
 from harness import Cluster
 
-from loki_py.lake.snapshots import Part
+from loki_py.lake.table import Part
 
 PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
 COUNTS = """

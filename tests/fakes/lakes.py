@@ -14,7 +14,8 @@ from fakes.compactors import DAY, DELAY, HOUR, S, World
 
 from loki_py.client import Client, Entry
 from loki_py.lake.publishing import Publisher
-from loki_py.lake.snapshots import Part, committed, key_of, snapshots_of
+from loki_py.lake.snapshots import committed, key_of, snapshots_of
+from loki_py.lake.table import Part
 from loki_py.storage.filesystem import FilesystemStore
 
 MIDNIGHT = time.time_ns() // DAY * DAY - DAY

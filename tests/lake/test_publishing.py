@@ -16,8 +16,9 @@ from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.lake import table as tables
 from loki_py.lake.extra import require_extra
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
-from loki_py.lake.snapshots import Part, committed, current_state
+from loki_py.lake.snapshots import committed, current_state
 from loki_py.lake.sql import connect, live_table
+from loki_py.lake.table import Part
 
 ARCHIVES = sorted(Path(__file__).parents[1].glob("stored/*.tar.gz"))
 
