@@ -40,7 +40,7 @@ def ports(tmp_path_factory):
     (folder / ".htpasswd").write_text("team-a:{PLAIN}secret\nteam-b:{PLAIN}secret\n")
     http_port, grpc_port, otlp_port = free_port(), free_port(), free_port()
     settings = {"auth_enabled": "true", "otlp.grpc_listen_port": str(otlp_port)}
-    with Server(settings) as server:
+    with Server(settings | {"lake.enabled": "true"}) as server:
         server.start()
         replacements = {
             " /tmp/": f" {folder}/",
@@ -85,6 +85,13 @@ def test_the_web_ui_loads_with_all_its_files(browser):
 def test_the_web_ui_may_push_and_other_sites_may_not(browser):
     assert push(browser, "own").status_code == 204
     assert push(browser, "other", {"Origin": "http://127.0.0.1"}).status_code == 403
+
+
+def test_the_iceberg_catalog_is_that_of_the_user(browser):
+    own, other = (f"/iceberg/v1/namespaces/{t}/tables" for t in ("team-a", "team-b"))
+
+    assert browser.get(own).json() == {"identifiers": []}
+    assert browser.get(other).status_code == 403
 
 
 def test_a_tail_passes(browser, ports):
