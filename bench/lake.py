@@ -1,4 +1,4 @@
-"""The lake: a million lines into Polars by Flight and by JSON, and a large snapshot.
+"""The lake: a day of lines into Polars by Flight and by JSON, and a large snapshot.
 
 The lines are the mixed workload, compacted. The snapshot names that day's pack 10,000
 times, through hard links. Prints a JSON line for each measurement.
