@@ -62,6 +62,7 @@ def _querier_brings(parts: Parts) -> Brought:
         "index": IndexQuerier(querier, executor, parts.query_limits, clock),
         "insights": InsightQuerier(querier, executor, parts.query_limits, clock),
         "patterns": None,
+        "lake": parts.store.store,
         "print_pretty": lambda text: pretty(parse_form(text)),
         "tails": TailQuerier(
             feed,
@@ -121,7 +122,7 @@ def _distributor_brings(parts: Parts) -> Brought:
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
         BACKFILL_PATH: backfill_route(parts.backfill, parts.api, caps),
     }
-    return Brought(services, checks, pushes=pushes)
+    return Brought(services, checks, {"batches": (distributor, caps)}, pushes)
 
 
 @dataclass(frozen=True, slots=True)

@@ -59,7 +59,7 @@ def server_of(
     """Return the routes of a listener.
 
     Args:
-        has: names of `ROUTERS`.
+        has: names of `ROUTERS`, and "lake".
         asked: what the routes get from `api.dependencies.component`, by name.
         is_first: False for the listener of administrators.
     """
@@ -72,6 +72,10 @@ def server_of(
         return is_on_both or route.gate.has_tenant == is_first
 
     routers = [each for name, row in ROUTERS.items() if name in has for each in row]
+    if "lake" in has:
+        from loki_py.api import iceberg  # noqa: PLC0415  # rarely needed
+
+        routers += [iceberg.router, iceberg.refusals]
     return Server(
         routers, asked, pushes, context, version=process.version, has_route=has_route
     )

@@ -153,6 +153,10 @@ def _brought(parts: Parts) -> Brought:
             checks += brought.checks
             asked |= brought.asked
             pushes |= brought.pushes
+    if parts.config.lake.flight_listen_port and asked.keys() & {"queries", "batches"}:
+        from loki_py.app.lake import flight_of  # noqa: PLC0415  # rarely needed
+
+        services["flight"] = flight_of(parts, asked)
     if parts.cluster is not None:
         checks += parts.cluster.checks
     return Brought(services, checks, asked, pushes)
@@ -164,6 +168,7 @@ def _has(parts: Parts) -> set[str]:
     more = {
         "deletion": parts.deletion is not None and "querier" in roles,
         "rule-changes": config.ruler.enable_api and "ruler" in roles,
+        "lake": config.lake.enabled and "querier" in roles,
         "page": config.ui.enabled and "querier" in roles,
     }
     return {*roles, "process", *(name for name, is_there in more.items() if is_there)}

@@ -9,4 +9,5 @@ and `inert` make the text. `inspect_commands` and `inspect_wal` show files,
 `loki_import` import logs, `delete_commands` delete lines, `rules_commands` manage
 rules, `new_token` makes tokens, `explain` prints the plan of a query, `context_lines`
 the lines around its matches, `insight_commands` what a sample of it shows.
+`sql_commands` runs SQL.
 """

@@ -33,6 +33,7 @@ from loki_py.cli.options import (
 from loki_py.cli.printing import Look, print_labels
 from loki_py.cli.push import push
 from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
+from loki_py.cli.sql_commands import sql
 from loki_py.client.connection import API, QUERY, Params, path_of
 from loki_py.querier.sizes import decimal_size_text
 
@@ -280,5 +281,6 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "top-values": top_values,
     "compact": compact,
     "verify": verify,
+    "sql": sql,
     "fmt": fmt,
 }

@@ -1,0 +1,77 @@
+"""Find and read the snapshots of a tenant's table (docs/formats/lake.md).
+
+A snapshot is four objects `<tenant>/lake/metadata/<name>.<part>`. The metadata is
+written last and commits it; the committed snapshot with the highest name is current.
+
+Blocking.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from loki_py.errors import ObjectNotFound
+from loki_py.lake.table import Part, State
+from loki_py.model.object_keys import made_ns_of, prefix_of
+from loki_py.storage.abc import ObjectStore
+
+TRIES_MAX = 3
+"""A snapshot can be removed between the listing and the read."""
+
+_NAME = re.compile(r"\d{9}-[0-7][0-9A-HJKMNP-TV-Z]{25}")
+
+
+def name_of(sequence: int, ulid: str) -> str:
+    return f"{sequence:09}-{ulid}"
+
+
+def sequence_of(name: str) -> int:
+    return int(name.partition("-")[0])
+
+
+def written_ns_of(name: str) -> int:
+    return made_ns_of(name.partition("-")[2])
+
+
+def key_of(tenant: str, name: str, part: Part) -> str:
+    return f"{prefix_of(tenant, 'lake')}metadata/{name}.{part.value}"
+
+
+def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[Part]]:
+    """Return the parts that exist of each snapshot, oldest snapshot first."""
+    prefix = prefix_of(tenant, "lake") + "metadata/"
+    parts = {part.value: part for part in Part}
+    found: dict[str, list[Part]] = {}
+    for key in store.list(prefix):
+        name, _, suffix = key.removeprefix(prefix).partition(".")
+        if suffix in parts and _NAME.fullmatch(name):
+            found.setdefault(name, []).append(parts[suffix])
+    return found
+
+
+def committed(snapshots: Mapping[str, Sequence[Part]]) -> list[str]:
+    return [name for name, parts in snapshots.items() if Part.METADATA in parts]
+
+
+def read_current(
+    store: ObjectStore, tenant: str, part: Part
+) -> tuple[str, bytes] | None:
+    """Return the name of the current snapshot and one of its parts, if there is one."""
+    for _ in range(TRIES_MAX):
+        if not (names := committed(snapshots_of(store, tenant))):
+            return None
+        try:
+            return names[-1], store.get(key_of(tenant, names[-1], part))
+        except ObjectNotFound:
+            continue
+    return None
+
+
+def current_state(store: ObjectStore, tenant: str) -> tuple[str, State] | None:
+    """Return the current snapshot; None if there is none, or it cannot be read."""
+    found = read_current(store, tenant, Part.STATE)
+    try:
+        return found and (found[0], msgspec.json.decode(found[1], type=State))
+    except msgspec.DecodeError:
+        return None
