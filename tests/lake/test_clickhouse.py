@@ -69,7 +69,7 @@ async def test_retries_late_lines_and_deletes_converge(tmp_path):
     ) == [(NOON + 1, "a", "4bf9", "warn", row[0], metadata)]
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_target_that_is_down_delays_nothing_and_is_shown(tmp_path):
     down, up = f"http://user:hush@127.0.0.1:{free_port()}/logs", f"chdb://{tmp_path}/a"
     entries = list(entries_of())
