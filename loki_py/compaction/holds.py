@@ -99,6 +99,10 @@ class Holds:
         if write and (is_old or record.has_overrides != self._record.has_overrides):
             self._write(record)
 
+    def needs_all_listings(self) -> bool:
+        """Return whether `update` would list every tenant, for want of a record."""
+        return not self._keys() and any(self.store.list(""))
+
     def saw_entry(self, timestamp_ns: int) -> None:
         """Trust the clock after a pause if clients have sent entries of its time."""
         is_fresh = abs(self.clock.now_ns() - timestamp_ns) <= NEAR_NS

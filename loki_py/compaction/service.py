@@ -136,8 +136,7 @@ class Compactor:
         self.metrics.held.set(0)
 
     async def _run(self) -> None:
-        # The time is recorded at once, so that the next start has something to compare.
-        await self._logged(self._alone(self._check_holds))
+        await self._logged(self._alone(self._record_start))
         while self.interval_ns:
             await asyncio.sleep(self.interval_ns / 1e9)
             await self._logged(self.run_scheduled())
@@ -172,6 +171,11 @@ class Compactor:
             async with self._one_at_a_time:
                 if not self._has_worked.is_set():
                     await asyncio.to_thread(self.tools.jobs.release)
+
+    async def _record_start(self) -> None:
+        """Record the time for the next start, unless that is work for a round."""
+        if not await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
+            await self._check_holds()
 
     async def _check_holds(self) -> None:
         holds = self.tools.policy.holds

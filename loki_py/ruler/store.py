@@ -14,7 +14,6 @@ from hashlib import sha256
 from itertools import chain
 from pathlib import Path
 from typing import Literal, TypeVar
-from urllib.parse import unquote
 
 import msgspec
 
@@ -36,6 +35,7 @@ from loki_py.ruler.yaml_reading import read_file
 from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.inventory import tenants_in
 from loki_py.storage.removal import Reason, remove_object
 
 T = TypeVar("T")
@@ -173,7 +173,7 @@ class RuleStore:
 
     def tenants(self) -> Sequence[str]:
         """Return the tenants in the object store, including those without groups."""
-        stored = set(map(unquote, self._store.folders("")))
+        stored = set(tenants_in(self._store))
         for gone in self._read.keys() - stored:
             self._read.pop(gone, None)
         return sorted(stored)
