@@ -16,6 +16,8 @@ from loki_py.app.stores import WiredStore, store_of
 from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
+from loki_py.deletion.requests import RequestState
+from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
@@ -55,8 +57,10 @@ def verify_all(
 @contextlib.contextmanager
 def sql_database(
     config: Config, tenant: str
-) -> "Iterator[tuple[DuckDBPyConnection, Table]]":
+) -> "Iterator[tuple[DuckDBPyConnection, Table, int]]":
     """Yield a database with the table of a tenant, or of the only one.
+
+    The number is that of the delete requests whose lines may still be in the table.
 
     Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
     """
@@ -67,9 +71,11 @@ def sql_database(
         if len(tenants) > 1:
             raise ConfigInvalid(f"name one of the {len(tenants)} tenants with --org-id")
         space = Workspace(wired.store, "sql", Path(), SystemClock())
-        table = live_table(space, tenants[0] if tenants else config.no_auth_tenant)
+        tenant = tenants[0] if tenants else config.no_auth_tenant
+        states = [each.state for each in DeleteStore(wired.store).list(tenant)]
+        table = live_table(space, tenant)
         with connect(wired.store, table, wired.location()) as database:
-            yield database, table
+            yield database, table, states.count(RequestState.RECEIVED)
 
 
 def rebuild_all(

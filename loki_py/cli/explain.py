@@ -26,7 +26,11 @@ def explain(asker: Asker, query: LogAsk) -> None:
     stats = msgspec.json.decode(ANSWER.decode(body).data.stats)
     if "plan" not in stats:
         raise RequestFailed("this server does not explain queries")
-    print_lines(shown(line, sys.stdout) for line in plan_lines(stats["plan"]))
+    lines = list(plan_lines(stats["plan"]))
+    if summary := stats.get("summary"):
+        read, matched = summary["totalLinesProcessed"], summary["totalPostFilterLines"]
+        lines.append(f"pipeline: {matched:,} of {read:,} processed rows matched")
+    print_lines(shown(line, sys.stdout) for line in lines)
 
 
 def plan_lines(leaves: Sequence[Mapping[str, Any]]) -> Iterator[str]:

@@ -39,8 +39,10 @@ def sql(
     """Run SQL on the flushed logs in a bucket or directory; no server is needed."""
     from loki_py.lake.extra import require_extra  # noqa: PLC0415  # quick start
 
-    if (output == "table" and file) or (output == "parquet" and not file):
-        raise typer.BadParameter("-o parquet needs --file, which needs csv or parquet")
+    if output == "table" and file:
+        raise typer.BadParameter("--file needs -o csv or -o parquet")
+    if output == "parquet" and not file:
+        raise typer.BadParameter("-o parquet needs --file")
     for module in ("duckdb", "fsspec"):
         require_extra(module, needed_by="loki-py sql")
     import duckdb  # noqa: PLC0415
@@ -48,8 +50,10 @@ def sql(
     from loki_py.app.store_checks import sql_database  # noqa: PLC0415
 
     settings = settings_of(config, data_dir, assignments)
-    with sql_database(settings, org_id) as (database, table):
+    with sql_database(settings, org_id) as (database, table, pending):
         _warn_of_gaps(table)
+        if pending:
+            say(f"warning: the lines of {pending} pending delete requests are included")
         try:
             if (result := database.sql(statement)) is not None:
                 _write(result, output, file)

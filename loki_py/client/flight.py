@@ -1,6 +1,7 @@
 """Query into data frames, and push them, over Arrow Flight."""
 
 import json
+import re
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -125,7 +126,8 @@ class FlightClient:
             yield
         except flight.FlightError as error:
             status = int(error.extra_info) if error.extra_info.isdigit() else 0
-            raise RequestFailed(f"{self._url}: {error}", status=status) from None
+            message = re.split(r"\.? (?:Detail:|gRPC client debug)", str(error))[0]
+            raise RequestFailed(f"{self._url}: {message}", status=status) from None
 
 
 def _without_views(column: "pa.Field") -> "pa.Field":
