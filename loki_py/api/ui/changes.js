@@ -39,7 +39,7 @@ export async function drawChanges(host, query, range, signal) {
   );
   if (!changes.length) {
     const why = baseline.lines
-      ? "Nothing stands out."
+      ? `Nothing stands out against the ${baseline.lines.toLocaleString("en")} earlier lines.`
       : "There are no earlier lines to compare with.";
     return host.replaceChildren(head, el("h2", why));
   }

@@ -2,7 +2,7 @@
 
 import { levelOf } from "./api.js";
 import { el, link, svg, tableOf } from "./dom.js";
-import { clockOf, dayOf, numberOf, shortOf, ticksOf } from "./time.js";
+import { clockOf, dayOf, numberOf, ticksOf } from "./time.js";
 
 const [HIGH, LEFT, BOTTOM] = [280, 52, 20];
 const SERIES_MAX = 40;
@@ -134,7 +134,8 @@ const barsOf = (series, times, x, y) =>
   });
 
 function axesOf(top, times, width, x, y) {
-  const valueText = (value) => (top < 5 ? numberOf(value) : shortOf(value));
+  const valueText = (value) =>
+    value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 4 });
   const rows = [0, 0.25, 0.5, 0.75, 1].flatMap((part) => [
     svg("path.rule", { d: `M${LEFT} ${y(part * top)}H${width}` }),
     svg("text", { x: LEFT - 6, y: y(part * top) + 4, "text-anchor": "end" }, valueText(part * top)),

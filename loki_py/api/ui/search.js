@@ -3,8 +3,8 @@
 import { LEVEL_VALUES } from "./api.js";
 import { ALL, escaped, partsOf, quote, withMatcher, withParsers, withStage } from "./logql.js";
 
-const TERM = /(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=\s|$)|\S+/g;
-const CONDITION = /^([A-Za-z_][\w.-]*)(:[<>]=?|[<>!]=|[:=<>])(.+)$/s;
+const TERM = /(?:[^\s"]*?[-:=<>])?"(?:\\.|[^"\\])*"(?=\s|$)|\S+ [<>]=? \d\S*|\S+/g;
+const CONDITION = /^([A-Za-z_][\w.-]*) ?(:[<>]=?|[<>!]=|[:=<>]) ?(.+)$/s;
 const QUOTED = /^"((?:\\.|[^"\\])*)"$/s;
 const NUMBER = /^-?\d+(\.\d+)?$/;
 const QUANTITY = /^(-?\d+(\.\d+)?|(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+|\d+(\.\d+)?[kKMGT]?i?B)$/;
@@ -139,5 +139,17 @@ function labelFilter(term, field) {
     return `| ${field.name}${op}${quote(value)}`;
   }
   const op = term.isNegated ? { ">": "<=", ">=": "<", "<": ">=", "<=": ">" }[term.op] : term.op;
-  return `| ${field.name}${op}${term.value}`;
+  const test = comparison(field.name, op, term.value);
+  return term.isNegated ? `| ${test} or ${field.name}=""` : `| ${test}`;
+}
+
+/** LogQL compares doubles, so integers that these cannot hold are compared by their digits. */
+function comparison(name, op, value) {
+  if (!/^[1-9]\d*$/.test(value) || Number.isSafeInteger(+value)) return `${name}${op}${value}`;
+  const greater = [...value].flatMap((digit, at) =>
+    digit === "9" ? [] : `${value.slice(0, at)}[${+digit + 1}-9]\\d{${value.length - at - 1}}`,
+  );
+  const equal = op === ">=" || op === "<" ? [value] : [];
+  const above = quote([`\\d{${value.length + 1},}`, ...greater, ...equal].join("|"));
+  return op[0] === ">" ? `${name}=~${above}` : `(${name}=~"-?[0-9]+" and ${name}!~${above})`;
 }
