@@ -114,7 +114,6 @@ class Parts:
             flush_folder=Path(config.common.path_prefix) / "flush",
             index_lag_ns=index_lag_ns(config) if is_clustered(config) else 0,
             erase_delay_ns=config.compactor.grace_ns,
-            is_replicated=config.common.replication_factor > 1,
         )
         return Ingester(
             settings,

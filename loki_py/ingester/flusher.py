@@ -16,10 +16,9 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO
 
 import numpy as np
 
@@ -91,8 +90,6 @@ PACK_BYTES_MIN = SLICE_BYTES
 
 ROOM_BYTES_MIN = 4 * PACK_BYTES_MIN
 """If the disk has less free space, packs have this size and are made in memory."""
-
-_NewWriter: TypeAlias = Callable[..., PackWriter]
 
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT})
 
@@ -177,13 +174,12 @@ class _Merge:
                 self.position, self.ahead = at, concat(found)
                 return
 
-    def write(
-        self, sink: ByteSink, new_writer: _NewWriter, bytes_max: int
-    ) -> PackSummary:
+    def write(self, sink: ByteSink, instance_id: str, bytes_max: int) -> PackSummary:
         """Write the next slices as one pack, until they have this many bytes."""
-        writer = new_writer(
+        writer = PackWriter(
             sink,
             tenant=self.tenant,
+            writer=instance_id,
             metadata_names=self._names,
             has_rest=self._has_rest,
         )
@@ -262,23 +258,12 @@ class Flusher:
         store: where packs and index files go.
         instance_id: the writing instance; part of every key.
         folder: where packs are written before their upload.
-        is_replicated: whether others flush the same entries, so packs need digests.
     """
 
-    def __init__(
-        self,
-        store: ObjectStore,
-        instance_id: str,
-        folder: Path,
-        *,
-        is_replicated: bool = True,
-    ) -> None:
+    def __init__(self, store: ObjectStore, instance_id: str, folder: Path) -> None:
         self._store = store
         self._instance_id = instance_id
         self._folder = folder
-        self._new_writer = partial(
-            PackWriter, writer=instance_id, has_digests=is_replicated
-        )
 
     def start(self) -> None:
         """Make the folder and remove what an interrupted flush left in it."""
@@ -340,7 +325,7 @@ class Flusher:
             path.unlink(missing_ok=True)
         if summary is None:
             memory = io.BytesIO()
-            summary = merge.write(memory, self._new_writer, PACK_BYTES_MIN)
+            summary = merge.write(memory, self._instance_id, PACK_BYTES_MIN)
             self._store.put(key, memory.getvalue())
         return PackEntry(
             key,
@@ -358,7 +343,7 @@ class Flusher:
         position, duplicates = merge.position, merge.duplicates
         try:
             with self._open_pack(path) as sink:
-                return merge.write(sink, self._new_writer, pack_bytes_max(free_bytes))
+                return merge.write(sink, self._instance_id, pack_bytes_max(free_bytes))
         except OSError as error:
             if error.errno not in _NO_ROOM:
                 raise

@@ -81,7 +81,6 @@ class IngesterSettings:
         wal_folder, block_folder, flush_folder: folders of its own.
         index_lag_ns: how long queriers may take to notice a flush.
         erase_delay_ns: how long a damaged file stays if it may hold deleted lines.
-        is_replicated: whether other ingesters hold the same entries.
     """
 
     instance_id: str
@@ -91,7 +90,6 @@ class IngesterSettings:
     flush_folder: Path
     index_lag_ns: int = 0
     erase_delay_ns: int = 0
-    is_replicated: bool = True
 
 
 class Ingester:
@@ -134,12 +132,7 @@ class Ingester:
             instance_id=settings.instance_id,
             block_bytes=config.block_bytes_target,
         )
-        self._flusher = Flusher(
-            store,
-            settings.instance_id,
-            settings.flush_folder,
-            is_replicated=settings.is_replicated,
-        )
+        self._flusher = Flusher(store, settings.instance_id, settings.flush_folder)
         self._listeners: list[OnFlushed] = []
         self._connect_flushes()
         self._known_refs: dict[str, npt.NDArray[np.bool_]] = {}
