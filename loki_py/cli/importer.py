@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from urllib.parse import urlencode
 
 import msgspec
@@ -22,7 +23,7 @@ from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.options import NotALog, Notes, Unreadable
 from loki_py.importing.pipeline import Import, Item, Totals
 from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, joined
 from loki_py.wire.push_encoding import encode_push
 
 RETRIES = 10
@@ -140,9 +141,10 @@ def _check_reachable(client: Connections) -> None:
 
 
 def _first_entries(item: Item, notes: Notes) -> list[str]:
-    batch = next(iter(item.batches(notes)), None)
-    if batch is None:
+    # A decoder holds its last entry back, so a short file has two batches.
+    if not (batches := list(islice(item.batches(notes), 2))):
         return ["no entries"]
+    batch = joined(batches)
     assert batch.line is not None
     lines = [f"labels: {batch.streams[batch.stream[0]]}"]
     levels = batch.metadata.get("detected_level")

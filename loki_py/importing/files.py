@@ -81,6 +81,9 @@ def _text_frames(
     chunks = in_utf8(chunks, options.encoding)
     start = next(filter(None, chunks), b"")
     chunks = chain([start], chunks)
+    if start.count(b"\r") > 1 and b"\n" not in start:  # as Excel for Mac may end rows
+        start = start.replace(b"\r", b"\n")
+        chunks = (chunk.replace(b"\r", b"\n") for chunk in chunks)
     if options.format is Format.AUTO:
         _check_is_text(head, start)
     if options.format in {Format.AUTO, Format.CSV}:

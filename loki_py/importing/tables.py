@@ -47,6 +47,7 @@ QUOTED_BYTES_MAX = 1 << 20
 BATCH_BYTES = 1_500_000
 BATCH_ROWS_MAX = 20_000
 
+_SERIAL, _SERIAL_OF_1970 = "^[3-6][0-9]{4}([.,][0-9]+)?$", 25_569
 _CLOCK_ONLY = "^[0-9]{1,2}:[0-9]{2}"
 
 
@@ -251,7 +252,7 @@ def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.Dat
     Raises: Unreadable if they have no time; what `tables` raises.
     """
     columns = None
-    for table in filter(len, tables):
+    for table in _with_serials_read(filter(len, tables), file.options.time_field):
         columns = columns or _Columns.of(table, file)
         times = columns.times_of(table)
         if missing := int(np.count_nonzero(times == NO_TIME)):
@@ -262,6 +263,24 @@ def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.Dat
         file.notes.recognized["time"] = f"in {' and '.join(columns.time)}{columns.how}"
         frame = columns.frame_of(table).with_columns(time=times)
         yield frame.filter(times != NO_TIME)
+
+
+def _with_serials_read(
+    tables: Iterable[pl.DataFrame], given: str
+) -> Iterator[pl.DataFrame]:
+    """Yield the tables with timestamps where a spreadsheet has counted days."""
+    names = None
+    for table in tables:
+        if names is None:
+            texts = table.select(pl.col(pl.String))
+            wanted = {given} if given else named_first(texts.columns, TIME_NAMES)[:1]
+            found = (c for c in texts if c.name in wanted and c.count())
+            names = [c.name for c in found if c.str.contains(_SERIAL).all()]
+        days = pl.col(names).str.replace(",", ".").cast(pl.Float64, strict=False)
+        seconds = (
+            ((days - _SERIAL_OF_1970) * 86_400).round().cast(pl.Int64, strict=False)
+        )
+        yield table.with_columns((seconds * 1_000).cast(pl.Datetime("ms")))
 
 
 @dataclass(frozen=True, slots=True)

@@ -366,11 +366,13 @@ def test_odd_rows_of_csv_keep_their_place_and_lose_nothing(rows_after):
 @pytest.mark.parametrize(
     "data",
     [
+        "Timestamp;Text\n45364,545138889;x\n",
+        "time,text\r2024-03-13 13:05:00,x\r",
         "Datum;Uhrzeit;Text\n13.03.2024;13:05:00;x\n",
         "Level,Date and Time,Source\n" + "Error,3/13/2024 1:05:00 PM,Disk,x\n" * 2,
     ],
 )
-def test_csv_with_unusual_names(data):
+def test_csv_with_unusual_names_times_and_line_ends(data):
     assert timed(data, name="a.csv")[0] == (ns("2024-03-13T13:05:00"), "x")
 
 
