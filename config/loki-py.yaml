@@ -285,6 +285,12 @@ limits_config:
   max_query_series: 500
   max_entries_limit_per_query: 5000
 
+# The logs as an Iceberg table, in ClickHouse, and over Arrow Flight; see docs/lake.md.
+lake:
+  enabled: false
+  clickhouse: []
+  flight_listen_port: 0
+
 # Per-tenant limits, read again while running; see overrides.yaml.
 runtime_config:
   file: ""                          # several are separated by commas

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from cluster.harness import Cluster
 from fakes.lakes import (
     DELETED,
     MIDNIGHT,
@@ -24,7 +25,6 @@ from fakes.lakes import (
 )
 from fakes.minio_server import ACCESS_KEY, SECRET_KEY, MinioServer
 from fakes.trino_servers import TrinoError, trino
-from harness import Cluster
 
 from loki_py.lake.table import Part
 

@@ -2,6 +2,7 @@
 
 import gc
 import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -31,6 +32,13 @@ def number_of(digit, *, spare_bytes=0):
 
 
 def test_a_kernel_that_leaves_its_memory_raises_and_the_next_call_works():
+    """In a process of its own: chDB, which other tests load, takes over SIGSEGV."""
+    command = [sys.executable, __file__]
+
+    assert subprocess.run(command, capture_output=True).stdout == b"survived\n"
+
+
+def leave_the_memory():
     with pytest.raises(wasmtime.Trap, match="out of bounds"):
         run("decode_json", *[2**32 - 16] * 17)
 
@@ -56,3 +64,8 @@ def test_outputs_outlive_the_release_of_all_memories():
     gc.collect()
 
     assert count[0] == 2
+
+
+if __name__ == "__main__":
+    leave_the_memory()
+    sys.stdout.write("survived\n")
