@@ -10,7 +10,7 @@
     │   ├── TenantInvalid              no tenant, or an invalid name       -> 401, 400
     │   └── AccessDenied               no valid token, or not this right   -> 401, 403
     ├── Unavailable                we are wrong or busy; safe to retry     -> HTTP 5xx
-    │   ├── QuorumNotReached           too few replicas answered           -> 500
+    │   ├── QuorumNotReached           too few replicas responded        -> 500
     │   ├── NotReady                   starting, leaving, ring not loaded  -> 503
     │   ├── Overloaded                 one of our limits is reached        -> 503
     │   ├── DurabilityFailed           writing to disk failed              -> 500
@@ -26,7 +26,7 @@
     ├── ClientGone                 the client closed the connection        -> 499
     └── ConfigInvalid              settings that cannot be used            -> exit 2
 
-The exceptions have the HTTP status; `api.errors` turns them into answers.
+The exceptions have the HTTP status; `api.errors` turns them into responses.
 """
 
 
@@ -101,7 +101,7 @@ class Unavailable(LokiError):
 
 
 class QuorumNotReached(Unavailable):
-    """Too few replicas of a stream answered."""
+    """Too few replicas of a stream responded."""
 
     status = 500
 
@@ -121,7 +121,7 @@ class DurabilityFailed(Unavailable):
 
 
 class DataUnreadable(Unavailable):
-    """Stored data that an answer needs is damaged or gone; the text says which."""
+    """Stored data that a query needs is damaged or gone; the message says which."""
 
     status = 500
 
@@ -161,7 +161,7 @@ class ObjectNotFound(LokiError):
 
 
 class ClientGone(LokiError):
-    """The client closed its connection before the answer was ready."""
+    """The client closed its connection before the response was ready."""
 
 
 class ConfigInvalid(LokiError):

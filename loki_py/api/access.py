@@ -67,7 +67,7 @@ def access_of(path: str, *, has_tenant: bool, is_change: bool = False) -> Access
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """What a route asks of its callers.
+    """What a route requires of its callers.
 
     Attributes:
         has_tenant: whether the request is about a tenant.

@@ -8,10 +8,10 @@ from prometheus_client import generate_latest
 from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import PlainTextResponse, Response
 
-from loki_py.api.answers import Answer, json_answer
 from loki_py.api.context import Process
 from loki_py.api.dependencies import Limits, Tenant, component
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.config.loader import Mode, print_config
 from loki_py.errors import ValidationFailed
@@ -83,7 +83,7 @@ async def runtime_config(overrides: Limits, mode: ShownMode = "") -> PlainTextRe
 
 @router.get("/config/tenant/v1/limits")
 async def tenant_limits(tenant: Tenant, overrides: Limits) -> PlainTextResponse:
-    """All limits of the tenant that asks."""
+    """All limits of the caller's tenant."""
     limits = overrides.limits_of(tenant).to_mapping()
     return PlainTextResponse(
         yaml.safe_dump(limits, sort_keys=False, allow_unicode=True)
@@ -99,25 +99,25 @@ async def log_level(
         WithJsonSchema({"type": "string", "enum": ["debug", "info", "warn", "error"]}),
         Query(alias="log_level", description="The new level, in a POST."),
     ] = "",
-) -> Answer:
+) -> EncodedResponse:
     """The log level; a POST changes it until the process ends."""
     level = process.log_level
     if request.method != "POST":
-        return json_answer({"message": f"Current log level is {level.name}"})
+        return json_response({"message": f"Current log level is {level.name}"})
     try:
         level.set(wanted)
     except ValueError as error:
-        return json_answer({"status": "failed", "message": str(error)}, 400)
-    return json_answer({"status": "success", "message": f"Log level set to {wanted}"})
+        return json_response({"status": "failed", "message": str(error)}, 400)
+    return json_response({"status": "success", "message": f"Log level set to {wanted}"})
 
 
 @router.get("/loki/api/v1/status/buildinfo")
-async def build_info(process: ThisProcess) -> Answer:
+async def build_info(process: ThisProcess) -> EncodedResponse:
     """The version."""
-    told = dict.fromkeys(
+    fields = dict.fromkeys(
         ("version", "revision", "branch", "buildUser", "buildDate", "goVersion"), ""
     )
-    return json_answer({**told, "version": process.version})
+    return json_response({**fields, "version": process.version})
 
 
 @actions.api_route("/flush", methods=GET_POST, status_code=204)

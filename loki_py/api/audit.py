@@ -88,24 +88,24 @@ class AuditLog:
         if key in self._repeats:
             self._repeats[key] += 1
             return
-        self._tell_refused(call)
+        self._log_refused(call)
 
-    def _tell_refused(self, call: AdminCall) -> None:
+    def _log_refused(self, call: AdminCall) -> None:
         self._repeats[_key_of(call)] = 0
         self._note(_REFUSED, call)
         loop = asyncio.get_running_loop()
-        loop.call_later(self.repeats_s, self._tell_repeats, call)
+        loop.call_later(self.repeats_s, self._log_repeats, call)
 
-    def _tell_repeats(self, call: AdminCall) -> None:
+    def _log_repeats(self, call: AdminCall) -> None:
         call.repeats = self._repeats.pop(_key_of(call))
         if call.repeats:
-            self._tell_refused(call)
+            self._log_refused(call)
 
     def _note(self, event: str, call: AdminCall) -> None:
-        told = msgspec.structs.asdict(call)
-        del told["time"]  # an event has its own
+        fields = msgspec.structs.asdict(call)
+        del fields["time"]  # an event has its own
         if not self.file:
-            _log.warning(event, **told)
+            _log.warning(event, **fields)
             return
         call.time = print_time(self.clock.now_ns())
         try:
@@ -113,17 +113,17 @@ class AuditLog:
             with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
                 file.write(msgspec.json.encode(call) + b"\n")
         except OSError as error:
-            _log.error("cannot write the audit file", error=str(error), **told)
+            _log.error("cannot write the audit file", error=str(error), **fields)
 
 
 def without_secrets(query: str) -> str:
     """Return parameters without those named like secrets, and without tokens."""
-    kept = []
+    pairs = []
     for pair in query.split("&"):
         name, equals, _ = pair.partition("=")
         is_secret = equals and _SECRET_NAMES.search(name)
-        kept.append(f"{name}=<secret>" if is_secret else pair)
-    return _TOKENS.sub("<secret>", "&".join(kept))
+        pairs.append(f"{name}=<secret>" if is_secret else pair)
+    return _TOKENS.sub("<secret>", "&".join(pairs))
 
 
 def _key_of(call: AdminCall) -> tuple[str, ...]:

@@ -35,7 +35,7 @@ class _Destination:
 
 
 def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> ASGIApp:
-    """Return what answers on the path of `BACKFILL_ROUTES`."""
+    """Return the handler for the path of `BACKFILL_ROUTES`."""
     decoder = PushDecoder()
 
     def route_of(*, is_verbatim: bool) -> PushRoute:
@@ -45,8 +45,8 @@ def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> A
 
     usual, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
 
-    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+    async def response(scope: Scope, receive: Receive, send: Send) -> None:
         is_verbatim = VERBATIM.encode() in scope["query_string"].split(b"&")
         await (verbatim if is_verbatim else usual)(scope, receive, send)
 
-    return answer
+    return response

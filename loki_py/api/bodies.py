@@ -20,7 +20,7 @@ class Holding:
 
     inflight: BytesInFlight
     tenant: str = ""
-    bytes_held: int = field(default=0, init=False)
+    bytes_reserved: int = field(default=0, init=False)
 
     def add(self, size_bytes: int) -> None:
         """Count more bytes.
@@ -28,15 +28,15 @@ class Holding:
         Raises: Overloaded if all requests together, or those of the tenant, have too
             many.
         """
-        if not self.inflight.take(self.tenant, size_bytes, own=self.bytes_held):
+        if not self.inflight.take(self.tenant, size_bytes, own=self.bytes_reserved):
             raise Overloaded("The server cannot accept more requests at this time.")
-        self.bytes_held += size_bytes
+        self.bytes_reserved += size_bytes
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_failure: object) -> None:
-        self.inflight.give(self.tenant, self.bytes_held)
+        self.inflight.give(self.tenant, self.bytes_reserved)
 
 
 async def read_body(

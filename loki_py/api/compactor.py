@@ -8,11 +8,11 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.answers import Answer, json_answer
 from loki_py.api.dependencies import component
 from loki_py.api.pages import page_of
 from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.compaction.service import Compactor
 
@@ -31,18 +31,18 @@ Closed = Annotated[
 
 
 @actions.api_route("/compactor/run", methods=GET_POST)
-async def run(compactor: TheCompactor, *, closed: Closed = False) -> Answer:
-    """Do all that is due; answers with what was done, when it is done."""
+async def run(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
+    """Do all that is due; when finished, respond with what was done."""
     days = [asdict(work) for work in await compactor.run(closed=closed)]
-    return json_answer({"days": days, **_problems(compactor)})
+    return json_response({"days": days, **_problems(compactor)})
 
 
 @actions.api_route("/compactor/plan", methods=GET_POST)
-async def plan(compactor: TheCompactor, *, closed: Closed = False) -> Answer:
+async def plan(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
     """List the objects that a run would remove, and why; nothing is changed."""
     planned, failed = await compactor.preview(closed=closed)
     objects, days = [asdict(each) for each in planned], [asdict(w) for w in failed]
-    return json_answer({"objects": objects, "days": days, **_problems(compactor)})
+    return json_response({"objects": objects, "days": days, **_problems(compactor)})
 
 
 @actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
@@ -54,7 +54,7 @@ async def confirm(compactor: TheCompactor) -> Response:
 
 @router.get("/compactor", response_class=HTMLResponse)
 async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
-    """What is due, running, done, held and set aside; JSON where that is accepted."""
+    """What is due, running, done, on hold and quarantined; as JSON if accepted."""
     progress = compactor.progress
     running = () if progress.running is None else (progress.running,)
     shown: dict[str, list[dict[str, Any]]] = {
@@ -66,7 +66,7 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
     if sinks := getattr(request.app.state, "sinks", ()):
         shown["clickhouse"] = [row for sink in sinks for row in sink.status()]
     if "application/json" in request.headers.get("accept", ""):
-        return json_answer(shown)
+        return json_response(shown)
     return HTMLResponse(_page(shown))
 
 

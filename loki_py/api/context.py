@@ -28,7 +28,7 @@ REFUSED = {401, 403}
 """Statuses of requests that are refused for lack of rights."""
 
 RECHECK_S = 1.0
-"""How often the token of a long answer, such as a tail, is checked again."""
+"""How often the token of a long response, such as a tail, is checked again."""
 
 _PUSHES = Gate(Access.WRITE)
 
@@ -39,10 +39,10 @@ class ApiContext:
 
     Attributes:
         is_running: whether all components have started.
-        compress_responses: whether to gzip answers if the client accepts it.
+        compress_responses: whether to gzip responses if the client accepts it.
         guard: checks tokens; None if security is off.
         audit: logs admin calls.
-        headers: added to every answer.
+        headers: added to every response.
     """
 
     tenancy: Tenancy
@@ -74,9 +74,9 @@ class ApiContext:
     def tenant_of_push(self, headers: RawHeaders) -> str:
         return self.caller_of(headers, _PUSHES).tenant
 
-    def tell(
+    def log_call(
         self,
-        asked: HTTPConnection,
+        request: HTTPConnection,
         gate: Gate,
         *,
         caller: Caller,
@@ -91,21 +91,21 @@ class ApiContext:
         is_refused = self.guard is not None and status in REFUSED
         if gate.access is not Access.ADMIN and not is_refused:
             return
-        told = (urlencode(asked.path_params), str(parameters) or asked.url.query)
+        parts = (urlencode(request.path_params), str(parameters) or request.url.query)
         call = AdminCall(
             who=caller.principal.name,
-            client=asked.client.host if asked.client else "",
-            method=asked.scope["method"],
+            client=request.client.host if request.client else "",
+            method=request.scope["method"],
             route=gate.name,
-            query="&".join(filter(None, told)),
+            query="&".join(filter(None, parts)),
             tenant=caller.tenant,
             status=status,
         )
         if is_refused:
             self.note_refused(
                 call,
-                authorization=authorization_of(asked.scope["headers"]),
-                org_id=asked.headers.get("x-scope-orgid", ""),
+                authorization=authorization_of(request.scope["headers"]),
+                org_id=request.headers.get("x-scope-orgid", ""),
             )
         else:
             self.audit.note(call)
@@ -126,7 +126,7 @@ class ApiContext:
 
 @dataclass(slots=True)
 class StandingRight:
-    """Ends a long answer when its caller's token expires or is revoked."""
+    """Ends a long response when its caller's token expires or is revoked."""
 
     headers: RawHeaders
     gate: Gate

@@ -1,4 +1,4 @@
-"""The cookie in which a browser keeps its reader's token, hidden from scripts. Pure.
+"""The cookie in which a browser stores its user's token, hidden from scripts. Pure.
 
 Browsers keep such a cookie only over https and on localhost, and do not send it with
 requests of other sites' pages.
@@ -11,7 +11,7 @@ from loki_py.api.tenants import RawHeaders, only_value
 NAME = "__Host-loki_py"
 """With this prefix, browsers take the cookie only from us, and for no other host."""
 
-KEPT_S = 30 * 86_400
+MAX_AGE_S = 30 * 86_400
 """How long a browser keeps a token unless its user logs out."""
 
 _RULES = "; Path=/; Secure; HttpOnly; SameSite=Strict"
@@ -19,14 +19,14 @@ _TOKEN = re.compile(r"[A-Za-z0-9._~+/=-]{1,4000}")
 _OWN_PAGES = {b"same-origin", b"none"}
 
 
-def is_kept(token: str) -> bool:
+def fits_cookie(token: str) -> bool:
     """Return whether a cookie can hold a token."""
     return _TOKEN.fullmatch(token) is not None
 
 
 def cookie_of(token: str) -> str:
     """Return the header value that makes a browser keep a token; "" forgets it."""
-    return f"{NAME}={token}; Max-Age={KEPT_S if token else 0}{_RULES}"
+    return f"{NAME}={token}; Max-Age={MAX_AGE_S if token else 0}{_RULES}"
 
 
 def authorization_of(headers: RawHeaders) -> str:
@@ -40,11 +40,11 @@ def authorization_of(headers: RawHeaders) -> str:
     headers = tuple(headers)
     if given := only_value(headers, b"authorization"):
         return given
-    told = dict(headers)
-    if told.get(b"sec-fetch-site", b"none") not in _OWN_PAGES:
+    by_name = dict(headers)
+    if by_name.get(b"sec-fetch-site", b"none") not in _OWN_PAGES:
         return ""
-    for cookie in told.get(b"cookie", b"").decode("latin-1").split(";"):
+    for cookie in by_name.get(b"cookie", b"").decode("latin-1").split(";"):
         name, _, token = cookie.strip().partition("=")
-        if name == NAME and is_kept(token):
+        if name == NAME and fits_cookie(token):
             return f"Bearer {token}"
     return ""

@@ -1,4 +1,4 @@
-"""Routes about delete requests, with Loki's texts and order of checks."""
+"""Routes about delete requests, with Loki's error messages and order of checks."""
 
 import re
 from collections.abc import Iterator
@@ -54,7 +54,7 @@ Force = Annotated[
 ]
 
 
-# First, so that it also answers HEAD, which must never delete.
+# First, so that it also handles HEAD, which must never delete.
 @router.get("/loki/api/v1/delete")
 async def listed(
     tenant: Tenant, deletions: Requests, start: Start = "", end: End = ""
@@ -84,7 +84,7 @@ async def create(
     end: End = "",
     max_interval: MaxInterval = "",
 ) -> Response:
-    """Delete what a log query returns; the answer's header has the request's id."""
+    """Delete what a log query returns; a response header has the request's id."""
     with http_errors():
         parsed = deleting_query(query)
         start_ns, end_ns = _times_of(start, end, now_ns=request.now_ns())
@@ -109,7 +109,7 @@ async def cancel(
 
 @contextmanager
 def http_errors() -> Iterator[None]:
-    """End the texts of errors with a line end, as Loki does on these routes."""
+    """End error messages with a newline, as Loki does on these routes."""
     try:
         yield
     except RequestRejected as error:

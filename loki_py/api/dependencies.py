@@ -1,7 +1,7 @@
 """What functions of routes can have as arguments besides parameters.
 
 @router.get("/loki/api/v1/example")
-async def example(tenant: Tenant, queries: Queries, limit: Limit = 100) -> Answer:
+async def example(tenant: Tenant, queries: Queries, limit: Limit = 100) -> Response:
     ...
 """
 

@@ -10,9 +10,9 @@ from fastapi import APIRouter
 from fastapi.openapi.docs import get_swagger_ui_html
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.answers import Answer, json_answer, not_found
 from loki_py.api.path_prefix import prefix_of
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response, not_found
 from loki_py.api.route import LokiRoute
 
 ASSETS = "fastapi_swagger.resources"
@@ -31,31 +31,31 @@ router = APIRouter(route_class=LokiRoute)
 
 
 @router.get("/openapi.json")
-async def openapi(request: LokiRequest) -> Answer:
+async def openapi(request: LokiRequest) -> EncodedResponse:
     """The description of this API for programs."""
     described = await asyncio.to_thread(request.app.openapi)
     if prefix := prefix_of(request.scope):
         described = {**described, "servers": [{"url": prefix}]}
-    return json_answer(described)
+    return json_response(described)
 
 
 @router.get("/docs", response_class=HTMLResponse)
 async def page(request: LokiRequest) -> HTMLResponse:
     """The description of this API in a browser."""
-    answer = get_swagger_ui_html(
+    response = get_swagger_ui_html(
         openapi_url="openapi.json",
         title=f"{request.app.title} {request.app.version}",
         swagger_js_url="docs/swagger-ui-bundle.js",
         swagger_css_url="docs/swagger-ui.css",
         swagger_favicon_url="docs/favicon-32x32.png",
     )
-    [script] = _SCRIPT.findall(bytes(answer.body).decode())
+    [script] = _SCRIPT.findall(bytes(response.body).decode())
     digest = b64encode(sha256(script.encode()).digest()).decode()
-    answer.headers["content-security-policy"] = (
+    response.headers["content-security-policy"] = (
         f"default-src 'none'; script-src 'self' 'sha256-{digest}'; connect-src 'self';"
         " style-src 'self' 'unsafe-inline'; img-src 'self' data:"
     )
-    return answer
+    return response
 
 
 @router.get("/docs/{name}", include_in_schema=False)

@@ -1,7 +1,7 @@
 """Encode results as JSON, as Loki's query API does.
 
 As in Go's encoder, `<`, `>`, `&` and the two Unicode line separators are escaped, so
-that answers can be embedded in a web page.
+that responses can be embedded in a web page.
 """
 
 from bisect import bisect_right
@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from loki_py.api.numbers import points_of, seconds_of, text_of, texts_of
+from loki_py.api.numbers import points_of, seconds_of, strings_of, text_of
 from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import Rows, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
@@ -27,11 +27,11 @@ from loki_py.model.results import (
 )
 
 PIECED_ROWS_MIN = 5_000
-"""Log results with more rows are sent in pieces while they are encoded."""
+"""Log results with more rows are sent in batches while they are encoded."""
 
-PIECE_ROWS = 2_000
-PIECE_BYTES = 1 << 20
-"""A piece has at most so many rows, and ends with the line that exceeds these bytes."""
+BATCH_ROWS = 2_000
+BATCH_BYTES = 1 << 20
+"""A batch has at most so many rows, and ends with the line that exceeds these bytes."""
 
 _ESCAPE_BYTES = len(r"\u003c")
 _ENTRY_BYTES = len(f',["{-(2**63)}",""]')
@@ -51,7 +51,7 @@ def encode_json(value: Any) -> bytes:
     """Return JSON in which characters with a meaning in HTML are escaped."""
     encoded = _encoder.encode(value)
     for plain, escaped in _ESCAPES:
-        # Most answers contain none, and searching for a byte is fast.
+        # Most responses contain none, and searching for a byte is fast.
         if plain[0] in encoded:
             encoded = encoded.replace(plain, escaped)
     return encoded
@@ -60,25 +60,25 @@ def encode_json(value: Any) -> bytes:
 def encode_result(
     data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
 ) -> bytes:
-    """Return the answer to a query or a range query."""
-    return b"".join(encode_pieces(data, stats, warnings))
+    """Return the response to a query or a range query."""
+    return b"".join(encode_batches(data, stats, warnings))
 
 
-def encode_pieces(
+def encode_batches(
     data: Data,
     stats: Mapping[str, Any],
     warnings: Sequence[str] = (),
     *,
-    piece_rows: int = PIECE_ROWS,
+    batch_rows: int = BATCH_ROWS,
 ) -> Iterator[bytes]:
-    """Yield the same answer in pieces, so that many lines need little memory."""
-    told: dict[str, Any] = {"resultType": type(data).__name__.lower()}
+    """Yield the same response in batches, so that many lines need little memory."""
+    fields: dict[str, Any] = {"resultType": type(data).__name__.lower()}
     if isinstance(data, Streams) and data.categories is not None:
-        told["encodingFlags"] = [CATEGORIZE_LABELS]
-    yield b'{"status":"success","data":%b,"result":[' % encode_json(told)[:-1]
+        fields["encodingFlags"] = [CATEGORIZE_LABELS]
+    yield b'{"status":"success","data":%b,"result":[' % encode_json(fields)[:-1]
     match data:
         case Streams():
-            yield from _encoded_streams(data, piece_rows)
+            yield from _encoded_streams(data, batch_rows)
         case Matrix():
             yield _encoded_matrix(data)
         case Vector():
@@ -93,14 +93,14 @@ def encode_pieces(
 
 
 def encode_names(names: Sequence[str]) -> bytes:
-    """Return the answer to a labels or label values request.
+    """Return the response to a labels or label values request.
 
     As in Loki, there is no `data` if there are no values.
     """
-    answer: dict[str, Any] = {"status": "success"}
+    response: dict[str, Any] = {"status": "success"}
     if names:
-        answer["data"] = list(names)
-    return encode_json(answer) + b"\n"
+        response["data"] = list(names)
+    return encode_json(response) + b"\n"
 
 
 def encode_series(series: Iterable[LabelSet]) -> bytes:
@@ -108,14 +108,14 @@ def encode_series(series: Iterable[LabelSet]) -> bytes:
     return encode_json({"status": "success", "data": shown}) + b"\n"
 
 
-def _encoded_streams(data: Streams, piece_rows: int) -> Iterator[bytes]:
-    """Yield the JSON objects of the streams with commas between them, in pieces."""
+def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:
+    """Yield the JSON objects of the streams with commas between them, in batches."""
     edges: list[int] = data.offsets.tolist()
     line_start = offsets_of(data.line)
     start = 0
     while start < len(data):
-        full = int(line_start.searchsorted(line_start[start] + PIECE_BYTES))
-        end = min(start + piece_rows, full, len(data))
+        full = int(line_start.searchsorted(line_start[start] + BATCH_BYTES))
+        end = min(start + batch_rows, full, len(data))
         text, at = _printed(data, slice(start, end))
         parts: list[bytes | memoryview] = []
         low, high = bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
@@ -136,7 +136,7 @@ def _encoded_streams(data: Streams, piece_rows: int) -> Iterator[bytes]:
 
 
 def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
-    """Return the JSON of entries, each behind a comma, and their offsets in it."""
+    """Return the JSON of entries, each after a comma, and their offsets in it."""
     lines = data.line[rows]
     count, text = len(lines), bytes_of(lines)
     extra = text[:0]
@@ -186,7 +186,7 @@ def _shown_vector(vector: Vector) -> list[dict[str, Any]]:
     seconds = seconds_of(np.array([vector.timestamp_ns]))[0]
     return [
         {"metric": dict(labels), "value": (seconds, text)}
-        for labels, text in zip(vector.labels, texts_of(vector.values), strict=True)
+        for labels, text in zip(vector.labels, strings_of(vector.values), strict=True)
     ]
 
 

@@ -1,7 +1,7 @@
-"""Turn exceptions into HTTP answers.
+"""Turn exceptions into HTTP responses.
 
-If the caller made a mistake, the answer has the exception's text. Texts of internal
-errors are only logged.
+If the caller is at fault, the response has the exception's message. Messages of
+internal errors are only logged.
 """
 
 from dataclasses import dataclass
@@ -41,7 +41,7 @@ TEXT_HEADERS: Headers = (
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """How a failed request is answered.
+    """The response to a failed request.
 
     Attributes:
         is_ours: whether to log the error, because it is our fault.
@@ -56,7 +56,7 @@ class Failure:
 
 
 def failure_of(error: BaseException) -> Failure:
-    """Return the answer to a request that raised `error`."""
+    """Return the response to a request that raised `error`."""
     match error:
         case ClientGone():
             text = "the request was cancelled by the client"

@@ -5,8 +5,8 @@ from typing import Annotated
 from fastapi import APIRouter, Depends, Query
 from starlette.responses import Response
 
-from loki_py.api.answers import Answer, json_answer
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.errors import RequestRejected
 from loki_py.feeder.status import FeederParts
@@ -43,13 +43,13 @@ async def notify(request: LokiRequest, parts: TheFeeder) -> Response:
 
 
 @actions.api_route("/feeder/retry", methods=["POST"])
-async def retry(parts: TheFeeder, prefix: AddressPrefix = "") -> Answer:
+async def retry(parts: TheFeeder, prefix: AddressPrefix = "") -> EncodedResponse:
     """Read quarantined objects again; responds with the outcomes when it is done."""
     outcomes = await parts.feeder.retry(prefix)
-    return json_answer({each.value: count for each, count in outcomes.items()})
+    return json_response({each.value: count for each, count in outcomes.items()})
 
 
 @router.get("/feeder")
-async def status(parts: TheFeeder) -> Answer:
+async def status(parts: TheFeeder) -> EncodedResponse:
     """What is being read, the last listings, and the quarantine."""
-    return json_answer(await parts.status())
+    return json_response(await parts.status())

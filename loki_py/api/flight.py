@@ -155,8 +155,8 @@ class FlightService:
             await asyncio.to_thread(closing.join, 10 * WAKE_S)
 
     def admit(self, gate: Gate, headers: Mapping[str, Sequence[Any]]) -> _Call:
-        texts = {n: headers.get(n, [""]) for n in ("authorization", "x-scope-orgid")}
-        raw = [(n.encode(), v.encode()) for n, each in texts.items() for v in each]
+        strings = {n: headers.get(n, [""]) for n in ("authorization", "x-scope-orgid")}
+        raw = [(n.encode(), v.encode()) for n, each in strings.items() for v in each]
 
         async def admitted() -> _Call:
             context = self.context
@@ -167,17 +167,17 @@ class FlightService:
                 status = failure_of(error).status
                 context.note_refused(
                     AdminCall(method="gRPC", route=gate.name, status=status),
-                    authorization=texts["authorization"][0],
-                    org_id=texts["x-scope-orgid"][0],
+                    authorization=strings["authorization"][0],
+                    org_id=strings["x-scope-orgid"][0],
                 )
                 raise
             return _Call(tenant, StandingRight(raw, gate, context))
 
-        with self._answering(gate, counts_success=False):
+        with self._handling(gate, counts_success=False):
             return self._on_loop(admitted())
 
     def get(self, call: _Call, command: bytes) -> Any:
-        with self._answering(call.right.gate, counts_success=False):
+        with self._handling(call.right.gate, counts_success=False):
             if self.querier is None:
                 raise ValidationFailed("this process runs no querier")
             ticket = _decoded(command, _Ticket)
@@ -190,7 +190,7 @@ class FlightService:
         return flight.GeneratorStream(schema, self._exported(call, ticket, schema))
 
     def put(self, call: _Call, command: bytes | None, reader: Any) -> None:
-        with self._answering(call.right.gate):
+        with self._handling(call.right.gate):
             if self.pushes is None:
                 raise ValidationFailed("this process runs no distributor")
             labels, caps = _decoded(command or b"", _Put).labels, self.pushes[1]
@@ -239,7 +239,7 @@ class FlightService:
                 with contextlib.suppress(queue.Full):
                     waiting.put_nowait(None)
 
-        with self._answering(call.right.gate):
+        with self._handling(call.right.gate):
             running = asyncio.run_coroutine_threadsafe(run(), self._loop)
             try:
                 while not (has_ended.is_set() and waiting.empty()):
@@ -262,7 +262,7 @@ class FlightService:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     @contextlib.contextmanager
-    def _answering(self, gate: Gate, *, counts_success: bool = True) -> Iterator[None]:
+    def _handling(self, gate: Gate, *, counts_success: bool = True) -> Iterator[None]:
         """Count a call, and turn its failure into Flight's, with the HTTP status."""
         context, status = self.context, CLIENT_GONE_STATUS
         started_ns = context.clock.monotonic_ns()
@@ -271,7 +271,7 @@ class FlightService:
             status = 200
         except flight.FlightError:
             raise
-        except Exception as error:  # noqa: BLE001  # every failure has an answer
+        except Exception as error:  # noqa: BLE001  # every failure has a response
             failure = failure_of(error)
             note_failure(
                 failure, error, context, event="call failed", throttle=self._throttle

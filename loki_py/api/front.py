@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from loki_py.api.answers import wrong_method
 from loki_py.api.context import ApiContext
 from loki_py.api.errors import Headers
+from loki_py.api.responses import wrong_method
 from loki_py.api.sites import Sites, refusing
 from loki_py.api.sockets import is_socket, with_sockets
 
@@ -27,9 +27,9 @@ class Front:
     """The ASGI application of a listener.
 
     Args:
-        make: returns what answers all other requests; called on a thread.
-        pushes: applications that answer `POST` on a path.
-        early: applications that answer on a path until the routes are there.
+        make: returns the handler of all other requests; called on a thread.
+        pushes: applications that handle `POST` on a path.
+        early: applications that serve a path until the routes are built.
         sites: which web pages may send requests.
     """
 
@@ -69,21 +69,21 @@ class Front:
 
     async def _entry(self, scope: Scope, receive: Receive, send: Send) -> None:
         scope = _without_slashes(scope, self._pushes)
-        answered = self._pushes.get(scope["path"]) or self._routes
-        if answered is None:
-            answered = self._early[scope["path"]]
-        elif answered is not self._routes and scope["method"] != "POST":
-            answered = wrong_method({"POST"})
-        await answered(scope, receive, send)
+        handler = self._pushes.get(scope["path"]) or self._routes
+        if handler is None:
+            handler = self._early[scope["path"]]
+        elif handler is not self._routes and scope["method"] != "POST":
+            handler = wrong_method({"POST"})
+        await handler(scope, receive, send)
 
     def _may_be_linked(self, path: str) -> bool:
         return self._routes is None or self._routes.may_be_linked(path)
 
 
 def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
-    """Return the same application, which adds these headers to its answers.
+    """Return the same application, which adds these headers to its responses.
 
-    An answer that has such a header keeps its own.
+    A response that has such a header keeps its own.
     """
     if not headers:
         return app
@@ -95,7 +95,7 @@ def with_headers(app: ASGIApp, headers: Headers) -> ASGIApp:
                 own = list(message["headers"])
                 names = {name.lower() for name, _ in own}
                 more = [pair for pair in added if pair[0] not in names]
-                # A new message, because some messages are shared by all answers.
+                # A new message, because some messages are shared by all responses.
                 message = {**message, "headers": own + more}
             await send(message)
 

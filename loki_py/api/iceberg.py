@@ -11,10 +11,10 @@ from typing import Annotated
 import msgspec
 from fastapi import APIRouter
 
-from loki_py.api.answers import Answer, json_answer
 from loki_py.api.context import ApiContext
 from loki_py.api.dependencies import component
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.api.tenants import only_value, parse_tenants
 from loki_py.errors import AccessDenied
@@ -35,38 +35,44 @@ class _Metadata(msgspec.Struct):
 
 
 @router.get("/config")
-async def config() -> Answer:
+async def config() -> EncodedResponse:
     """The catalog has no settings for its clients."""
-    return json_answer({"defaults": {}, "overrides": {}})
+    return json_response({"defaults": {}, "overrides": {}})
 
 
 @router.get("/namespaces")
-async def namespaces(request: LokiRequest, store: Store, parent: str = "") -> Answer:
+async def namespaces(
+    request: LokiRequest, store: Store, parent: str = ""
+) -> EncodedResponse:
     """The tenants that the caller may read."""
     tenants = [] if parent else await asyncio.to_thread(tenants_in, store)
-    return json_answer({"namespaces": [[each] for each in _readable(request, tenants)]})
+    return json_response(
+        {"namespaces": [[each] for each in _readable(request, tenants)]}
+    )
 
 
 @router.get("/namespaces/{tenant}")
-async def namespace(request: LokiRequest, store: Store, tenant: str) -> Answer:
+async def namespace(request: LokiRequest, store: Store, tenant: str) -> EncodedResponse:
     """A tenant's namespace."""
     _admit(request, tenant)
     if tenant not in await asyncio.to_thread(tenants_in, store):
         return _error(404, "NoSuchNamespaceException", f"no tenant {tenant!r}")
-    return json_answer({"namespace": [tenant], "properties": {}})
+    return json_response({"namespace": [tenant], "properties": {}})
 
 
 @router.get("/namespaces/{tenant}/tables")
-async def tables(request: LokiRequest, store: Store, tenant: str) -> Answer:
+async def tables(request: LokiRequest, store: Store, tenant: str) -> EncodedResponse:
     """The table `logs`, once the compactor has published it."""
     _admit(request, tenant)
     is_published = committed(await asyncio.to_thread(snapshots_of, store, tenant))
     found = [{"namespace": [tenant], "name": TABLE}] if is_published else []
-    return json_answer({"identifiers": found})
+    return json_response({"identifiers": found})
 
 
 @router.get("/namespaces/{tenant}/tables/{name}")
-async def table(request: LokiRequest, store: Store, tenant: str, name: str) -> Answer:
+async def table(
+    request: LokiRequest, store: Store, tenant: str, name: str
+) -> EncodedResponse:
     """The current snapshot of a tenant's table."""
     _admit(request, tenant)
     found = await asyncio.to_thread(read_current, store, tenant, Part.METADATA)
@@ -80,18 +86,18 @@ async def table(request: LokiRequest, store: Store, tenant: str, name: str) -> A
         "metadata": msgspec.Raw(metadata),
         "config": {},
     }
-    return Answer(msgspec.json.encode(body))
+    return EncodedResponse(msgspec.json.encode(body))
 
 
 @router.get("/namespaces/{tenant}/views")
-async def views(request: LokiRequest, tenant: str) -> Answer:
+async def views(request: LokiRequest, tenant: str) -> EncodedResponse:
     """There are no views; engines list them with the tables."""
     _admit(request, tenant)
-    return json_answer({"identifiers": []})
+    return json_response({"identifiers": []})
 
 
 @refusals.api_route("/{path:path}", methods=["GET", "POST", "DELETE"])
-async def refuse(request: LokiRequest, path: str) -> Answer:
+async def refuse(request: LokiRequest, path: str) -> EncodedResponse:
     """Refuse every change."""
     if request.method == "GET":
         return _error(404, "NoSuchViewException", f"the catalog has no {path}")
@@ -125,6 +131,6 @@ def _readable(request: LokiRequest, tenants: Iterable[str]) -> list[str]:
     return sorted(found)
 
 
-def _error(status: int, kind: str, message: str) -> Answer:
+def _error(status: int, kind: str, message: str) -> EncodedResponse:
     error = {"message": message, "type": kind, "code": status}
-    return json_answer({"error": error}, status)
+    return json_response({"error": error}, status)

@@ -1,4 +1,4 @@
-"""Routes about what there is: volumes, statistics, detected fields, patterns."""
+"""Routes that describe the logs: volumes, statistics, detected fields, patterns."""
 
 from dataclasses import asdict, replace
 from typing import Annotated, Any, Literal
@@ -6,7 +6,6 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
-from loki_py.api.answers import Answer, encoded_result, json_answer
 from loki_py.api.dependencies import Index, Limits, Tenant, Tenants
 from loki_py.api.labels import Name
 from loki_py.api.parameters import (
@@ -22,6 +21,7 @@ from loki_py.api.parameters import (
     parse_step,
 )
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, encoded_result, json_response
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.api.stats import stats_of
 from loki_py.config.units import NS_PER_S
@@ -114,85 +114,91 @@ async def fields_request(
 
 
 Selected = Annotated[MetadataRequest, Depends(selected)]
-VolumeAsked = Annotated[VolumeRequest, Depends(volume_request)]
-FieldsAsked = Annotated[FieldsRequest, Depends(fields_request)]
+VolumeParams = Annotated[VolumeRequest, Depends(volume_request)]
+FieldsParams = Annotated[FieldsRequest, Depends(fields_request)]
 
 
 @router.api_route("/index/stats", methods=GET_POST)
-async def stats(tenant: Tenants, index: Index, asked: Selected) -> Answer:
+async def stats(tenant: Tenants, index: Index, params: Selected) -> EncodedResponse:
     """Streams, chunks, bytes and entries of a selector."""
-    return json_answer(asdict(await index.stats(tenant, asked)))
+    return json_response(asdict(await index.stats(tenant, params)))
 
 
 @router.api_route("/index/volume", methods=GET_POST)
-async def volume(tenant: Tenants, index: Index, asked: VolumeAsked) -> Answer:
+async def volume(
+    tenant: Tenants, index: Index, params: VolumeParams
+) -> EncodedResponse:
     """Bytes by label set or label."""
-    data, cost = await index.volume(tenant, asked)
-    return Answer(await encoded_result(data, stats_of(cost)))
+    data, cost = await index.volume(tenant, params)
+    return EncodedResponse(await encoded_result(data, stats_of(cost)))
 
 
 @router.api_route("/index/volume_range", methods=GET_POST)
 async def volume_range(
-    tenant: Tenants, index: Index, asked: VolumeAsked, step: Step = ""
-) -> Answer:
+    tenant: Tenants, index: Index, params: VolumeParams, step: Step = ""
+) -> EncodedResponse:
     """Bytes by label set or label, by step."""
-    step_ns = parse_step(step, asked.end_ns - asked.start_ns)
-    return await volume(tenant, index, replace(asked, step_ns=step_ns))
+    step_ns = parse_step(step, params.end_ns - params.start_ns)
+    return await volume(tenant, index, replace(params, step_ns=step_ns))
 
 
 @router.api_route("/index/shards", methods=GET_POST)
 async def shards(
     tenant: Tenants,
     index: Index,
-    asked: Selected,
+    params: Selected,
     size: Annotated[
         str,
         Query(
             alias="targetBytesPerShard", description="A size such as `600MB`. Required."
         ),
     ] = "",
-) -> Answer:
+) -> EncodedResponse:
     """How a query would be split; always one shard."""
     if not size:
         raise ValidationFailed("targetBytesPerShard must be a positive value")
-    found = await index.stats(tenant, asked)
+    found = await index.stats(tenant, params)
     bounds = {"min": 0, "max": _FINGERPRINT_MAX}
     shard = {"bounds": bounds, "stats": asdict(found)}
-    return json_answer({"shards": [shard], "statistics": stats_of(QueryCost())})
+    return json_response({"shards": [shard], "statistics": stats_of(QueryCost())})
 
 
 @router.api_route("/detected_labels", methods=GET_POST)
-async def detected_labels(tenant: Tenants, index: Index, asked: Selected) -> Answer:
+async def detected_labels(
+    tenant: Tenants, index: Index, params: Selected
+) -> EncodedResponse:
     """Labels that are useful for filtering."""
-    found = await index.detected_labels(tenant, asked)
+    found = await index.detected_labels(tenant, params)
     shown = [{"label": name, "cardinality": found[name]} for name in sorted(found)]
-    return json_answer({"detectedLabels": shown})
+    return json_response({"detectedLabels": shown})
 
 
 @router.api_route("/detected_fields", methods=GET_POST)
-async def detected_fields(tenant: Tenants, index: Index, asked: FieldsAsked) -> Answer:
+async def detected_fields(
+    tenant: Tenants, index: Index, params: FieldsParams
+) -> EncodedResponse:
     """Fields of a query's newest lines, and their types."""
-    found = await index.detected_fields(tenant, asked)
+    found = await index.detected_fields(tenant, params)
     shown = [_shown_field(name, each) for name, each in found.items()]
-    return json_answer({"fields": shown, "limit": asked.limit})
+    return json_response({"fields": shown, "limit": params.limit})
 
 
 @router.api_route("/detected_field/{name}/values", methods=GET_POST)
 async def detected_field_values(
-    tenant: Tenants, index: Index, name: Name, asked: FieldsAsked
-) -> Answer:
+    tenant: Tenants, index: Index, name: Name, params: FieldsParams
+) -> EncodedResponse:
     """Values of one field in a query's newest lines."""
-    values = await index.detected_field_values(tenant, name, asked)
-    return json_answer({"values": list(values), "limit": asked.limit})
+    values = await index.detected_field_values(tenant, name, params)
+    return json_response({"values": list(values), "limit": params.limit})
 
 
 @router.api_route("/drilldown-limits", methods=GET_POST)
 async def drilldown_limits(
     request: LokiRequest, tenant: Tenant, overrides: Limits
-) -> Answer:
+) -> EncodedResponse:
     """The tenant's limits that Logs Drilldown uses."""
     limits = overrides.limits_of(tenant).to_mapping()
-    return json_answer(
+    return json_response(
         {
             "limits": {name: limits[name] for name in DRILLDOWN_LIMITS},
             "pattern_ingester_enabled": request.app.state.patterns is not None,
@@ -227,7 +233,7 @@ async def select_patterns(
     times: OrderedTimes,
     query: LogQl = "",
     step: Step = "",
-) -> Answer:
+) -> EncodedResponse:
     """Patterns of recent and stored lines; 404 unless `pattern_ingester.enabled`."""
     step_ns = parse_step(step, times.end_ns - times.start_ns)
     [matchers] = matcher_groups((query,))
@@ -242,7 +248,7 @@ async def select_patterns(
         }
         for each in found.patterns
     ]
-    answer: dict[str, object] = {"status": "success", "data": shown}
+    response: dict[str, object] = {"status": "success", "data": shown}
     if found.missing:
-        answer["warnings"] = list(found.missing)
-    return json_answer(answer)
+        response["warnings"] = list(found.missing)
+    return json_response(response)

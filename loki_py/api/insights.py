@@ -7,7 +7,6 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
-from loki_py.api.answers import Answer, json_answer
 from loki_py.api.dependencies import Tenants, component
 from loki_py.api.parameters import (
     INT64_MIN,
@@ -18,6 +17,7 @@ from loki_py.api.parameters import (
     parse_time,
 )
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import ValidationFailed
 from loki_py.insights.changes import changes_of
@@ -80,11 +80,11 @@ async def top_fields(
         int, _between("field_limit", 1, LIMIT_MAX), POSITIVE, _limit("fields", 100)
     ] = 100,
     field: Annotated[str, Query(description="Return only this field.")] = "",
-) -> Answer:
+) -> EncodedResponse:
     """Fields of a log query, with their top values and percentiles."""
     analysis = partial(top_values, name=field, fields_max=field_limit, values_max=limit)
     found = await insights.compute(tenant, analysis, request)
-    return _answer(found, **_sizes_of(*found.samples), fields=found.items)
+    return _response(found, **_sizes_of(*found.samples), fields=found.items)
 
 
 @router.api_route("/patterns", methods=GET_POST)
@@ -93,11 +93,11 @@ async def sampled_patterns(
     insights: Insights,
     request: Sampled,
     limit: Annotated[int, _LIMIT, POSITIVE, _limit("patterns", 50)] = 50,
-) -> Answer:
+) -> EncodedResponse:
     """The most frequent patterns of a log query."""
     analysis = partial(top_patterns, patterns_max=limit)
     found = await insights.compute(tenant, analysis, request)
-    return _answer(found, **_sizes_of(*found.samples), patterns=found.items)
+    return _response(found, **_sizes_of(*found.samples), patterns=found.items)
 
 
 @router.api_route("/changes", methods=GET_POST)
@@ -117,7 +117,7 @@ async def changes(
         str, Query(description="Its end, exclusive. Default: `start`.")
     ] = "",
     limit: Annotated[int, _LIMIT, POSITIVE, _limit("changes", 20)] = 20,
-) -> Answer:
+) -> EncodedResponse:
     """Services, field values and patterns that are more common than before."""
     end_ns = parse_time(baseline_end, default_ns=request.start_ns)
     length_ns = insights.baseline_ns(tenant, request.end_ns - request.start_ns)
@@ -131,7 +131,7 @@ async def changes(
         {"start": str(each.start_ns), "end": str(each.end_ns), **_sizes_of(each)}
         for each in found.samples
     )
-    return _answer(
+    return _response(
         found,
         sampled=any(each.is_sampled for each in found.samples),
         selection=selection,
@@ -148,6 +148,6 @@ def _sizes_of(sample: Sample) -> dict[str, Any]:
     }
 
 
-def _answer(found: Insight, **data: Any) -> Answer:
+def _response(found: Insight, **data: Any) -> EncodedResponse:
     warnings = {"warnings": found.warnings} if found.warnings else {}
-    return json_answer({"status": "success", "data": data, **warnings})
+    return json_response({"status": "success", "data": data, **warnings})

@@ -5,10 +5,10 @@ from typing import Annotated
 
 from fastapi import APIRouter, Path, Query
 
-from loki_py.api.answers import Answer, encoded
 from loki_py.api.dependencies import Queries, Tenants
 from loki_py.api.encode import encode_names, encode_series
 from loki_py.api.parameters import AnyTimes, Selector
+from loki_py.api.responses import EncodedResponse, encoded
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.errors import ValidationFailed
 from loki_py.querier.requests import MetadataRequest
@@ -27,18 +27,20 @@ _SELECTOR = "A selector; may be repeated."
 @router.api_route("/api/prom/label", methods=GET_POST)
 async def labels(
     tenant: Tenants, queries: Queries, times: AnyTimes, query: Selector = ""
-) -> Answer:
+) -> EncodedResponse:
     """Names of labels."""
-    return await _names(await queries.labels(tenant, _asked(times, query)))
+    return await _names(await queries.labels(tenant, _request_of(times, query)))
 
 
 @router.api_route("/loki/api/v1/label/{name}/values", methods=GET_POST)
 @router.api_route("/api/prom/label/{name}/values", methods=GET_POST)
 async def label_values(
     tenant: Tenants, queries: Queries, name: Name, times: AnyTimes, query: Selector = ""
-) -> Answer:
+) -> EncodedResponse:
     """Values of one label."""
-    return await _names(await queries.label_values(tenant, name, _asked(times, query)))
+    return await _names(
+        await queries.label_values(tenant, name, _request_of(times, query))
+    )
 
 
 @router.api_route("/loki/api/v1/series", methods=GET_POST)
@@ -51,19 +53,23 @@ async def series(
     match_: Annotated[
         Sequence[str], Query(alias="match[]", description=_SELECTOR)
     ] = (),
-) -> Answer:
+) -> EncodedResponse:
     """Label sets of streams."""
     selectors = (*match, *match_)
     if len(selectors) > SELECTORS_MAX:
         raise ValidationFailed(f"{len(selectors)} selectors; limit is {SELECTORS_MAX}")
-    asked = MetadataRequest(*times, tuple(dict.fromkeys(selectors)))
-    found = await queries.series(tenant, asked)
-    return Answer(await encoded(lambda: encode_series(found), values_count=len(found)))
+    params = MetadataRequest(*times, tuple(dict.fromkeys(selectors)))
+    found = await queries.series(tenant, params)
+    return EncodedResponse(
+        await encoded(lambda: encode_series(found), values_count=len(found))
+    )
 
 
-def _asked(times: AnyTimes, query: str) -> MetadataRequest:
+def _request_of(times: AnyTimes, query: str) -> MetadataRequest:
     return MetadataRequest(*times, (query,) if query else ())
 
 
-async def _names(names: Sequence[str]) -> Answer:
-    return Answer(await encoded(lambda: encode_names(names), values_count=len(names)))
+async def _names(names: Sequence[str]) -> EncodedResponse:
+    return EncodedResponse(
+        await encoded(lambda: encode_names(names), values_count=len(names))
+    )

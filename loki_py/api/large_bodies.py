@@ -2,7 +2,7 @@
 
 Decoding holds the GIL, up to a second for 100 MB, so a thread would not help. A body of
 more than SMALL_BYTES_MAX goes to `app/body_process.py`, which starts on demand and ends
-when it is idle. It decodes one body at a time, and tenants take turns.
+when it is idle. It decodes one body at a time, scheduled fairly among tenants.
 """
 
 import asyncio
@@ -68,12 +68,12 @@ class LargeBodies:
                     raise
         loop = asyncio.get_running_loop()
         how["decoded_bytes_max"] = decoded_bytes_max
-        asked = pickle.dumps((type(decoder), how))
+        request = pickle.dumps((type(decoder), how))
         if self._ending is not None:
             self._ending.cancel()
         try:
             found = await loop.run_in_executor(
-                self._threads.of(tenant), self._ask, asked, body
+                self._threads.of(tenant), self._call, request, body
             )
         finally:
             self._ending = loop.call_later(IDLE_S, self._threads.start, "", self._end)
@@ -82,8 +82,8 @@ class LargeBodies:
         assert isinstance(found, DecodedPush)
         return found
 
-    def _ask(self, asked: bytes, body: bytes) -> object:
-        """Return what the process answers; called on the one thread."""
+    def _call(self, request: bytes, body: bytes) -> object:
+        """Return the response of the process; called on the one thread."""
         process = self._process
         if process is None or process.poll() is not None:
             pipe = subprocess.PIPE
@@ -94,7 +94,7 @@ class LargeBodies:
         assert process.stdin is not None
         assert process.stdout is not None
         try:
-            write(process.stdin, asked, body)
+            write(process.stdin, request, body)
             return read(process.stdout)
         except (OSError, EOFError):
             self._end()

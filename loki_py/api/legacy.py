@@ -18,7 +18,7 @@ def query_with_regexp(query: str, regexp: str) -> str:
 
 
 def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
-    """Return the answer to a query.
+    """Return the response to a query.
 
     Raises: RequestRejected if the result has no entries but samples.
     """

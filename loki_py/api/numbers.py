@@ -1,4 +1,4 @@
-"""Sample values and times as the text that Loki's answers have."""
+"""Sample values and times as strings, formatted as in Loki's responses."""
 
 from collections.abc import Iterator
 from decimal import Decimal
@@ -21,25 +21,25 @@ POINTS_AT_ONCE = 1 << 16
 """About how many points the kernel `answer_json.c` prints per call, in whole series."""
 
 _POINT_BYTES_MAX = len(f',[-9223372036.854,"{2**53}"]')
-_NO_TEXTS = pa.array([], pa.large_string())
+_NO_STRINGS = pa.array([], pa.large_string())
 
 
-def texts_of(values: Floats) -> list[str]:
+def strings_of(values: Floats) -> list[str]:
     """Return each value with as few digits as identify it, without an exponent.
 
     Source: Go's strconv.FormatFloat(v, 'f', -1, 64).
     """
     if len(values) == 0:
         return []
-    column, at = distinct_texts_of(values)
-    texts: list[str] = column.to_pylist()
-    return texts if at is None else np.array(texts, object)[at].tolist()
+    column, at = distinct_strings_of(values)
+    strings: list[str] = column.to_pylist()
+    return strings if at is None else np.array(strings, object)[at].tolist()
 
 
-def distinct_texts_of(values: Floats) -> "tuple[pa.StringArray, Indices | None]":
-    """Return distinct texts, and for each value the position of its text.
+def distinct_strings_of(values: Floats) -> "tuple[pa.StringArray, Indices | None]":
+    """Return distinct strings, and for each value the position of its string.
 
-    If few values are equal, return a text for each value, and None.
+    If few values are equal, return a string for each value, and None.
 
     Args:
         values: one or more.
@@ -49,11 +49,11 @@ def distinct_texts_of(values: Floats) -> "tuple[pa.StringArray, Indices | None]"
         # By bits, so that 0 and -0 stay two.
         bits = pa.array(np.ascontiguousarray(values).view(np.int64)).dictionary_encode()
         distinct = bits.dictionary.to_numpy().view(np.float64)
-        return _texts(distinct), bits.indices.to_numpy()
-    return _texts(values), None
+        return _strings(distinct), bits.indices.to_numpy()
+    return _strings(values), None
 
 
-def _texts(values: Floats) -> "pa.StringArray":
+def _strings(values: Floats) -> "pa.StringArray":
     with np.errstate(invalid="ignore"):
         whole = bool(np.all((np.abs(values) < _EXACT_MAX) & (values == values.round())))
     if whole and not np.any(np.signbit(values) & (values == 0)):
@@ -62,16 +62,16 @@ def _texts(values: Floats) -> "pa.StringArray":
     odd = pc.match_substring_regex(column, "[ein]").to_numpy(zero_copy_only=False)
     if not odd.any():
         return column
-    texts = column.to_pylist()
+    strings = column.to_pylist()
     for row in np.flatnonzero(odd).tolist():
-        text = texts[row]
-        texts[row] = _NAMED.get(text) or format(Decimal(text), "f")
-    return pa.array(texts, pa.string())
+        text = strings[row]
+        strings[row] = _NAMED.get(text) or format(Decimal(text), "f")
+    return pa.array(strings, pa.string())
 
 
 def text_of(value: float) -> str:
-    """Return one value as `texts_of` does."""
-    return texts_of(np.array([value]))[0]
+    """Return one value as `strings_of` does."""
+    return strings_of(np.array([value]))[0]
 
 
 def seconds_of(timestamp_ns: Indices) -> list[int | float]:
@@ -92,13 +92,13 @@ def points_of(matrix: Matrix) -> Iterator[memoryview]:
     for first, last in pairwise([*cuts.tolist(), len(matrix.labels)]):
         offsets = matrix.offsets[first : last + 1]
         own = slice(offsets[0], offsets[-1])
-        code, texts = _coded(matrix.value[own])
-        longest = int(value_bytes_of(texts).max(initial=0))
+        code, strings = _coded(matrix.value[own])
+        longest = int(value_bytes_of(strings).max(initial=0))
         printed, end = run(
             "print_points",
             *(last - first, np.diff(offsets), times, time_start),
             *(matrix.step[own].astype(np.uint32), code),
-            *(bytes_of(texts), offsets_of(texts)),
+            *(bytes_of(strings), offsets_of(strings)),
             Output(np.uint8, len(code) * (_POINT_BYTES_MAX + longest)),
             Output(np.uint32, last - first),
         )
@@ -107,13 +107,13 @@ def points_of(matrix: Matrix) -> Iterator[memoryview]:
 
 
 def _coded(values: Floats) -> "tuple[Indices, pa.LargeStringArray]":
-    """Return counts as they are; else texts, and from -1 down which each value has."""
+    """Return counts as they are; else strings, and indexes into them from -1 down."""
     with np.errstate(invalid="ignore"):
         is_count = (
             (np.rint(values) == values) & (values < _EXACT_MAX) & ~np.signbit(values)
         )
     if is_count.all():
-        return values.astype(np.int64), _NO_TEXTS
-    texts, at = distinct_texts_of(values)
+        return values.astype(np.int64), _NO_STRINGS
+    strings, at = distinct_strings_of(values)
     number = np.arange(len(values)) if at is None else at.astype(np.int64)
-    return ~number, texts.cast(pa.large_string())
+    return ~number, strings.cast(pa.large_string())

@@ -6,10 +6,10 @@ from typing import Any
 from fastapi import FastAPI
 
 from loki_py.api.access import Access
-from loki_py.api.answers import METHODS
 from loki_py.api.backfill import BACKFILL_ROUTES
 from loki_py.api.otlp import OTLP_ROUTES
 from loki_py.api.push import PUSH_ROUTES
+from loki_py.api.responses import METHODS
 from loki_py.api.route import REFUSALS, LokiRoute
 
 

@@ -1,6 +1,6 @@
 """OTLP logs over HTTP: pushes with other bodies and other errors.
 
-An error is a protobuf google.rpc.Status with a text; its code is the HTTP status.
+An error is a protobuf google.rpc.Status with a message; its code is the HTTP status.
 Internal errors are 503, because exporters repeat a request only then.
 """
 
@@ -43,7 +43,7 @@ def otlp_acceptor(
 
 
 def otlp_failure_of(error: Exception) -> Failure:
-    """Return the answer to an export that raised `error`.
+    """Return the response to an export that raised `error`.
 
     A request without a tenant or token gets Loki's plain text.
     """

@@ -1,8 +1,8 @@
 """OTLP logs over gRPC: the responses to calls.
 
-Loki has no such listener, so answers follow OpenTelemetry's specification. If only some
-records are invalid, the answer is a partial success, which clients do not repeat.
-Errors that clients may repeat say when, in a RetryInfo.
+Loki has no such listener, so responses follow OpenTelemetry's specification. If only
+some records are invalid, the response is a partial success, which clients do not
+repeat. Errors that clients may repeat say when, in a RetryInfo.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -46,8 +46,8 @@ _log = logger_of("otlp")
 
 
 @dataclass(frozen=True, slots=True)
-class ExportAnswer:
-    """The answer to a call.
+class ExportResponse:
+    """The response to a call.
 
     Attributes:
         code: of gRPC.
@@ -67,26 +67,26 @@ ReadMessage: TypeAlias = Callable[[str], Awaitable[bytes]]
 
 @dataclass(frozen=True, slots=True)
 class OtlpCalls:
-    """Answers calls; does not depend on the gRPC library."""
+    """Handles calls; does not depend on the gRPC library."""
 
     acceptor: Acceptor
     throttle: Throttle = field(default_factory=Throttle)
 
     async def export(
         self, metadata: Sequence[tuple[str, Any]], read: ReadMessage, *, client: str
-    ) -> ExportAnswer:
-        """Answer a call from this address; the caller is checked before `read`."""
+    ) -> ExportResponse:
+        """Handle a call from this address; the caller is checked before `read`."""
         headers = [(name, text) for name, text in metadata if isinstance(text, str)]
         context = self.acceptor.context
         started_ns = context.clock.monotonic_ns()
-        status, answer = 200, ExportAnswer(OK, b"")
+        status, response = 200, ExportResponse(OK, b"")
         try:
             with context.metrics.in_flight(METHOD, ROUTE):
                 await self._accept(headers, read)
-        except Exception as error:  # noqa: BLE001  # every failure has an answer
+        except Exception as error:  # noqa: BLE001  # every failure has a response
             failure = failure_of(error)
-            answer = answer_of(failure, error)
-            if answer.code != OK:
+            response = response_of(failure, error)
+            if response.code != OK:
                 status = failure.status
             context.note_refused(
                 AdminCall(client=client, method=METHOD, route=ROUTE, status=status),
@@ -102,7 +102,7 @@ class OtlpCalls:
             status=status,
             duration_ns=context.clock.monotonic_ns() - started_ns,
         )
-        return answer
+        return response
 
     async def _accept(self, headers: list[tuple[str, str]], read: ReadMessage) -> None:
         context = self.acceptor.context
@@ -127,10 +127,10 @@ def encoding_of(message: bytes) -> str:
     return "deflate" if message.startswith(_ZLIB_MAGIC) else ""
 
 
-def answer_of(failure: Failure, error: Exception) -> ExportAnswer:
-    """Return the answer to a call that raised `error`."""
+def response_of(failure: Failure, error: Exception) -> ExportResponse:
+    """Return the response to a call that raised `error`."""
     if failure.status == NO_RECORDS_STATUS:
-        return ExportAnswer(OK, b"")
+        return ExportResponse(OK, b"")
     if (
         isinstance(error, RequestRejected)
         and error.status == 400
@@ -140,7 +140,7 @@ def answer_of(failure: Failure, error: Exception) -> ExportAnswer:
         message = encode_export_response(
             rejected_count=error.entries_refused, text=failure.text
         )
-        return ExportAnswer(OK, message)
+        return ExportResponse(OK, message)
     code = UNAVAILABLE if failure.status >= 500 else INVALID_ARGUMENT
     code = _CODES.get(failure.status, code)
     text = cut_for_trailers(failure.text)
@@ -149,7 +149,7 @@ def answer_of(failure: Failure, error: Exception) -> ExportAnswer:
         retry_ns = error.retry_after_ns
     elif failure.status == 429 or failure.status >= 500:
         retry_ns = RETRY_AFTER_S * NS_PER_S
-    return ExportAnswer(
+    return ExportResponse(
         code, encode_status(text, code=code, retry_after_ns=retry_ns), text
     )
 
@@ -160,12 +160,12 @@ def cut_for_trailers(text: str) -> str:
     There, each byte that is not printable ASCII takes three bytes.
     """
     end = "…"
-    room, kept = TEXT_BYTES_MAX - len(quote(end)), 0
+    room, length = TEXT_BYTES_MAX - len(quote(end)), 0
     for position, char in enumerate(text[: TEXT_BYTES_MAX + 1]):
         is_plain = " " <= char <= "~" and char != "%"
         room -= 1 if is_plain else 3 * len(char.encode())
         if room >= 0:
-            kept = position + 1
+            length = position + 1
         elif room < -len(quote(end)):
-            return text[:kept] + end
+            return text[:length] + end
     return text

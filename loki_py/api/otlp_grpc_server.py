@@ -4,8 +4,8 @@ gRPC's decompression has no size limit, so it is off: we decompress messages our
 under the limits of pushes. The caller is checked before its message is read, and a
 limited number of messages is read at once, shared fairly among tenants.
 
-We also count calls ourselves: beyond gRPC's own limit, the answer does not say that the
-call may be repeated, so exporters would drop their logs.
+We also count calls ourselves: beyond gRPC's own limit, the response does not say that
+the call may be repeated, so exporters would drop their logs.
 """
 
 import asyncio
@@ -96,11 +96,11 @@ class GrpcServer:
                 ended.callback(self._at_work.give, tenant, 1)
                 return await self._read(tenant, call)
 
-            answer = await self._calls.export(metadata, read, client=client)
-        if answer.code != OK and not call.done():
-            details = ((STATUS_KEY, answer.message),)
-            await call.abort(_CODES[answer.code], answer.text, details)
-        return answer.message
+            response = await self._calls.export(metadata, read, client=client)
+        if response.code != OK and not call.done():
+            details = ((STATUS_KEY, response.message),)
+            await call.abort(_CODES[response.code], response.text, details)
+        return response.message
 
     def _begin(self, tenant: str) -> None:
         """Count a call; raise Overloaded if the tenant has used up its share."""

@@ -1,7 +1,7 @@
 """Parameters that several routes share: a type, a description and a parser each.
 
-A parser raises its error with Loki's text at once, so the first invalid parameter
-decides the answer. Therefore functions have their parameters in Loki's order. If one
+A parser raises its error with Loki's message at once, so the first invalid parameter
+decides the response. Therefore functions have their parameters in Loki's order. If one
 depends on another, as the start on the end, both are read by a dependency.
 """
 

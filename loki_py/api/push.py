@@ -1,7 +1,7 @@
 """Pushes: the only route without FastAPI, because it is called most.
 
 A push passes no router, no middleware and no request object: its headers are read once,
-its body is read up to a limit, and the answer is two ASGI messages. OTLP over HTTP
+its body is read up to a limit, and the response is two ASGI messages. OTLP over HTTP
 (`api.otlp`) and gRPC (`api.otlp_grpc`) are other formats of the same.
 """
 
@@ -36,7 +36,7 @@ REFUSED_BYTES_PER_S = 16 << 20
 """How fast a connection may send bodies that are refused unread."""
 
 REFUSED_S_MAX = 2.0
-"""The longest delay of the answer to a body that is refused unread."""
+"""The longest delay of the response to a body that is refused unread."""
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
@@ -131,8 +131,8 @@ class Dialect:
     Attributes:
         routes: the names of the routes in metrics, by path.
         event: the event in our log.
-        failure_of: returns the answer to an exception.
-        body_of: returns the body of that answer.
+        failure_of: returns the response to an exception.
+        body_of: returns the body of that response.
     """
 
     routes: Mapping[str, str]
@@ -144,14 +144,14 @@ class Dialect:
 
 @dataclass(frozen=True, slots=True)
 class PushRoute:
-    """Answers `POST` on the paths of a format."""
+    """Handles `POST` on the paths of a format."""
 
     acceptor: Acceptor
     dialect: Dialect
     throttle: Throttle = field(default_factory=Throttle)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one push, and count it in metrics."""
+        """Handle one push, and count it in metrics."""
         context, dialect = self.acceptor.context, self.dialect
         route = dialect.routes[scope["path"]]
         started_ns = context.clock.monotonic_ns()
@@ -159,7 +159,7 @@ class PushRoute:
         try:
             with context.metrics.in_flight("POST", route):
                 result = await self._accept(scope, receive)
-        except Exception as error:  # noqa: BLE001  # every exception has an answer
+        except Exception as error:  # noqa: BLE001  # every exception has a response
             failure = dialect.failure_of(error)
             status = failure.status
             note_failure(
@@ -212,7 +212,7 @@ async def check_rate(
 ) -> None:
     """Refuse a body unread if its tenant is over its rate limit.
 
-    The answer is delayed, the more the larger the body is. The client goes on sending
+    The response is delayed, longer for a larger body. The client goes on sending
     in the meantime and may repeat the push at once; we have to read all of that, which
     delays other tenants.
 
@@ -282,7 +282,7 @@ _DIALECT = Dialect(PUSH_ROUTES, "push failed", failure_of, text_of)
 def loki_route(
     distributor: Distributor, context: ApiContext, caps: PushCaps
 ) -> PushRoute:
-    """Return what answers on the paths of `PUSH_ROUTES`."""
+    """Return the handler for the paths of `PUSH_ROUTES`."""
 
     def how(_tenant: str, path: str) -> Mapping[str, Any]:
         return {"legacy": path == LEGACY_PATH}

@@ -1,13 +1,12 @@
-"""Routes of queries: over a range of time, at one moment, in the old shape, printed."""
+"""Routes of queries: range, instant, legacy, and query formatting."""
 
 from dataclasses import replace
 from typing import Annotated
 
 from fastapi import APIRouter, Depends, Query
 
-from loki_py.api.answers import Answer, encoded_result, json_answer
 from loki_py.api.dependencies import PrintPretty, Queries, Tenants
-from loki_py.api.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_pieces
+from loki_py.api.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_batches
 from loki_py.api.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.parameters import (
     LIMIT_DEFAULT,
@@ -22,8 +21,9 @@ from loki_py.api.parameters import (
     parse_time,
 )
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, encoded_result, json_response
 from loki_py.api.route import GET_POST, LokiRoute
-from loki_py.api.stats import QUERY_ANSWER, stats_of
+from loki_py.api.stats import QUERY_RESPONSE, stats_of
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
@@ -57,7 +57,7 @@ async def range_request(
     *,
     explain: Explain = False,
 ) -> RangeRequest:
-    """Return what a range query asks for."""
+    """Return the parameters of a range query."""
     step_ns = parse_step(step, times.end_ns - times.start_ns)
     interval_ns = parse_seconds_or_duration(interval) if interval else 0
     if interval_ns < 0:
@@ -77,7 +77,7 @@ async def range_request(
     )
 
 
-RangeAsked = Annotated[RangeRequest, Depends(range_request)]
+RangeParams = Annotated[RangeRequest, Depends(range_request)]
 
 
 def check_accepted(request: LokiRequest) -> None:
@@ -92,20 +92,20 @@ def check_accepted(request: LokiRequest) -> None:
 @router.api_route(
     "/loki/api/v1/query_range",
     methods=GET_POST,
-    responses=QUERY_ANSWER,
+    responses=QUERY_RESPONSE,
 )
 async def query_range(
-    request: LokiRequest, tenant: Tenants, queries: Queries, asked: RangeAsked
-) -> Answer:
+    request: LokiRequest, tenant: Tenants, queries: Queries, params: RangeParams
+) -> EncodedResponse:
     """Lines, or the points of a metric query, in a time range."""
     check_accepted(request)
-    return await _answer_of(await queries.query_range(tenant, asked))
+    return await _response_of(await queries.query_range(tenant, params))
 
 
 @router.api_route(
     "/loki/api/v1/query",
     methods=GET_POST,
-    responses=QUERY_ANSWER,
+    responses=QUERY_RESPONSE,
 )
 async def query_once(
     request: LokiRequest,
@@ -119,10 +119,10 @@ async def query_once(
     direction: Direction = "backward",
     *,
     explain: Explain = False,
-) -> Answer:
+) -> EncodedResponse:
     """The value of a metric query at one time."""
     check_accepted(request)
-    asked = InstantRequest(
+    params = InstantRequest(
         query=query,
         limit=limit,
         time_ns=parse_time(time, default_ns=request.now_ns()),
@@ -130,14 +130,14 @@ async def query_once(
         tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
         explain=explain,
     )
-    return await _answer_of(await queries.query(tenant, asked))
+    return await _response_of(await queries.query(tenant, params))
 
 
 @router.api_route("/api/prom/query", methods=GET_POST)
 async def legacy_query(
     tenant: Tenants,
     queries: Queries,
-    asked: RangeAsked,
+    params: RangeParams,
     regexp: Annotated[
         str,
         Query(
@@ -145,27 +145,29 @@ async def legacy_query(
             " quotes."
         ),
     ] = "",
-) -> Answer:
+) -> EncodedResponse:
     """Lines of a range of time in the old shape."""
-    query = query_with_regexp(asked.query, regexp)
-    asked = replace(asked, query=query, categorized=False)
-    found = await queries.query_range(tenant, asked)
-    return Answer(encode_legacy_result(found.result.data, stats_of(found.cost)))
+    query = query_with_regexp(params.query, regexp)
+    params = replace(params, query=query, categorized=False)
+    found = await queries.query_range(tenant, params)
+    return EncodedResponse(
+        encode_legacy_result(found.result.data, stats_of(found.cost))
+    )
 
 
 @router.api_route("/loki/api/v1/format_query", methods=GET_POST)
 async def format_query(
     _tenant: Tenants, print_pretty: PrintPretty, query: LogQl = ""
-) -> Answer:
+) -> EncodedResponse:
     """The query in its pretty form."""
     try:
         pretty = print_pretty(query)
     except RequestRejected as error:
-        return json_answer({"status": "invalid-query", "error": str(error)}, 400)
-    return json_answer({"status": "success", "data": pretty})
+        return json_response({"status": "invalid-query", "error": str(error)}, 400)
+    return json_response({"status": "success", "data": pretty})
 
 
-async def _answer_of(found: QueryResponse) -> Answer:
+async def _response_of(found: QueryResponse) -> EncodedResponse:
     warnings = tuple(dict.fromkeys((*found.result.warnings, *found.warnings)))
     stats, data = stats_of(found.cost), found.result.data
     read = found.cost.read
@@ -175,11 +177,11 @@ async def _answer_of(found: QueryResponse) -> Answer:
         "entriesStored": read.results_stored,
     }
     if isinstance(data, Streams) and len(data) > PIECED_ROWS_MIN:
-        return Answer(
-            pieces=encode_pieces(data, stats, warnings),
+        return EncodedResponse(
+            batches=encode_batches(data, stats, warnings),
             source_bytes=total_bytes_of(data.line),
         )
-    return Answer(await encoded_result(data, stats, warnings))
+    return EncodedResponse(await encoded_result(data, stats, warnings))
 
 
 def wants_categories(request: LokiRequest) -> bool:

@@ -49,8 +49,8 @@ class LokiRequest(Request):
     Attributes:
         parameters: empty until `read` has returned.
         caller: who sent it, once that is known.
-        right: ends the answer when the caller has no right to it any more.
-        holding: the memory that its answer takes.
+        right: aborts the response when the caller loses access.
+        holding: the memory that its response takes.
         job: accounts the work of threads to its tenant.
     """
 
@@ -100,7 +100,7 @@ class LokiRequest(Request):
 
 
 def parameters_of(query: str, form: bytes = b"") -> Parameters:
-    """Return the parameters of a form body, and behind them those of a URL's query.
+    """Return the parameters of a form body, and after them those of a URL's query.
 
     Raises: ValidationFailed if an escape is broken.
     """

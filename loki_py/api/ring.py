@@ -5,10 +5,10 @@ from typing import Annotated, Protocol
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 
-from loki_py.api.answers import Answer
 from loki_py.api.dependencies import component
 from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse
 from loki_py.api.ring_pages import Rings, ring_html, ring_json
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.errors import ValidationFailed
@@ -47,7 +47,9 @@ def _show_ring(name: str, path: str) -> None:
             return Response(status_code=302, headers=where)
         age_ns, now_ns = rings.heartbeat_ns_max, request.now_ns()
         if "application/json" in request.headers.get("accept", ""):
-            return Answer(ring_json(view.shown, heartbeat_ns_max=age_ns, now_ns=now_ns))
+            return EncodedResponse(
+                ring_json(view.shown, heartbeat_ns_max=age_ns, now_ns=now_ns)
+            )
         page = ring_html(
             view.shown,
             title=f"{name.capitalize()} ring",

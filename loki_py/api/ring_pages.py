@@ -1,6 +1,6 @@
 """The members of a ring as a page or as JSON.
 
-The JSON has the fields that Loki answers to `Accept: application/json`, and some of
+The JSON has the fields that Loki returns for `Accept: application/json`, and some of
 ours. Pure.
 """
 

@@ -1,8 +1,8 @@
 """What every route does around its function.
 
-It lets the caller in, reads the parameters, turns errors into Loki's answers, and
-counts and logs the request. A function of a route only says what it takes and
-returns its answer.
+It admits the caller, reads the parameters, turns errors into Loki's responses, and
+counts and logs the request. A function of a route only declares its parameters and
+returns its response.
 """
 
 import asyncio
@@ -18,12 +18,18 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.access import Gate, access_of
-from loki_py.api.answers import Answer, answer_of, compress, not_found, wrong_method
 from loki_py.api.bodies import BytesInFlight, Holding
 from loki_py.api.context import ApiContext, StandingRight
 from loki_py.api.dependencies import one_tenant, several_tenants
 from loki_py.api.errors import CLIENT_GONE_STATUS, failure_of
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import (
+    EncodedResponse,
+    compress,
+    not_found,
+    response_of,
+    wrong_method,
+)
 from loki_py.api.sending import BROKEN_OFF_STATUS, Sent, in_slices
 from loki_py.api.sockets import is_socket
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
@@ -34,8 +40,8 @@ GET_POST = ["GET", "POST"]
 FORMS_BYTES_MAX = 64 << 20
 """All form bodies that are being read, together."""
 
-ANSWERS_BYTES_MAX = 512 << 20
-"""All answers that are being sent, together; one counts as half of it at most."""
+RESPONSES_BYTES_MAX = 512 << 20
+"""All responses that are being sent, together; one counts as half of it at most."""
 
 REFUSALS: dict[int | str, dict[str, Any]] = {
     400: {"description": "Invalid request; the body says why."},
@@ -61,16 +67,16 @@ _log = logger_of("api")
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """What requests and answers of all tenants may hold."""
+    """Memory limits for the requests and responses of all tenants."""
 
     forms: BytesInFlight = field(default_factory=lambda: BytesInFlight(FORMS_BYTES_MAX))
-    answers: BytesInFlight = field(
-        default_factory=lambda: BytesInFlight(ANSWERS_BYTES_MAX)
+    responses: BytesInFlight = field(
+        default_factory=lambda: BytesInFlight(RESPONSES_BYTES_MAX)
     )
 
 
 class LokiRoute(APIRoute):
-    """A route that changes nothing when it is asked by GET.
+    """A route whose GET changes nothing.
 
     A function that takes a `Tenant` or `Tenants` is about the logs of a tenant; one
     that does not is about the process, and for administrators (`api.access`).
@@ -78,8 +84,8 @@ class LokiRoute(APIRoute):
     Attributes:
         takes_text: whether the body is no form, whatever its type says.
         is_safe: whether its GET changes nothing. Then pages of other sites may link
-            to it, and HEAD is answered like GET.
-        takes_sockets: whether it may be asked for a websocket.
+            to it, and HEAD is handled like GET.
+        takes_sockets: whether it accepts websocket upgrades.
     """
 
     methods: set[str]
@@ -120,7 +126,7 @@ class LokiRoute(APIRoute):
         sent, status = Sent(), BROKEN_OFF_STATUS
         with (
             context.metrics.in_flight(request.method, self.gate.name),
-            Holding(bounds.answers) as request.holding,
+            Holding(bounds.responses) as request.holding,
             Job() as request.job,
         ):
             try:
@@ -137,7 +143,7 @@ class LokiRoute(APIRoute):
 
     def get_route_handler(self) -> Callable[[Request], Coroutine[Any, Any, Response]]:
         """Wrap FastAPI's handler in access checks, error responses and compression."""
-        answered = super().get_route_handler()
+        inner = super().get_route_handler()
 
         async def handler(given: Request) -> Response:
             request: LokiRequest = given.scope[_REQUEST]
@@ -145,35 +151,37 @@ class LokiRoute(APIRoute):
             headers = request.scope["headers"]
             request.right = StandingRight(headers, self.gate, context)
             try:
-                answer = await _read(self._answered(request, context, answered))
+                response = await _read(self._respond(request, context, inner))
                 request.holding.tenant = request.caller.tenant
-                request.holding.add(min(_held_bytes(answer), ANSWERS_BYTES_MAX // 2))
+                request.holding.add(
+                    min(_memory_bytes(response), RESPONSES_BYTES_MAX // 2)
+                )
                 request.right.check()
-            except Exception as error:  # noqa: BLE001  # every failure has an answer
+            except Exception as error:  # noqa: BLE001  # every failure has a response
                 failure = failure_of(error)
                 context.metrics.panics.inc(failure.is_unforeseen)
                 if failure.is_ours:
                     _log.exception("request failed", route=self.gate.name)
-                answer = answer_of(failure)
+                response = response_of(failure)
                 if request.headers.get("sec-fetch-mode") == "cors":
-                    # A browser would ask for a password amid the calls of a page.
-                    del answer.headers["www-authenticate"]
-            if answer.headers.get("content-type", "").startswith("text/html"):
-                answer.headers.setdefault("x-frame-options", "DENY")
+                    # A browser would prompt for a password on requests of the web UI.
+                    del response.headers["www-authenticate"]
+            if response.headers.get("content-type", "").startswith("text/html"):
+                response.headers.setdefault("x-frame-options", "DENY")
             takes_gzip = "gzip" in request.headers.get("accept-encoding", "")
             if context.compress_responses and takes_gzip:
-                await compress(answer)
-            return in_slices(answer, request.right)
+                await compress(response)
+            return in_slices(response, request.right)
 
         return handler
 
-    async def _answered(
+    async def _respond(
         self,
         request: LokiRequest,
         context: ApiContext,
-        answered: Callable[[Request], Awaitable[Response]],
+        inner: Callable[[Request], Awaitable[Response]],
     ) -> Response:
-        """Return what the function answers, once its caller is let in."""
+        """Return the function's response, once its caller is admitted."""
         request.caller = context.caller_of(request.scope["headers"], self.gate)
         # Read-only routes about the process work while it starts.
         if self.gate.has_tenant or not self.is_safe:
@@ -186,8 +194,8 @@ class LokiRoute(APIRoute):
         )
         if self.gate.has_tenant:
             request.job.admit(request.caller.tenant)
-            return await _until_disconnect(request, answered(request))
-        return await answered(request)
+            return await _until_disconnect(request, inner(request))
+        return await inner(request)
 
     def _report(
         self,
@@ -197,7 +205,7 @@ class LokiRoute(APIRoute):
         status: int,
         duration_ns: int,
     ) -> None:
-        context.tell(
+        context.log_call(
             request,
             self.gate,
             caller=request.caller,
@@ -228,18 +236,18 @@ class TextRoute(LokiRoute):
 
 
 class ActionRoute(LokiRoute):
-    """A route that changes the process, by whatever method it is asked."""
+    """A route that changes the process, whatever the request's method."""
 
     is_safe = False
 
 
-async def _read(answered: Awaitable[Response]) -> Response:
-    """Return the answer.
+async def _read(pending: Awaitable[Response]) -> Response:
+    """Return the response.
 
     Raises: ValidationFailed where FastAPI refuses a parameter; what else is raised.
     """
     try:
-        return await answered
+        return await pending
     except RequestValidationError as error:
         wrong = error.errors()[0]
         raise ValidationFailed(f"{wrong['loc'][-1]}: {wrong['msg']}") from None
@@ -252,10 +260,10 @@ def _calls_of(dependant: Dependant) -> Iterator[Callable[..., Any] | None]:
         yield from _calls_of(each)
 
 
-def _held_bytes(answer: Response) -> int:
-    """Return the memory that an answer takes until it is sent."""
-    source_bytes = answer.source_bytes if isinstance(answer, Answer) else 0
-    return len(getattr(answer, "body", b"")) + source_bytes
+def _memory_bytes(response: Response) -> int:
+    """Return the memory that a response takes until it is sent."""
+    source_bytes = response.source_bytes if isinstance(response, EncodedResponse) else 0
+    return len(getattr(response, "body", b"")) + source_bytes
 
 
 async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Response:
@@ -276,7 +284,7 @@ async def _until_disconnect(request: Request, work: Awaitable[Response]) -> Resp
         raise
     finally:
         watch.cancel()
-        await asyncio.sleep(0)  # it ends in this turn of the loop
+        await asyncio.sleep(0)  # it ends in this iteration of the loop
 
 
 async def _disconnected(request: Request, task: "asyncio.Task[Any]") -> None:

@@ -18,7 +18,7 @@ from loki_py.ruler.group_run import RuleState
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.trial import TriedRule
 
-QUERIES_KEPT_MAX = 16_384
+QUERIES_CACHED_MAX = 16_384
 """Queries whose canonical text is cached, for all tenants together."""
 
 _NEVER = "0001-01-01T00:00:00Z"
@@ -33,7 +33,7 @@ def groups_shown(
     groups_named: Collection[str] = (),
     names: Collection[str] = (),
 ) -> Sequence[dict[str, Any]]:
-    """Return the groups that have a rule which is asked for.
+    """Return the groups that have a rule matching the filters.
 
     Args:
         interval_ns: of groups without one.
@@ -70,7 +70,7 @@ def trial_shown(group: RuleGroup, rules: Sequence[TriedRule]) -> dict[str, Any]:
 
 def _tried_shown(tried: TriedRule) -> dict[str, Any]:
     rule, cost = tried.rule, tried.cost
-    told = {
+    fields = {
         "name": rule.name,
         "type": "alerting" if rule.alert else "recording",
         "query": _normal_form(rule.expr),
@@ -84,9 +84,9 @@ def _tried_shown(tried: TriedRule) -> dict[str, Any]:
         },
     }
     if rule.record:
-        return {**told, "series": tried.series_count}
+        return {**fields, "series": tried.series_count}
     return {
-        **told,
+        **fields,
         "pendingOnly": tried.pending_count,
         "fired": tried.firings_count,
         "alerts": [
@@ -158,7 +158,7 @@ def _alert_shown(alert: Alert) -> dict[str, Any]:
     }
 
 
-@lru_cache(maxsize=QUERIES_KEPT_MAX)
+@lru_cache(maxsize=QUERIES_CACHED_MAX)
 def _normal_form(query: str) -> str:
     try:
         return print_expr(parse(query))

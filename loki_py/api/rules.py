@@ -29,7 +29,7 @@ from loki_py.ruler.yaml_reading import RulesUnreadable, read_group, read_groups
 
 GROUP_BYTES_MAX = 1 << 20
 UNREADABLE = "unable to decoded rule group"
-"""Loki's text; `loki-py rules lint` says what is wrong."""
+"""Loki's message; `loki-py rules lint` says what is wrong."""
 TRIED = "test"
 """A group that is posted to this namespace with a time is tried and not stored. Clients
 of Loki, which know no trials, send no time."""
@@ -74,7 +74,7 @@ _GROUP = {
 def _at_both(
     route: Callable[..., Any], path: str, **described: Any
 ) -> Callable[..., Any]:
-    """Return a decorator that also serves the path that old clients ask."""
+    """Return a decorator that also serves the path that old clients use."""
 
     def decorate(function: Any) -> Any:
         route(f"/loki/api/v1/rules{path}", **described)(function)
@@ -157,12 +157,17 @@ async def statuses(
     rule_group: Groups = (),
     rule_name: Names = (),
 ) -> Response:
-    """Rules with the results of their last evaluation, as Prometheus tells them."""
+    """Rules with the results of their last evaluation, as Prometheus reports them."""
     kind = type.lower()
     if kind not in {"", "alert", "record"}:
         text = f'not supported value "{type}"'
-        told = {"status": "error", "data": None, "errorType": "bad_data", "error": text}
-        return Response(encode_json(told), 400, dict(TEXT_HEADERS))
+        payload = {
+            "status": "error",
+            "data": None,
+            "errorType": "bad_data",
+            "error": text,
+        }
+        return Response(encode_json(payload), 400, dict(TEXT_HEADERS))
     found = await asyncio.to_thread(
         groups_shown,
         await rules.statuses(tenant),
@@ -177,7 +182,7 @@ async def statuses(
 
 @router.get("/prometheus/api/v1/alerts")
 async def alerts(tenant: Tenant, rules: Rules) -> Response:
-    """Alerts that are pending or firing, as Prometheus tells them."""
+    """Alerts that are pending or firing, as Prometheus reports them."""
     return _success({"alerts": alerts_shown(await rules.statuses(tenant))})
 
 
@@ -185,7 +190,7 @@ async def alerts(tenant: Tenant, rules: Rules) -> Response:
 async def tried(
     request: LokiRequest, tenant: Tenant, trials: Trials, times: OrderedTimes
 ) -> Response:
-    """Say when groups of rules would have fired, and what their evaluations cost."""
+    """Report when groups of rules would have fired, and what their evaluations cost."""
     try:
         text = await _text_of(request)
     except UnicodeDecodeError:
@@ -233,5 +238,5 @@ def _yaml(text: str) -> Response:
 
 
 def _success(data: Mapping[str, Any] | None, status: int = 200) -> Response:
-    told = {"status": "success", "data": data, "errorType": "", "error": ""}
-    return Response(encode_json(told), status, media_type="application/json")
+    payload = {"status": "success", "data": data, "errorType": "", "error": ""}
+    return Response(encode_json(payload), status, media_type="application/json")

@@ -1,4 +1,4 @@
-"""Send an answer in slices, and count what of it has gone out to its client."""
+"""Send a response in slices, and count the bytes that were sent."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, MutableMapping
@@ -8,19 +8,19 @@ from typing import Any
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
 
-from loki_py.api.answers import Answer
 from loki_py.api.context import StandingRight
+from loki_py.api.responses import EncodedResponse
 
 SLICE_BYTES_MAX = 256 << 10
 """What is given to a connection at once: the client has the write time for each."""
 
 BROKEN_OFF_STATUS = 500
-"""What an answer counts as that broke off by our own fault, whatever it began as."""
+"""The status counted for a response that our own error aborted midway."""
 
 
 @dataclass(slots=True)
 class Sent:
-    """How much of one answer was given to its connection.
+    """How much of one response was given to its connection.
 
     Attributes:
         body_bytes: of the body, as it is sent: compressed where it is.
@@ -47,46 +47,46 @@ class Sent:
         return send_counted
 
 
-def in_slices(answer: Response, right: StandingRight) -> Response:
-    """Return the answer, to be sent in slices if it is long.
+def in_slices(response: Response, right: StandingRight) -> Response:
+    """Return the response, to be sent in slices if it is long.
 
     Args:
-        right: ends the answer when the caller has no right to it any more.
+        right: aborts the response when the caller loses access.
     """
-    if isinstance(answer, Answer) and answer.pieces is not None:
-        pieces = _made(answer.pieces)
-    elif len(getattr(answer, "body", b"")) > SLICE_BYTES_MAX:
-        pieces = _alone(bytes(answer.body))
+    if isinstance(response, EncodedResponse) and response.batches is not None:
+        batches = _made(response.batches)
+    elif len(getattr(response, "body", b"")) > SLICE_BYTES_MAX:
+        batches = _alone(bytes(response.body))
     else:
-        return answer
+        return response
     return StreamingResponse(
-        _slices(pieces, right), answer.status_code, dict(answer.headers)
+        _slices(batches, right), response.status_code, dict(response.headers)
     )
 
 
-async def _made(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Yield the pieces; each is made on a thread of the tenant."""
-    while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
-        yield piece
+async def _made(batches: Iterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the batches; each is made on a thread of the tenant."""
+    while (batch := await asyncio.to_thread(next, batches, None)) is not None:
+        yield batch
 
 
-async def _alone(piece: bytes) -> AsyncIterator[bytes]:
-    yield piece
+async def _alone(batch: bytes) -> AsyncIterator[bytes]:
+    yield batch
 
 
 async def _slices(
-    pieces: AsyncIterator[bytes], right: StandingRight
+    batches: AsyncIterator[bytes], right: StandingRight
 ) -> AsyncIterator[bytes | memoryview]:
-    """Yield what `pieces` gives, in slices; end when the last one has been taken.
+    """Yield what `batches` gives, in slices; end when the last one has been taken.
 
     A connection takes the next slice, be it empty, when most of the one before
-    has gone out, and takes anything once it is lost: so who watches for its end
-    has a turn after each.
+    has gone out, and takes anything once it is lost: so the task that watches for a
+    disconnect gets to run after each.
 
-    Raises: AccessDenied once the caller has no right to the answer any more.
+    Raises: AccessDenied once the caller loses access.
     """
-    async for piece in pieces:
-        whole = memoryview(piece)
+    async for batch in batches:
+        whole = memoryview(batch)
         for first in range(0, len(whole), SLICE_BYTES_MAX):
             right.check()
             yield whole[first : first + SLICE_BYTES_MAX]

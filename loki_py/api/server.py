@@ -11,9 +11,9 @@ from starlette.routing import BaseRoute
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api import docs
-from loki_py.api.answers import not_found
 from loki_py.api.context import ApiContext
 from loki_py.api.openapi import LokiApi
+from loki_py.api.responses import not_found
 from loki_py.api.route import Bounds, LokiRoute
 
 
@@ -48,7 +48,7 @@ class Server:
             routes=routes,
             redirect_slashes=False,
             openapi_url=None,
-            exception_handlers={404: self._answer_elsewhere},
+            exception_handlers={404: self._redirect_or_404},
         )
         state = self._api.state
         state.context, state.bounds, state.pushes = context, Bounds(), pushes
@@ -67,8 +67,8 @@ class Server:
     def _routes_at(self, path: str) -> list[LokiRoute]:
         return [route for route in self.routes if route.path_regex.match(path)]
 
-    async def _answer_elsewhere(self, request: Request, _error: Exception) -> Response:
-        """Return the answer for a path without a route, which may be a redirect.
+    async def _redirect_or_404(self, request: Request, _error: Exception) -> Response:
+        """Return the response for a path without a route, which may be a redirect.
 
         As Go's routers do, except that other methods than GET get a 308, because most
         clients drop method and body after a 301.

@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from loki_py.api.answers import answer_of
 from loki_py.api.audit import AdminCall, AuditLog
 from loki_py.api.errors import failure_of
+from loki_py.api.responses import response_of
 from loki_py.api.sockets import is_socket
 from loki_py.api.tenants import RawHeaders
 from loki_py.errors import AccessDenied
@@ -125,7 +125,7 @@ def refusing(
             )
         except AccessDenied as error:
             audit.note_refused(_call_of(scope, error.status))
-            await answer_of(failure_of(error))(scope, receive, send)
+            await response_of(failure_of(error))(scope, receive, send)
         else:
             await app(scope, receive, send)
 

@@ -22,7 +22,7 @@ def is_socket(scope: Scope) -> bool:
 def with_sockets(app: ASGIApp) -> ASGIApp:
     """Return the same application, which gets handshakes as GET requests.
 
-    It either refuses the handshake with an HTTP answer, or sends `websocket.accept`.
+    It either refuses the handshake with an HTTP response, or sends `websocket.accept`.
     """
 
     async def entry(scope: Scope, receive: Receive, send: Send) -> None:

@@ -1,4 +1,4 @@
-"""The `stats` object of a query's answer: what the query really cost."""
+"""The `stats` object of a query's response: what the query really cost."""
 
 from typing import Any
 
@@ -56,7 +56,7 @@ _SKIPPED = {
     },
     "units": {
         "read": ("units_read", "Fragments whose rows were read."),
-        "timesOnly": ("units_timed", "Answered from timestamps; no line was read."),
+        "timesOnly": ("units_timed", "Computed from timestamps; no line was read."),
         "repeated": (
             "units_repeated",
             "Not read: other fragments had all their entries.",
@@ -65,7 +65,7 @@ _SKIPPED = {
     },
     "blocks": {
         "searched": ("blocks_searched", "Searched as a whole, not line by line."),
-        "withoutText": ("blocks_without", "Searched blocks that lack the text."),
+        "withoutText": ("blocks_without", "Searched blocks that lack the string."),
     },
     "rowGroups": {
         "withoutText": ("groups_without", "Ruled out by their Bloom filters."),
@@ -230,7 +230,7 @@ _PLAN_SCHEMA = {
     "items": {"type": "object"},
     "description": "With `explain=true`: the steps and tasks of each scan.",
 }
-_ANSWER_SCHEMA = _object_of(
+_RESPONSE_SCHEMA = _object_of(
     {
         "status": {"type": "string"},
         "data": _object_of(
@@ -243,7 +243,7 @@ _ANSWER_SCHEMA = _object_of(
         "warnings": {"type": "array", "items": {"type": "string"}},
     }
 )
-QUERY_ANSWER: dict[int | str, dict[str, Any]] = {
-    200: {"content": {"application/json": {"schema": _ANSWER_SCHEMA}}}
+QUERY_RESPONSE: dict[int | str, dict[str, Any]] = {
+    200: {"content": {"application/json": {"schema": _RESPONSE_SCHEMA}}}
 }
-"""What the API's description says of the answer to a query."""
+"""What the API's description says of the response to a query."""

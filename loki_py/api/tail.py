@@ -1,7 +1,7 @@
 """Tails over a websocket.
 
 An invalid request gets an HTTP error instead of the upgrade. A later error closes the
-socket with code 1011 and a text.
+socket with code 1011 and a reason.
 """
 
 import asyncio
@@ -103,14 +103,14 @@ async def opened_tail(
     request: LokiRequest,
     tenant: Tenant,
     tails: Tails,
-    asked: Annotated[TailRequest, Depends(tail_request)],
+    params: Annotated[TailRequest, Depends(tail_request)],
 ) -> AsyncIterator[Tail | None]:
-    """Open a tail until the answer ends, or check the request if it is no websocket."""
+    """Open a tail until the response ends; only check a request without upgrade."""
     if is_socket(request.scope):
-        with tails.opened(tenant, asked) as tail:
+        with tails.opened(tenant, params) as tail:
             yield tail
     else:
-        tails.check(tenant, asked)
+        tails.check(tenant, params)
         yield None
 
 
@@ -178,7 +178,7 @@ async def _send_frames(tail: Tail, path: str, send: Send) -> str:
                 await _send_text(encode(frame).decode(), send)
     except TailEnded as ended:
         return str(ended)
-    except Exception as error:  # noqa: BLE001  # told to the reader
+    except Exception as error:  # noqa: BLE001  # reported to the reader
         failure = failure_of(error)
         if failure.is_ours:
             _log.exception("tail failed")
@@ -218,21 +218,21 @@ async def _disconnected(receive: Receive) -> None:
 def encode_frame(frame: TailFrame) -> bytes:
     """Return the frame as `/loki/api/v1/tail` sends it."""
     entries = frame.entries
-    told: dict[str, Any] = {"streams": [] if entries is None else _streams(entries)}
+    payload: dict[str, Any] = {"streams": [] if entries is None else _streams(entries)}
     if frame.dropped:
-        told["dropped_entries"] = [
+        payload["dropped_entries"] = [
             {"timestamp": str(each.timestamp_ns), "labels": dict(each.labels)}
             for each in frame.dropped
         ]
     if entries is not None and entries.categories is not None:
-        told["encodingFlags"] = [CATEGORIZE_LABELS]
-    return encode_json(told) + b"\n"
+        payload["encodingFlags"] = [CATEGORIZE_LABELS]
+    return encode_json(payload) + b"\n"
 
 
 def encode_legacy_frame(frame: TailFrame) -> bytes:
     """Return the frame as `/api/prom/tail` sends it."""
     entries = frame.entries
-    told = {
+    payload = {
         "streams": [] if entries is None else legacy_streams(entries, _runs(entries)),
         "dropped_entries": [
             {
@@ -243,7 +243,7 @@ def encode_legacy_frame(frame: TailFrame) -> bytes:
         ]
         or None,
     }
-    return encode_json(told) + b"\n"
+    return encode_json(payload) + b"\n"
 
 
 def _streams(entries: TailEntries) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ from loki_py.model.tenants import check_tenant
 RawHeaders: TypeAlias = Iterable[tuple[bytes, bytes]]
 """The headers of a request, with lower-case names."""
 
-TENANTS_KEPT_MAX = 10_000
+TENANTS_CACHED_MAX = 10_000
 """The most tenants whose names are checked only once."""
 
 SEPARATOR = "|"
@@ -81,6 +81,6 @@ class Tenancy:
             return header
         tenant = parse_tenant(header)
         # The name, not the header, because the part after a colon may be long.
-        if len(self._known) < TENANTS_KEPT_MAX:
+        if len(self._known) < TENANTS_CACHED_MAX:
             self._known.add(tenant)
         return tenant

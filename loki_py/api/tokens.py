@@ -165,12 +165,12 @@ class JwtVerifier:
         return [key for key in found if str(header.get("alg")) in key.algorithms]
 
     def _principal_of(self, claims: Mapping[str, Any]) -> Principal:
-        tenants = _texts_of(claims.get(self.config.tenants_claim), split=False)
-        scopes = _texts_of(claims.get(self.config.scopes_claim), split=True)
+        tenants = _strings_of(claims.get(self.config.tenants_claim), split=False)
+        scopes = _strings_of(claims.get(self.config.scopes_claim), split=True)
         return Principal(str(claims["sub"]), tenants, scopes & _SCOPES)
 
 
-def _texts_of(claim: object, *, split: bool) -> frozenset[str]:
+def _strings_of(claim: object, *, split: bool) -> frozenset[str]:
     if isinstance(claim, str):
         return frozenset(claim.split() if split else [claim] if claim else [])
     if isinstance(claim, list):

@@ -1,4 +1,4 @@
-"""`/`: the web page, whose files are in `ui/`; `/session`: its login."""
+"""`/`: the web UI, whose files are in `ui/`; `/session`: its login."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -12,10 +12,10 @@ from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
 
 from loki_py.api.access import NOBODY, Principal
-from loki_py.api.answers import Answer, json_answer, not_found
 from loki_py.api.context import ApiContext
-from loki_py.api.cookies import authorization_of, cookie_of, is_kept
+from loki_py.api.cookies import authorization_of, cookie_of, fits_cookie
 from loki_py.api.requests import LokiRequest
+from loki_py.api.responses import EncodedResponse, json_response, not_found
 from loki_py.api.route import LokiRoute
 from loki_py.errors import AccessDenied
 
@@ -25,14 +25,14 @@ TYPES = {
     "js": "text/javascript",
     "svg": "image/svg+xml",
 }
-"""The kinds of files that the page has, with their types."""
+"""The kinds of files of the web UI, with their types."""
 
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self';"
     " connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none';"
     " require-trusted-types-for 'script'"
 )
-"""What the page may load and run. Its last part forbids scripts to write markup."""
+"""What the web UI may load and run. Its last part forbids scripts to write markup."""
 
 _IMPORT = re.compile(r'from "\./([^"]+)";$', re.MULTILINE)
 _INDEX = "index.html"
@@ -82,7 +82,7 @@ def _needed_by(names: Sequence[str], bodies: Mapping[str, bytes]) -> Sequence[st
 
 @router.get("/", response_class=HTMLResponse)
 async def page(request: LokiRequest) -> Response:
-    """The page to read logs on, in a browser."""
+    """The web UI for reading logs in a browser."""
     found = page_files()
     tag = f'"{found.digest}"'
     headers = {
@@ -99,7 +99,7 @@ async def page(request: LokiRequest) -> Response:
 
 @router.get("/ui/{digest}/{name}", include_in_schema=False)
 async def page_file(digest: str, name: str) -> Response:
-    """Return a file of the page; its address changes with its content."""
+    """Return a file of the web UI; its address changes with its content."""
     found = page_files()
     if name not in found.bodies or name == _INDEX:
         return not_found()
@@ -112,11 +112,11 @@ async def page_file(digest: str, name: str) -> Response:
 
 
 @router.get("/session")
-async def reader(request: LokiRequest) -> Answer:
-    """Who asks: the token's name, tenants and scopes, and whether these are needed."""
+async def reader(request: LokiRequest) -> EncodedResponse:
+    """The caller's token name, tenants and scopes, and whether they are needed."""
     context: ApiContext = request.app.state.context
     principal = _reader_of(request, context)
-    return json_answer(
+    return json_response(
         {
             "needs_token": context.guard is not None,
             "needs_tenant": context.tenancy.enabled,
@@ -132,14 +132,14 @@ async def log_in(
     request: LokiRequest,
     token: Annotated[str, Query(description="A valid token, in a form.")] = "",
 ) -> Response:
-    """Let this browser keep a token, in a cookie that scripts cannot read."""
+    """Store a token in this browser, in a cookie that scripts cannot read."""
     context: ApiContext = request.app.state.context
     if context.guard is not None:
-        if not is_kept(token):
+        if not fits_cookie(token):
             raise AccessDenied("a token is needed", status=401)
         context.guard.principal_of(f"Bearer {token}")
-    kept = token if is_kept(token) else ""
-    return Response(status_code=204, headers={"set-cookie": cookie_of(kept)})
+    stored = token if fits_cookie(token) else ""
+    return Response(status_code=204, headers={"set-cookie": cookie_of(stored)})
 
 
 @router.delete("/session", status_code=204)

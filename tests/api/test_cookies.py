@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.api.cookies import NAME, authorization_of, cookie_of, is_kept
+from loki_py.api.cookies import NAME, authorization_of, cookie_of, fits_cookie
 
 COOKIE = (b"cookie", f"theme=dark; {NAME}=secret; other=1".encode())
 
@@ -37,6 +37,6 @@ def test_scripts_and_other_sites_never_get_the_cookie():
 
 
 def test_a_token_cannot_add_rules_to_its_cookie():
-    assert is_kept("lpy_0-a.b~c/+=")
-    assert not is_kept("a; Domain=example.com")
-    assert not is_kept("")
+    assert fits_cookie("lpy_0-a.b~c/+=")
+    assert not fits_cookie("a; Domain=example.com")
+    assert not fits_cookie("")

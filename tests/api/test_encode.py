@@ -12,7 +12,7 @@ from loki_py.api.encode import (
     encode_result,
     encode_series,
 )
-from loki_py.api.numbers import seconds_of, texts_of
+from loki_py.api.numbers import seconds_of, strings_of
 from loki_py.api.stats import stats_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
@@ -132,9 +132,9 @@ def test_warnings_stand_beside_the_data():
     ],
 )
 def test_numbers_have_no_exponent_and_the_fewest_digits(value, text):
-    assert texts_of(np.array([value])) == [text]
-    assert texts_of(np.array([value, 0.1])) == [text, "0.1"]
-    assert texts_of(np.array([value, 0.1, -0.0] * 700)) == [text, "0.1", "-0"] * 700
+    assert strings_of(np.array([value])) == [text]
+    assert strings_of(np.array([value, 0.1])) == [text, "0.1"]
+    assert strings_of(np.array([value, 0.1, -0.0] * 700)) == [text, "0.1", "-0"] * 700
 
 
 def test_seconds_are_whole_where_they_can_be():

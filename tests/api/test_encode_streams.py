@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.api.answers import Answer, compress
-from loki_py.api.encode import encode_json, encode_pieces, encode_result
+from loki_py.api.encode import encode_batches, encode_json, encode_result
+from loki_py.api.responses import EncodedResponse, compress
 from loki_py.model.results import Categories, Streams
 
 STATS = {"summary": {"x": 1}}
@@ -35,26 +35,26 @@ def data_of(sizes, *, categorised):
 @given(
     st.lists(st.integers(1, 7), max_size=6), st.integers(1, 9), st.booleans(), st.data()
 )
-def test_pieces_put_together_are_the_answer(sizes, piece_rows, categorised, data):
+def test_pieces_put_together_are_the_answer(sizes, batch_rows, categorised, data):
     result = data_of(sizes, categorised=categorised)
     warnings = data.draw(st.sampled_from([(), ("<w>",)]))
 
-    pieces = list(encode_pieces(result, STATS, warnings, piece_rows=piece_rows))
+    batches = list(encode_batches(result, STATS, warnings, batch_rows=batch_rows))
 
-    assert b"".join(pieces) == encode_result(result, STATS, warnings)
-    assert len(pieces) == 2 + -(-len(result) // piece_rows)
+    assert b"".join(batches) == encode_result(result, STATS, warnings)
+    assert len(batches) == 2 + -(-len(result) // batch_rows)
 
 
-@pytest.mark.parametrize("piece_rows", [1, 3, 100])
-async def test_pieces_are_gzipped_as_they_come(piece_rows):
+@pytest.mark.parametrize("batch_rows", [1, 3, 100])
+async def test_pieces_are_gzipped_as_they_come(batch_rows):
     result = data_of([4, 2], categorised=False)
-    pieces = encode_pieces(result, STATS, piece_rows=piece_rows)
+    batches = encode_batches(result, STATS, batch_rows=batch_rows)
 
-    answer = Answer(pieces=pieces)
-    await compress(answer)
+    response = EncodedResponse(batches=batches)
+    await compress(response)
 
-    assert answer.headers["content-encoding"] == "gzip"
-    plain = gzip.decompress(b"".join(answer.pieces))
+    assert response.headers["content-encoding"] == "gzip"
+    plain = gzip.decompress(b"".join(response.batches))
     assert plain == encode_result(result, STATS)
 
 

@@ -655,7 +655,7 @@ async def test_answers_that_nobody_takes_leave_room_for_other_tenants(monkeypatc
     path, question = "/loki/api/v1/query_range", '{a="b"}'
     own = {"X-Scope-OrgID": "quiet"}
     answer = await world.client.get(path, params={"query": question}, headers=own)
-    monkeypatch.setattr(route, "ANSWERS_BYTES_MAX", 5 * len(answer.content))
+    monkeypatch.setattr(route, "RESPONSES_BYTES_MAX", 5 * len(answer.content))
     world = World(auth=True)
     world.queries.lines = ["x" * 2_000]
     answers = asyncio.Queue()

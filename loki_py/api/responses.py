@@ -1,4 +1,4 @@
-"""Answers with encoded JSON, as a whole or in pieces."""
+"""Responses with encoded JSON, as a whole or streamed in batches."""
 
 import asyncio
 import gzip
@@ -17,10 +17,10 @@ METHODS = ("GET", "POST", "DELETE", "HEAD")
 """The methods that routes may have, in the order in which they are listed."""
 
 COMPRESS_BYTES_MIN = 1_400
-"""Smaller answers fit into one packet even if they are not compressed."""
+"""Smaller responses fit into one packet even if they are not compressed."""
 
 THREAD_BYTES_MIN = 64 << 10
-"""Answers of at least this size are compressed on a thread."""
+"""Responses of at least this size are compressed on a thread."""
 
 VALUES_AT_ONCE_MAX = 2_000
 """The most points, names or kB of lines that are encoded on the event loop."""
@@ -29,12 +29,12 @@ _GZIP_LEVEL = 1
 _GZIP_WBITS = 16 + zlib.MAX_WBITS
 
 
-class Answer(Response):
+class EncodedResponse(Response):
     """JSON that is encoded already.
 
     Attributes:
-        pieces: used instead of `body`; each is made on a thread when it is sent.
-        source_bytes: size of the result from which the pieces are made, which stays in
+        batches: used instead of `body`; each is made on a thread when it is sent.
+        source_bytes: size of the result from which the batches are made, which stays in
             memory until the last is sent.
     """
 
@@ -45,22 +45,22 @@ class Answer(Response):
         body: bytes = b"",
         status_code: int = 200,
         *,
-        pieces: Iterator[bytes] | None = None,
+        batches: Iterator[bytes] | None = None,
         source_bytes: int = 0,
     ) -> None:
         super().__init__(body, status_code)
-        self.pieces = pieces
+        self.batches = batches
         self.source_bytes = source_bytes
-        if pieces is not None:
+        if batches is not None:
             del self.headers["content-length"]
 
 
-def json_answer(value: Any, status_code: int = 200) -> Answer:
-    return Answer(encode_json(value), status_code)
+def json_response(value: Any, status_code: int = 200) -> EncodedResponse:
+    return EncodedResponse(encode_json(value), status_code)
 
 
-def answer_of(failure: Failure) -> Response:
-    """Return the answer to a request that failed.
+def response_of(failure: Failure) -> Response:
+    """Return the response to a request that failed.
 
     As in Loki, the text ends with a line end only if the status is 401.
     """
@@ -69,7 +69,7 @@ def answer_of(failure: Failure) -> Response:
 
 
 def wrong_method(methods: set[str]) -> Response:
-    """Return the answer to other methods than these."""
+    """Return the response to a method that is not one of these."""
     allowed = ", ".join(each for each in METHODS if each in methods)
     return Response(status_code=405, headers={"allow": allowed})
 
@@ -88,7 +88,7 @@ async def encoded(encode: Callable[[], bytes], *, values_count: int) -> bytes:
 async def encoded_result(
     data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
 ) -> bytes:
-    """Return the answer to a query."""
+    """Return the response to a query."""
     match data:
         case Streams():
             count = len(data) + total_bytes_of(data.line) // 1_000
@@ -103,27 +103,27 @@ async def encoded_result(
     )
 
 
-async def compress(answer: Response) -> None:
-    """Gzip the answer unless it is small."""
-    if isinstance(answer, Answer) and answer.pieces is not None:
-        answer.pieces = _compressed_pieces(answer.pieces)
-    elif len(getattr(answer, "body", b"")) < COMPRESS_BYTES_MIN:
+async def compress(response: Response) -> None:
+    """Gzip the response unless it is small."""
+    if isinstance(response, EncodedResponse) and response.batches is not None:
+        response.batches = _compressed_batches(response.batches)
+    elif len(getattr(response, "body", b"")) < COMPRESS_BYTES_MIN:
         return
     else:
-        body = bytes(answer.body)
+        body = bytes(response.body)
         if len(body) < THREAD_BYTES_MIN:
-            answer.body = gzip.compress(body, _GZIP_LEVEL)
+            response.body = gzip.compress(body, _GZIP_LEVEL)
         else:
-            answer.body = await asyncio.to_thread(gzip.compress, body, _GZIP_LEVEL)
-        answer.headers["content-length"] = str(len(answer.body))
-    answer.headers["content-encoding"] = "gzip"
-    answer.headers["vary"] = "Accept-Encoding"
+            response.body = await asyncio.to_thread(gzip.compress, body, _GZIP_LEVEL)
+        response.headers["content-length"] = str(len(response.body))
+    response.headers["content-encoding"] = "gzip"
+    response.headers["vary"] = "Accept-Encoding"
 
 
-def _compressed_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
+def _compressed_batches(batches: Iterator[bytes]) -> Iterator[bytes]:
     compressor = zlib.compressobj(_GZIP_LEVEL, wbits=_GZIP_WBITS)
-    for piece in pieces:
-        made = compressor.compress(piece)
+    for batch in batches:
+        made = compressor.compress(batch)
         if made:
             yield made
     yield compressor.flush()

@@ -7,8 +7,8 @@ from fakes.listener import Part, new_server
 from fastapi import APIRouter
 from structlog.testing import capture_logs
 
-from loki_py.api.answers import Answer
 from loki_py.api.context import ApiContext, Tenancy
+from loki_py.api.responses import EncodedResponse
 from loki_py.api.route import LokiRoute
 from loki_py.api.sending import SLICE_BYTES_MAX
 from loki_py.runtime.clock import ManualClock
@@ -42,10 +42,10 @@ class Streaming:
 
     async def answer(self):
         if self.body is not None:
-            return Answer(self.body)
-        return Answer(pieces=self.pieces())
+            return EncodedResponse(self.body)
+        return EncodedResponse(batches=self.batches())
 
-    def pieces(self):
+    def batches(self):
         for _ in range(3):
             self.clock.advance(SECOND_NS)
             yield PIECE
@@ -155,7 +155,7 @@ async def test_large_body_is_sent_in_slices():
 async def test_large_piece_is_sent_in_slices():
     server = Streaming()
     large = bytes(SLICE_BYTES_MAX + 1)
-    server.pieces = lambda: iter([large, PIECE])
+    server.batches = lambda: iter([large, PIECE])
 
     await server.ask()
 
