@@ -1,4 +1,4 @@
-"""The commands that ask a server, except `query` and `tail`; and `fmt`.
+"""The commands that query a server, except `query` and `tail`; and `fmt`.
 
 Modules are imported by the commands that need them, so that each starts quickly.
 """
@@ -13,7 +13,6 @@ from urllib.parse import quote
 import msgspec
 import typer
 
-from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
 from loki_py.cli.index_commands import verify
 from loki_py.cli.inert import read_text, say, shown, shown_json
@@ -26,13 +25,14 @@ from loki_py.cli.options import (
     Timezone,
     argument,
     has_colours,
-    moment_of,
     option,
+    timestamp_of,
     zone_of,
 )
 from loki_py.cli.printing import Look, print_labels
 from loki_py.cli.push import push
 from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
+from loki_py.cli.runner import QueryRunner, print_lines
 from loki_py.cli.sql_commands import sql
 from loki_py.client.connection import API, QUERY, Params, path_of
 from loki_py.querier.sizes import decimal_size_text
@@ -62,8 +62,8 @@ class Volumes:
             params.append(("targetLabels", ",".join(self.target_labels)))
         if self.by_label:
             params.append(("aggregateBy", "labels"))
-        asker = Asker(connection.client(), _look(), self.quiet, self.stats)
-        asker.samples(f"{API}/index/{route}", params)
+        runner = QueryRunner(connection.client(), _look(), self.quiet, self.stats)
+        runner.samples(f"{API}/index/{route}", params)
 
 
 def _look(*, coloured: bool = False) -> Look:
@@ -71,8 +71,8 @@ def _look(*, coloured: bool = False) -> Look:
 
 
 def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> Any:
-    asker = Asker(connection.client(), _look(), quiet)
-    return msgspec.json.decode(asker.get(f"{API}/{route}", params))
+    runner = QueryRunner(connection.client(), _look(), quiet)
+    return msgspec.json.decode(runner.get(f"{API}/{route}", params))
 
 
 def compact(
@@ -125,9 +125,9 @@ def instant_query(
     """Evaluate a LogQL metric query at one time."""
     params = [("limit", str(limit)), ("query", logql)]
     if now:
-        params.append(("time", str(moment_of(now, "--now", zone_of(timezone)))))
+        params.append(("time", str(timestamp_of(now, "--now", zone_of(timezone)))))
     look = _look(coloured=coloured)
-    Asker.of(connection, look, quiet=quiet, stats=stats).samples(QUERY, params)
+    QueryRunner.of(connection, look, quiet=quiet, stats=stats).samples(QUERY, params)
 
 
 def labels(
@@ -241,8 +241,8 @@ def detected_fields(
     if step:
         params.append(("step", step))
     route = f"field/{quote(field, safe='')}/values" if field else "fields"
-    answer = _get(connection, f"detected_{route}", params, quiet=quiet)
-    found = answer.get("values" if field else "fields") or ()
+    response = _get(connection, f"detected_{route}", params, quiet=quiet)
+    found = response.get("values" if field else "fields") or ()
     if field:
         print_lines(map(shown, found))
     elif output == "jsonl":

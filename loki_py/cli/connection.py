@@ -50,7 +50,9 @@ _CERT = _option(
 )
 _KEY = _option("--key", "LOKI_CLIENT_KEY_PATH", "Its private key, if in another file.")
 _SKIP = _option("--tls-skip-verify", "LOKI_TLS_SKIP_VERIFY", "Accept any certificate.")
-_RETRIES = _option("--retries", "LOKI_CLIENT_RETRIES", "Retry on 429, 5xx, no answer.")
+_RETRIES = _option(
+    "--retries", "LOKI_CLIENT_RETRIES", "Retry on 429, 5xx, no response."
+)
 _LEAST = _option(
     "--min-backoff", "LOKI_CLIENT_MIN_BACKOFF", "First pause in seconds.", min=0.0
 )

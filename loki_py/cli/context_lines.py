@@ -9,7 +9,6 @@ from typing import Annotated
 
 import typer
 
-from loki_py.cli.ask import LogAsk, print_lines
 from loki_py.cli.inert import say
 from loki_py.cli.options import option
 from loki_py.cli.printing import (
@@ -21,6 +20,7 @@ from loki_py.cli.printing import (
     notes_of,
     print_labels,
 )
+from loki_py.cli.runner import RangeQuery, print_lines
 from loki_py.client.answers import WrongKind
 from loki_py.client.connection import Connections
 from loki_py.client.paging import Page, fetch_page, pages
@@ -60,14 +60,14 @@ _Group = dict[Row, Row | None]
 
 
 def print_with_context(
-    client: Connections, asked: LogAsk, around: Around, look: Look, *, quiet: bool
+    client: Connections, request: RangeQuery, around: Around, look: Look, *, quiet: bool
 ) -> None:
     """Print the matches in groups with their context, merged where they overlap."""
-    whole = Page(asked.start_ns, asked.end_ns, asked.batch, asked.forward)
+    whole = Page(request.start_ns, request.end_ns, request.batch, request.forward)
     groups: list[_Group] = []
     last: dict[Labels, _Group] = {}
     try:
-        matches = list(_rows(client, asked.query, whole, asked.limit or None))
+        matches = list(_rows(client, request.query, whole, request.limit or None))
     except WrongKind:
         raise typer.BadParameter("-A, -B and -C need a log query") from None
     for match in matches:
@@ -76,7 +76,7 @@ def print_with_context(
         if not any(row in group for row in context):
             group = last[stored.labels] = {}
             groups.append(group)
-        for row in context if asked.forward else reversed(context):
+        for row in context if request.forward else reversed(context):
             group.setdefault(row, None)
         group[stored] = replace(match, labels=stored.labels)
     common = common_labels(row for group in groups for row in group)
@@ -85,8 +85,8 @@ def print_with_context(
     for number, group in enumerate(groups):
         if number and look.mode != "jsonl":
             print(SEPARATOR)
-        texts = lines_of([match or row for row, match in group.items()], look, common)
-        print_lines(map(partial(_marked, look), texts, group.values()))
+        lines = lines_of([match or row for row, match in group.items()], look, common)
+        print_lines(map(partial(_marked, look), lines, group.values()))
 
 
 def _marked(look: Look, text: str, match: Row | None) -> str:
@@ -100,8 +100,8 @@ def _context_of(
 ) -> tuple[Row, list[Row]]:
     """Return the stored entry of a match, and it with its context, oldest first."""
     selector, at_ns = print_labels(match.labels), match.timestamp_ns
-    moment = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
-    tied = list(_rows(client, selector, moment)) if match.labels else []
+    instant = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
+    tied = list(_rows(client, selector, instant)) if match.labels else []
     if not tied:
         return match, [match]
     # The query may have changed the line, or dropped some of the stream's labels.

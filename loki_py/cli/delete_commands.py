@@ -28,12 +28,12 @@ def create(
     if not since and not start:
         raise typer.BadParameter("--from or --since is required")
     start_ns, end_ns = Span(since, start, timezone, end).bounds()
-    asked = [("query", query), ("start", str(start_ns // 10**9))]
+    request = [("query", query), ("start", str(start_ns // 10**9))]
     if end:
-        asked.append(("end", str(end_ns // 10**9)))
+        request.append(("end", str(end_ns // 10**9)))
     if max_interval:
-        asked.append(("max_interval", max_interval))
-    connection.client().request("POST", path_of(PATH, asked))
+        request.append(("max_interval", max_interval))
+    connection.client().request("POST", path_of(PATH, request))
     print("Deleted. `loki-py delete list` shows the request.")
 
 
@@ -63,9 +63,9 @@ def cancel(
     connection: Connection,
 ) -> None:
     """Cancel a delete request: its lines are back."""
-    asked = [("request_id", request_id)] + ([("force", "true")] if force else [])
+    request = [("request_id", request_id)] + ([("force", "true")] if force else [])
     try:
-        connection.client().request("DELETE", path_of(PATH, asked))
+        connection.client().request("DELETE", path_of(PATH, request))
     except RequestFailed as error:
         if error.status != 400 or force:
             raise

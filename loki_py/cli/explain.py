@@ -6,14 +6,14 @@ from typing import Any
 
 import msgspec
 
-from loki_py.cli.ask import Asker, LogAsk, print_lines
 from loki_py.cli.inert import shown
+from loki_py.cli.runner import QueryRunner, RangeQuery, print_lines
 from loki_py.client.answers import ANSWER
 from loki_py.client.connection import QUERY_RANGE, RequestFailed
 from loki_py.client.paging import Page
 
 
-def explain(asker: Asker, query: LogAsk) -> None:
+def explain(runner: QueryRunner, query: RangeQuery) -> None:
     """Run the query's first request, and print its plan instead of its result.
 
     Raises: RequestFailed.
@@ -22,7 +22,7 @@ def explain(asker: Asker, query: LogAsk) -> None:
     page = Page(query.start_ns, query.end_ns, limit, query.forward)
     more = [("step", query.step), ("interval", query.interval), ("explain", "true")]
     params = page.params(query.query) + [pair for pair in more if pair[1]]
-    body = asker.get(QUERY_RANGE, params)
+    body = runner.get(QUERY_RANGE, params)
     stats = msgspec.json.decode(ANSWER.decode(body).data.stats)
     if "plan" not in stats:
         raise RequestFailed("this server does not explain queries")

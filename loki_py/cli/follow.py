@@ -4,9 +4,9 @@ import asyncio
 import sys
 from typing import TYPE_CHECKING
 
-from loki_py.cli.ask import LogAsk
 from loki_py.cli.inert import say
 from loki_py.cli.printing import Look, Row, lines_of, notes_of, print_labels, rows_of
+from loki_py.cli.runner import RangeQuery
 from loki_py.client.answers import DroppedEntry
 from loki_py.client.connection import Connections
 from loki_py.client.tail import TAIL, Tail
@@ -42,7 +42,10 @@ class Printer:
 
 
 def follow(
-    client: Connections, asked: LogAsk, delay_s: int, screen: "Printer | LiveScreen"
+    client: Connections,
+    request: RangeQuery,
+    delay_s: int,
+    screen: "Printer | LiveScreen",
 ) -> None:
     """Show entries as they arrive, until interrupted.
 
@@ -55,10 +58,10 @@ def follow(
     async def show() -> None:
         tail = Tail(
             client.server,
-            asked.query,
-            start_ns=asked.start_ns,
+            request.query,
+            start_ns=request.start_ns,
             delay_s=delay_s,
-            limit=asked.limit,
+            limit=request.limit,
             told=screen.note,
         )
         screen.note(client.url_of(TAIL, tail.params()))

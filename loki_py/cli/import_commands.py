@@ -17,8 +17,8 @@ from loki_py.cli.options import (
     argument,
     group_of,
     labels_of,
-    moment_of,
     option,
+    timestamp_of,
     usage_errors,
     zone_of,
 )
@@ -139,8 +139,8 @@ class LokiPart:
 
     def bounds(self) -> tuple[int, int]:
         zone = zone_of(self.timezone)
-        start_ns = moment_of(self.start, "--from", zone) if self.start else 0
-        end_ns = moment_of(self.end, "--to", zone) if self.end else sys.maxsize
+        start_ns = timestamp_of(self.start, "--from", zone) if self.start else 0
+        end_ns = timestamp_of(self.end, "--to", zone) if self.end else sys.maxsize
         if start_ns >= end_ns:
             raise typer.BadParameter("--from must be before --to")
         return start_ns, end_ns

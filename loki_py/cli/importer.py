@@ -70,13 +70,13 @@ class HttpSink:
         headers = JSON_HEADERS | ({"X-Scope-OrgID": tenant} if tenant else {})
         path = f"{BACKFILL_PATH}?{VERBATIM}" if self.is_verbatim else BACKFILL_PATH
         try:
-            answer = self.client.post(path, body, headers)
+            response = self.client.post(path, body, headers)
         except RequestFailed as error:
             if error.status == 404:
                 message = f"{error}; imports need a loki_py that has {BACKFILL_PATH}"
                 raise RequestFailed(message, status=404) from None
             raise
-        return msgspec.json.decode(answer, type=BackfillResult)
+        return msgspec.json.decode(response, type=BackfillResult)
 
 
 def run_import(

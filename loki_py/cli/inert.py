@@ -10,14 +10,14 @@ from typing import TextIO
 from loki_py.encoding.text import text_of
 from loki_py.errors import ConfigInvalid
 
-_KEPT = {0x09, 0x0A}  # tab and line feed
+_UNCHANGED = {0x09, 0x0A}  # tab and line feed
 _PICTURES = 0x2400
 _DELETE, _DELETE_PICTURE = 0x7F, 0x2421
 # These change the direction of text or hide it.
 _DIRECTIONS = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 
 _VISIBLE: dict[int, int | str] = {
-    **{code: _PICTURES + code for code in range(0x20) if code not in _KEPT},
+    **{code: _PICTURES + code for code in range(0x20) if code not in _UNCHANGED},
     _DELETE: _DELETE_PICTURE,
     **{code: f"\\x{code:02x}" for code in range(0x80, 0xA0)},
     **{code: f"\\u{code:04x}" for code in _DIRECTIONS},

@@ -6,12 +6,12 @@ from typing import Annotated, Any
 
 import msgspec
 
-from loki_py.cli.ask import Asker, print_lines
 from loki_py.cli.connection import Connection
 from loki_py.cli.inert import say, shown, shown_json
-from loki_py.cli.options import Quiet, Span, argument, moment_of, option, zone_of
+from loki_py.cli.options import Quiet, Span, argument, option, timestamp_of, zone_of
 from loki_py.cli.printing import Look
 from loki_py.cli.query_commands import LogQuery, check_output
+from loki_py.cli.runner import QueryRunner, print_lines
 from loki_py.client.connection import API, Params
 
 TEXT_CHARS_MAX = 200
@@ -36,15 +36,15 @@ class Sampling:
     ) -> None:
         """Print the items of a route, and on standard error what they are from."""
         check_output(self.output)
-        asker = Asker(connection.client(), Look(), self.quiet)
+        runner = QueryRunner(connection.client(), Look(), self.quiet)
         params = [*params, ("sample", str(self.sample))]
-        answer = msgspec.json.decode(asker.get(f"{API}/insights/{route}", params))
-        for warning in answer.get("warnings", ()):
+        response = msgspec.json.decode(runner.get(f"{API}/insights/{route}", params))
+        for warning in response.get("warnings", ()):
             say(f"warning: {warning}")
-        data = answer["data"]
-        asker.note(_summary_of(data))
+        data = response["data"]
+        runner.note(_summary_of(data))
         if not data[route]:
-            asker.note(f"no {route} found")
+            runner.note(f"no {route} found")
         for item in data[route]:
             if self.output == "jsonl":
                 encoded = msgspec.json.encode({**item, "sampled": data["sampled"]})
@@ -72,7 +72,7 @@ def changes(
         ("baseline_end", "--baseline-to", baseline_to),
     ):
         if text:
-            params.append((name, str(moment_of(text, flag, zone))))
+            params.append((name, str(timestamp_of(text, flag, zone))))
     sampling.show(connection, "changes", params, _change_rows)
 
 

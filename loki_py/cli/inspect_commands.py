@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 import typer
 
 from loki_py.cli.inert import shown, shown_json
-from loki_py.cli.moments import print_moment
+from loki_py.cli.times import print_timestamp
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -61,7 +61,7 @@ def _text(name: str, value: Any) -> str:
         return ""
     is_time = name.endswith("_ns") or name in TIME_NAMES
     if is_time and isinstance(value, int):
-        return print_moment(value, UTC, digits=True)
+        return print_timestamp(value, UTC, digits=True)
     return str(value)
 
 

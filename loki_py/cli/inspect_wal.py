@@ -6,7 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from loki_py.cli.moments import print_moment
+from loki_py.cli.times import print_timestamp
 from loki_py.encoding.framing import Damaged, Frame
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.wal.records import SeriesRecord
@@ -46,7 +46,7 @@ def _described(frame: Frame) -> tuple[str, int, str]:
     rows = len(record.timestamp_ns)
     detail = f"{record.tenant} {rows} entries"
     if rows:
-        first = print_moment(int(record.timestamp_ns.min()), UTC, digits=True)
-        last = print_moment(int(record.timestamp_ns.max()), UTC, digits=True)
+        first = print_timestamp(int(record.timestamp_ns.min()), UTC, digits=True)
+        last = print_timestamp(int(record.timestamp_ns.max()), UTC, digits=True)
         detail += f" {first} to {last}"
     return "entries", frame.end, detail

@@ -10,11 +10,11 @@ from rich.live import Live
 from rich.text import Text
 
 from loki_py.cli.inert import inert_row
-from loki_py.cli.moments import print_clock
 from loki_py.cli.printing import Labels, Look, Row, print_labels, shown_labels
+from loki_py.cli.times import print_clock
 from loki_py.client.answers import DroppedEntry
 
-ROWS_KEPT = 1_000
+ROWS_MAX = 1_000
 REFRESHES_PER_S = 8
 LABELS_WIDTH_SHARE = 3
 """Labels take at most one third of the width."""
@@ -47,10 +47,10 @@ class LiveScreen:
         self._query = query
         self._look = look
         self._console = console or Console(highlight=False)
-        self._rows: deque[Row] = deque(maxlen=ROWS_KEPT)
+        self._rows: deque[Row] = deque(maxlen=ROWS_MAX)
         self._levels: Counter[str] = Counter()
         self._dropped_count = 0
-        self._told = ""
+        self._message = ""
         self._changing = threading.Lock()
         self._live = Live(
             get_renderable=self.view,
@@ -74,12 +74,12 @@ class LiveScreen:
         with self._changing:
             self._rows.extend(rows)
             self._levels.update(level_of(row.labels) for row in rows)
-            self._told = ""
+            self._message = ""
 
     def note(self, text: str) -> None:
         """Show a message about the tail until the next entries arrive."""
         with self._changing:
-            self._told = text
+            self._message = text
 
     def drop(self, dropped: list[DroppedEntry]) -> None:
         with self._changing:
@@ -89,10 +89,10 @@ class LiveScreen:
         size = self._console.size
         with self._changing:
             rows = list(self._rows)[-max(size.height - 2, 0) :]
-            head, told = self._head(), self._told
+            head, message = self._head(), self._message
         lines = [self._line(row, size.width) for row in rows]
         blank = [Text()] * max(size.height - 2 - len(lines), 0)
-        foot = Text(inert_row(told) or "Ctrl-C ends it", style="dim")
+        foot = Text(inert_row(message) or "Ctrl-C ends it", style="dim")
         all_lines = [head, *lines, *blank, foot][: size.height]
         for line in all_lines:
             line.truncate(size.width, overflow="ellipsis")

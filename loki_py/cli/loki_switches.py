@@ -89,8 +89,8 @@ def _options_of(arguments: Sequence[str]) -> list[str]:
             lists.setdefault(switch.key, []).extend(text.split(","))
         else:
             options += _option_of(name, switch, text)
-    for key, texts in lists.items():
-        options += ["--set", f"{key}={json.dumps(texts)}"]
+    for key, values in lists.items():
+        options += ["--set", f"{key}={json.dumps(values)}"]
     return options
 
 

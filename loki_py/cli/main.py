@@ -29,7 +29,7 @@ HINTS = {
     401: "Set the tenant with --org-id or LOKI_ORG_ID, or a token with --bearer-token"
     " or LOKI_BEARER_TOKEN.",
 }
-"""Advice by HTTP status; 0 stands for no answer."""
+"""Advice by HTTP status; 0 stands for no response."""
 
 
 ConfigFile = Annotated[

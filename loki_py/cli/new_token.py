@@ -29,12 +29,15 @@ def new_token(
     if wrong := [scope for scope in scopes if scope not in known]:
         raise ConfigInvalid(f"{wrong[0]!r} is not a scope; use {', '.join(known)}")
     secret = f"lpy_{secrets.token_urlsafe(SECRET_BYTES)}"
-    told: dict[str, Any] = {"name": name, "sha256": sha256(secret.encode()).hexdigest()}
+    fields: dict[str, Any] = {
+        "name": name,
+        "sha256": sha256(secret.encode()).hexdigest(),
+    }
     if tenants or set(scopes) != {"metrics"}:
-        told["tenants"] = list(tenants) or ["fake"]
-    told["scopes"] = list(scopes)
+        fields["tenants"] = list(tenants) or ["fake"]
+    fields["scopes"] = list(scopes)
     line = yaml.safe_dump(
-        told,
+        fields,
         default_flow_style=True,
         sort_keys=False,
         width=1 << 20,

@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import typer
 
-from loki_py.cli.moments import parse_moment
+from loki_py.cli.times import parse_timestamp
 from loki_py.config.units import NS_PER_S, parse_duration_ns
 
 
@@ -68,9 +68,9 @@ class Span:
         zone = zone_of(self.timezone)
         # Rounded up to a second, so that new entries are included.
         now_ns = (time.time_ns() // NS_PER_S + 1) * NS_PER_S
-        end_ns = moment_of(self.end, "--to", zone) if self.end else now_ns
+        end_ns = timestamp_of(self.end, "--to", zone) if self.end else now_ns
         if self.start:
-            start_ns = moment_of(self.start, "--from", zone)
+            start_ns = timestamp_of(self.start, "--from", zone)
         else:
             with usage_errors("--since: {}; write 5m, 1h30m or 2d"):
                 start_ns = end_ns - parse_duration_ns(self.since)
@@ -135,7 +135,7 @@ def _parameters_of(function: Any) -> dict[str, inspect.Parameter]:
 
 
 def in_front_moved(arguments: Sequence[str], group: Any) -> list[str]:
-    """Return the arguments with options before the command moved behind it.
+    """Return the arguments with options before the command moved after it.
 
     logcli accepts them in both places: `logcli --addr=… query …`.
 
@@ -183,10 +183,10 @@ def zone_of(name: str) -> tzinfo | None:
         ) from None
 
 
-def moment_of(text: str, name: str, zone: tzinfo | None) -> int:
+def timestamp_of(text: str, name: str, zone: tzinfo | None) -> int:
     """Return the time of an option in unix nanoseconds."""
     with usage_errors(name + ": {}; write it as 2026-01-31T18:30:00Z or 1769884200"):
-        return parse_moment(text, zone=zone)
+        return parse_timestamp(text, zone=zone)
 
 
 def has_colours() -> bool:

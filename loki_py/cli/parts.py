@@ -18,9 +18,9 @@ from typing import Annotated, TextIO
 
 import typer
 
-from loki_py.cli.ask import Asker, IsMetric, LogAsk, print_lines
 from loki_py.cli.options import option, usage_errors
 from loki_py.cli.printing import lines_of, rows_of
+from loki_py.cli.runner import IsMetric, QueryRunner, RangeQuery, print_lines
 from loki_py.config.units import NS_PER_S, parse_duration_ns
 from loki_py.errors import LokiError
 
@@ -66,27 +66,27 @@ class PartsRefused(LokiError):
 
 
 class Parts:
-    def __init__(self, asker: Asker, parts: InParts) -> None:
-        self._asker = asker
+    def __init__(self, runner: QueryRunner, parts: InParts) -> None:
+        self._runner = runner
         self._parts = parts
-        is_kept = bool(parts.prefix) and not parts.merge
+        keeps_files = bool(parts.prefix) and not parts.merge
         self._look = replace(
-            asker.look,
+            runner.look,
             has_common_labels=True,
-            is_inert=asker.look.is_inert and not is_kept,
+            is_inert=runner.look.is_inert and not keeps_files,
         )
         self._printing = threading.Lock()
         self._stopped = threading.Event()
 
-    def query(self, asked: LogAsk) -> None:
+    def query(self, request: RangeQuery) -> None:
         """Print all entries of a range, or write them to files.
 
         Raises: RequestFailed, PartsRefused, OSError; complete parts stay.
         """
         parts = self._parts
-        asks = self._divided(asked) if parts.workers > 1 else [asked]
-        with ThreadPoolExecutor(min(parts.workers, len(asks))) as workers:
-            tasks = [workers.submit(self._part, ask) for ask in asks]
+        requests = self._divided(request) if parts.workers > 1 else [request]
+        with ThreadPoolExecutor(min(parts.workers, len(requests))) as workers:
+            tasks = [workers.submit(self._part, part) for part in requests]
             try:
                 for task in tasks:
                     self._merge(task)
@@ -95,14 +95,14 @@ class Parts:
                 workers.shutdown(cancel_futures=True)
                 raise
 
-    def _divided(self, asked: LogAsk) -> list[LogAsk]:
+    def _divided(self, request: RangeQuery) -> list[RangeQuery]:
         """Return the query of each part, in the order of output."""
-        length_ns, end_ns = self._parts.part_ns(), asked.end_ns
-        starts = range(asked.start_ns, end_ns, length_ns)
+        length_ns, end_ns = self._parts.part_ns(), request.end_ns
+        starts = range(request.start_ns, end_ns, length_ns)
         # No limit, because one on all parts together would need them in order.
         return [
-            replace(asked, start_ns=at, end_ns=min(at + length_ns, end_ns), limit=0)
-            for at in (starts if asked.forward else reversed(starts))
+            replace(request, start_ns=at, end_ns=min(at + length_ns, end_ns), limit=0)
+            for at in (starts if request.forward else reversed(starts))
         ]
 
     def _merge(self, task: "Future[Path | None]") -> None:
@@ -114,28 +114,28 @@ class Parts:
         if not self._parts.keep:
             path.unlink()
 
-    def _part(self, ask: LogAsk) -> Path | None:
+    def _part(self, request: RangeQuery) -> Path | None:
         """Query a part and return its file, if it has one."""
         if not self._parts.prefix:
-            self._write(ask, sys.stdout)
+            self._write(request, sys.stdout)
             return None
-        span = f"{_stamp(ask.start_ns)}_{_stamp(ask.end_ns)}"
+        span = f"{_stamp(request.start_ns)}_{_stamp(request.end_ns)}"
         path = Path(f"{self._parts.prefix}_{span}.part")
         if path.exists() and not self._parts.overwrite:
-            self._asker.note(f"{path} already exists")
+            self._runner.note(f"{path} already exists")
             return path
         written = path.with_name(f"{path.name}.tmp")
         try:
             with written.open("w", encoding="utf-8", newline="") as out:
-                self._write(ask, out)
+                self._write(request, out)
             written.replace(path)
         finally:
             written.unlink(missing_ok=True)
         return path
 
-    def _write(self, ask: LogAsk, out: TextIO) -> None:
+    def _write(self, request: RangeQuery, out: TextIO) -> None:
         try:
-            for found in self._asker.pages(ask):
+            for found in self._runner.pages(request):
                 if self._stopped.is_set():
                     raise PartsRefused("another part failed")
                 with self._printing:

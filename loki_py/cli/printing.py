@@ -7,7 +7,7 @@ from datetime import tzinfo
 from typing import Any, Literal, TypeAlias
 
 from loki_py.cli.inert import inert, inert_json, shown_json
-from loki_py.cli.moments import print_moment
+from loki_py.cli.times import print_timestamp
 from loki_py.client.answers import Rows
 from loki_py.model.labels import quote
 
@@ -72,27 +72,27 @@ class Look:
 
 
 def lines_of(rows: Sequence[Row], look: Look, common: Labels) -> Iterator[str]:
-    """Yield one text for each row; `common` are the labels that all rows share."""
+    """Yield one string for each row; `common` are the labels that all rows share."""
     if look.mode == "raw":
         yield from (row.line.removesuffix("\n") for row in rows)
         return
     shown = {labels: shown_labels(labels, look, common) for labels in _distinct(rows)}
     if look.mode == "jsonl":
-        told = (_json_line(row, shown[row.labels], look) for row in rows)
-        yield from map(inert_json, told) if look.is_inert else told
+        lines = (_json_line(row, shown[row.labels], look) for row in rows)
+        yield from map(inert_json, lines) if look.is_inert else lines
         return
-    texts = {labels: print_labels(kept) for labels, kept in shown.items()}
-    width = max(look.label_width_min, *map(len, texts.values()), 0)
+    printed = {labels: print_labels(visible) for labels, visible in shown.items()}
+    width = max(look.label_width_min, *map(len, printed.values()), 0)
     for row in rows:
-        moment = look.blue(print_moment(row.timestamp_ns, look.zone))
+        timestamp = look.blue(print_timestamp(row.timestamp_ns, look.zone))
         line = row.line.strip()
         if look.is_inert:
             line = inert(line)
         if look.has_labels:
-            labels = look.red(texts[row.labels].ljust(width))
-            yield f"{moment} {labels} {line}"
+            labels = look.red(printed[row.labels].ljust(width))
+            yield f"{timestamp} {labels} {line}"
         else:
-            yield f"{moment} {line}"
+            yield f"{timestamp} {line}"
 
 
 def common_labels(rows: Iterable[Row]) -> Labels:
@@ -127,7 +127,7 @@ def print_samples(result: Any) -> str:
 def stats_lines(
     stats: Mapping[str, Any], look: Look, prefix: str = ""
 ) -> Iterator[str]:
-    """Yield one text for each figure that is not 0: `Summary.ExecTime  0.0123`."""
+    """Yield one line for each figure that is not 0: `Summary.ExecTime  0.0123`."""
     for key, value in stats.items():
         name = f"{prefix}{key[:1].upper()}{key[1:]}"
         if isinstance(value, Mapping):
@@ -153,9 +153,9 @@ def shown_labels(labels: Labels, look: Look, common: Labels) -> Labels:
 
 
 def _json_line(row: Row, labels: Labels, look: Look) -> str:
-    told: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     if look.has_labels:
-        told["labels"] = dict(labels)
-    told["line"] = row.line
-    told["timestamp"] = print_moment(row.timestamp_ns, look.zone, digits=True)
-    return json.dumps(told, ensure_ascii=False, separators=(",", ":"))
+        fields["labels"] = dict(labels)
+    fields["line"] = row.line
+    fields["timestamp"] = print_timestamp(row.timestamp_ns, look.zone, digits=True)
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))

@@ -19,7 +19,6 @@ import typer
 
 from loki_py.cli.connection import Connection
 from loki_py.cli.inert import say
-from loki_py.cli.moments import parse_moment
 from loki_py.cli.options import (
     Labels,
     Quiet,
@@ -29,6 +28,7 @@ from loki_py.cli.options import (
     usage_errors,
     zone_of,
 )
+from loki_py.cli.times import parse_timestamp
 from loki_py.client.bodies import JSON_HEADERS, PUSH, encode_push, key_of
 from loki_py.client.connection import Connections, RequestFailed
 from loki_py.config.units import unix_ns_of
@@ -37,7 +37,7 @@ from loki_py.errors import ValidationFailed
 from loki_py.importing.options import Notes, Unreadable
 from loki_py.importing.unpacking import unpacked
 
-KNOWN_MOMENTS_MAX = 1_000_000
+KNOWN_TIMESTAMPS_MAX = 1_000_000
 """Timestamps that are remembered as used; beyond it the older half is forgotten."""
 
 _YEAR = re.compile("%[YyGcx]")
@@ -81,30 +81,30 @@ class LineClock:
         found = pattern.search(line)
         text = found[min(pattern.groups, 1)] if found else None
         if text is None:
-            moment_ns = self._last_ns or now_ns
+            timestamp_ns = self._last_ns or now_ns
         else:
-            moment_ns = self._parse(text, now_ns)
+            timestamp_ns = self._parse(text, now_ns)
             self.matched += 1
-        self._last_ns = moment_ns
-        count = self._used.get(moment_ns, 0)
-        self._used[moment_ns] = count + 1
-        if len(self._used) > KNOWN_MOMENTS_MAX:
-            for moment in list(self._used)[: KNOWN_MOMENTS_MAX // 2]:
-                del self._used[moment]
-        return moment_ns + count
+        self._last_ns = timestamp_ns
+        count = self._used.get(timestamp_ns, 0)
+        self._used[timestamp_ns] = count + 1
+        if len(self._used) > KNOWN_TIMESTAMPS_MAX:
+            for when in list(self._used)[: KNOWN_TIMESTAMPS_MAX // 2]:
+                del self._used[when]
+        return timestamp_ns + count
 
     def _parse(self, text: str, now_ns: int) -> int:
         if not self.time_format:
-            return parse_moment(text, zone=self.zone)
+            return parse_timestamp(text, zone=self.zone)
         layout, year = self.time_format, time.gmtime(now_ns // 1_000_000_000).tm_year
-        moment = None
+        when = None
         if not _YEAR.search(layout):
             # The year is added first, because strptime's default has no February 29.
             with contextlib.suppress(ValueError):  # raised below, in the user's format
-                moment = datetime.strptime(f"{year} {text}", f"%Y {layout}")  # noqa: DTZ007
-        moment = moment or datetime.strptime(text, layout)  # noqa: DTZ007  # set below
-        moment = moment if moment.tzinfo else moment.replace(tzinfo=self.zone)
-        return unix_ns_of(moment.astimezone(UTC))
+                when = datetime.strptime(f"{year} {text}", f"%Y {layout}")  # noqa: DTZ007
+        when = when or datetime.strptime(text, layout)  # noqa: DTZ007  # set below
+        when = when if when.tzinfo else when.replace(tzinfo=self.zone)
+        return unix_ns_of(when.astimezone(UTC))
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,7 +214,7 @@ class Pusher:
         name, first, has_warned = path or "standard input", self.lines, False
         read = lines_of_input(path, self.encoding)
         for lines in chain.from_iterable(cut(each, self.size) for each in read):
-            texts, invalid = texts_of(lines)
+            strings, invalid = texts_of(lines)
             if invalid and not has_warned:
                 has_warned = True
                 say(
@@ -223,12 +223,14 @@ class Pusher:
                     "\ufffd. Set the encoding with --encoding, such as cp1252"
                 )
             if self.lines == first and clock.pattern is None and self.gives_hints:
-                self._mention_import(name, texts)
+                self._mention_import(name, strings)
             try:
-                stamps = clock.stamp(texts, now_ns=time.time_ns())
+                stamps = clock.stamp(strings, now_ns=time.time_ns())
             except ValueError as error:
                 raise ValidationFailed(f"{name}: {error}") from None
-            streams = {key_of(labels): list(zip(map(str, stamps), texts, strict=True))}
+            streams = {
+                key_of(labels): list(zip(map(str, stamps), strings, strict=True))
+            }
             try:
                 self.client.post(PUSH, encode_push(streams), JSON_HEADERS)
             except RequestFailed as error:
@@ -241,8 +243,8 @@ class Pusher:
         if clock.pattern is not None and self.lines > first and not clock.matched:
             say(f"{name}: --timestamp-regex matched no line; all have the current time")
 
-    def _mention_import(self, name: object, texts: Sequence[str]) -> None:
-        sample = texts[:HINT_LINES]
+    def _mention_import(self, name: object, strings: Sequence[str]) -> None:
+        sample = strings[:HINT_LINES]
         if 2 * sum(bool(_HAS_TIME.search(text[:200])) for text in sample) > len(sample):
             self.gives_hints = False
             say(
@@ -298,7 +300,7 @@ def _unpacked(chunks: Iterator[bytes], name: object) -> Iterator[bytes]:
 
 
 def _piped(file: BinaryIO) -> Iterator[bytes]:
-    """Yield what a pipe sends, in large pieces, or sooner if it pauses."""
+    """Yield what a pipe sends, in large batches, or sooner if it pauses."""
     number = file.fileno()
     held: list[bytes] = []
     size = 0

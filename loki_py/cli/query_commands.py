@@ -6,7 +6,6 @@ from typing import Annotated, cast, get_args
 
 import typer
 
-from loki_py.cli.ask import Asker, LogAsk
 from loki_py.cli.connection import Connection
 from loki_py.cli.context_lines import Around, print_with_context
 from loki_py.cli.explain import explain
@@ -25,6 +24,7 @@ from loki_py.cli.options import (
 )
 from loki_py.cli.parts import InParts, Parts
 from loki_py.cli.printing import Look, Mode
+from loki_py.cli.runner import QueryRunner, RangeQuery
 from loki_py.client.connection import Connections
 
 OUTPUTS = get_args(Mode)
@@ -81,21 +81,21 @@ class Following:
     )
 
     def follow(
-        self, client: Connections, asked: LogAsk, look: Look, *, quiet: bool
+        self, client: Connections, request: RangeQuery, look: Look, *, quiet: bool
     ) -> None:
         """Show new entries until interrupted."""
         from loki_py.cli.follow import Printer, follow  # noqa: PLC0415  # slow
 
-        asked = replace(asked, limit=asked.limit or LIMIT_MAX)
+        request = replace(request, limit=request.limit or LIMIT_MAX)
         if not self.live:
-            follow(client, asked, self.delay_for, Printer(look, quiet=quiet))
+            follow(client, request, self.delay_for, Printer(look, quiet=quiet))
             return
         if not sys.stdout.isatty():
             raise typer.BadParameter("--live needs a terminal")
         from loki_py.cli.live import LiveScreen  # noqa: PLC0415  # slow
 
-        with LiveScreen(asked.query, look) as screen:
-            follow(client, asked, self.delay_for, screen)
+        with LiveScreen(request.query, look) as screen:
+            follow(client, request, self.delay_for, screen)
 
 
 def query(
@@ -123,30 +123,30 @@ def query(
     connection: Connection,
 ) -> None:
     """Run a LogQL query over a time range."""
-    asked = LogAsk(logql, *span.bounds(), limit, batch, forward, step, interval)
+    spec = RangeQuery(logql, *span.bounds(), limit, batch, forward, step, interval)
     look = replace(shown.look(span.timezone), has_common_labels=common)
     parts.part_ns()  # refuses an invalid length even if nothing is divided
     if any(around.counts):
         others = explains, follow, connection.stdin, parts.workers > 1, parts.prefix
         if any((*others, interval, stats)):
             raise typer.BadParameter(_CONTEXT_ALONE)
-        print_with_context(connection.client(), asked, around, look, quiet=quiet)
+        print_with_context(connection.client(), spec, around, look, quiet=quiet)
         return
     if explains:
         if follow or connection.stdin:
             raise typer.BadParameter("--explain cannot be used with --tail or --stdin")
-        explain(Asker(connection.client(), look, quiet), asked)
+        explain(QueryRunner(connection.client(), look, quiet), spec)
         return
     if follow:
-        following.follow(connection.client(), asked, look, quiet=quiet)
+        following.follow(connection.client(), spec, look, quiet=quiet)
         return
-    asker = Asker.of(connection, look, quiet=quiet, stats=stats)
+    runner = QueryRunner.of(connection, look, quiet=quiet, stats=stats)
     if parts.workers == 1 and not parts.prefix:
-        asker.query(replace(asked, limit=0, batch=ALL) if connection.stdin else asked)
+        runner.query(replace(spec, limit=0, batch=ALL) if connection.stdin else spec)
     elif connection.stdin:
         raise typer.BadParameter("--stdin cannot be divided into parts")
     else:
-        Parts(asker, parts).query(asked)
+        Parts(runner, parts).query(spec)
 
 
 def tail(
@@ -163,8 +163,8 @@ def tail(
 ) -> None:
     """Follow the new entries of a log query; the same as `query --tail`."""
     look, span = shown.look(timezone), Span(since, start, timezone)
-    asked = LogAsk(logql, *span.bounds(), limit, 1, forward=True)
-    following.follow(connection.client(), asked, look, quiet=quiet)
+    request = RangeQuery(logql, *span.bounds(), limit, 1, forward=True)
+    following.follow(connection.client(), request, look, quiet=quiet)
 
 
 def check_output(output: str) -> None:

@@ -118,12 +118,12 @@ def try_file(
     timezone: Timezone = "Local",
     connection: Connection,
 ) -> None:
-    """Say when the rules of a file would have fired, and what they cost."""
+    """Show when the rules of a file would have fired, and what they cost."""
     groups_in([file])
     path = path_of(TEST_PATH, Span(since, start, timezone, end).params())
     body = read_text(file).encode()
-    answer = json.loads(connection.client().post(path, body, _YAML))
-    for group in answer["data"]["groups"]:
+    response = json.loads(connection.client().post(path, body, _YAML))
+    for group in response["data"]["groups"]:
         for rule in group["rules"]:
             for line in trial_lines(group["name"], rule):
                 _show(line)
@@ -151,7 +151,7 @@ def groups_in(files: Sequence[Path]) -> Groups:
 
     The namespace of a file that names none is its name.
 
-    Raises: ConfigInvalid if a file has a fault, or two have the same group.
+    Raises: ConfigInvalid if a file is invalid, or two have the same group.
     """
     from loki_py.ruler.validation import check_groups  # noqa: PLC0415  # slow to import
 

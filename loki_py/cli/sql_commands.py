@@ -81,13 +81,13 @@ def _write(result: "DuckDBPyRelation", output: Format, file: Path | None) -> Non
     # By position, because names can repeat.
     names = result.columns
     numbers = range(1, len(names) + 1)
-    texts = result.project(", ".join(f"#{n}::VARCHAR AS c{n}" for n in numbers))
+    strings = result.project(", ".join(f"#{n}::VARCHAR AS c{n}" for n in numbers))
     if output == "table":
-        _print_table(names, texts.limit(TABLE_ROWS_MAX + 1).fetchall())
+        _print_table(names, strings.limit(TABLE_ROWS_MAX + 1).fetchall())
         return
     header = pl.DataFrame([names], orient="row")
     sys.stdout.write(shown(header.write_csv(include_header=False)))
-    for batch in texts.to_arrow_reader(BATCH_ROWS):
+    for batch in strings.to_arrow_reader(BATCH_ROWS):
         sys.stdout.write(shown(pl.DataFrame(batch).write_csv(include_header=False)))
 
 

@@ -30,11 +30,11 @@ SERIES_MAX = 1024
 
 
 class StdinClient:
-    """Answers one query as a server would that stores these lines."""
+    """Evaluates one query like a server that stores these lines."""
 
     def get(self, path: str, params: Params) -> bytes:
-        asked = dict(params)
-        text = asked["query"].strip()
+        request = dict(params)
+        text = request["query"].strip()
         if text.startswith("|"):
             text = f"{STREAM.text} {text}"
         expr = parse(text)
@@ -50,7 +50,7 @@ class StdinClient:
             start_ns=units[0].min_ns if units else end_ns - 1,
             end_ns=end_ns,
             limit=max(read.head_rows, 1),
-            forward=asked.get("direction") == "forward",
+            forward=request.get("direction") == "forward",
             instant=path == QUERY or not isinstance(expr, LogQuery),
             series_max=SERIES_MAX,
         )
@@ -70,13 +70,13 @@ class StdinClient:
 def _read_units() -> Iterator[BatchFragment]:
     next_ns, has_warned = time.time_ns(), False
     for lines in lines_of_input(None):
-        texts, invalid = texts_of([line for line in lines if line])
+        strings, invalid = texts_of([line for line in lines if line])
         if invalid and not has_warned:
             has_warned = True
             say("standard input is not all UTF-8; invalid bytes become \ufffd")
-        if texts:
-            times = np.arange(next_ns, next_ns + len(texts), dtype=np.int64)
-            stream = np.zeros(len(texts), np.uint32)
-            column = pa.array(texts, pa.large_string())
+        if strings:
+            times = np.arange(next_ns, next_ns + len(strings), dtype=np.int64)
+            stream = np.zeros(len(strings), np.uint32)
+            column = pa.array(strings, pa.large_string())
             yield BatchFragment(EntryBatch((STREAM,), stream, times, column))
-            next_ns += len(texts)
+            next_ns += len(strings)

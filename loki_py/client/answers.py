@@ -1,4 +1,4 @@
-"""Decode the store's answers to queries. Pure."""
+"""Decode the store's responses to queries. Pure."""
 
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -45,7 +45,7 @@ class Series(msgspec.Struct):
 
 
 class SampleAnswer(NamedTuple):
-    """The series of an answer to a metric query."""
+    """The series of a response to a metric query."""
 
     series: list[Series]
     warnings: list[str]
@@ -153,18 +153,18 @@ _NOTHING = Extra()
 
 
 def decode_rows(body: bytes, *, forward: bool) -> Rows:
-    """Return the entries of an answer, sorted by time.
+    """Return the entries of a response, sorted by time.
 
     Raises: WrongKind.
     """
-    answer = ANSWER.decode(body)
-    if answer.data.kind != "streams":
+    response = ANSWER.decode(body)
+    if response.data.kind != "streams":
         raise WrongKind(
-            f"the answer is a {answer.data.kind}; metric queries are for"
+            f"the result is a {response.data.kind}; metric queries are for"
             " query_samples and query_instant"
         )
-    rows = _rows_of(answer.data.result, answer.data.flags)
-    rows.warnings = answer.warnings
+    rows = _rows_of(response.data.result, response.data.flags)
+    rows.warnings = response.warnings
     times = rows.timestamp_ns
     order = sorted(range(len(times)), key=times.__getitem__, reverse=not forward)
     return rows.taken(order)
@@ -193,13 +193,13 @@ def _rows_of(streams: msgspec.Raw, flags: list[str]) -> Rows:
 
 
 def decode_samples(body: bytes) -> SampleAnswer:
-    """Return series and warnings of an answer to a metric query.
+    """Return series and warnings of a response to a metric query.
 
     Raises: WrongKind.
     """
-    answer = ANSWER.decode(body)
-    result = answer.data.result
-    match answer.data.kind:
+    response = ANSWER.decode(body)
+    result = response.data.result
+    match response.data.kind:
         case "matrix":
             series = _MATRIX.decode(result)
         case "vector":
@@ -210,10 +210,10 @@ def decode_samples(body: bytes) -> SampleAnswer:
             at_ms, value = msgspec.json.decode(result, type=tuple[float, str])
             series = [Series({}, [(at_ms / 1000, value)])]
         case kind:
-            raise WrongKind(f"the answer is {kind}; log queries are for query")
-    return SampleAnswer(series, answer.warnings)
+            raise WrongKind(f"the result is {kind}; log queries are for query")
+    return SampleAnswer(series, response.warnings)
 
 
 def decode_list(body: bytes) -> list[Any]:
-    """Return the names, values or label sets of an answer."""
+    """Return the names, values or label sets of a response."""
     return _LIST.decode(body).data

@@ -130,11 +130,11 @@ def _texts(column: Any) -> list[Any]:
     import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     kind = column.type
-    held = kind.value_type if pa.types.is_dictionary(kind) else kind
-    if not (pa.types.is_string(held) or pa.types.is_string_view(held)):
+    value_type = kind.value_type if pa.types.is_dictionary(kind) else kind
+    if not (pa.types.is_string(value_type) or pa.types.is_string_view(value_type)):
         column = column.cast(pa.large_string())
-    texts: list[Any] = column.to_pylist()
-    return texts
+    strings: list[Any] = column.to_pylist()
+    return strings
 
 
 def _keys(

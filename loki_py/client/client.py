@@ -45,7 +45,7 @@ class Client:
     """One store, as one tenant.
 
     May be used from several threads. Every method raises RequestFailed if the store
-    cannot be reached or refuses the request. After 429, 5xx or no answer, the request
+    cannot be reached or refuses the request. After 429, 5xx or no response, the request
     is first repeated with growing pauses.
 
     A time is a `datetime` with a time zone, or nanoseconds since 1970. A duration is a
@@ -73,7 +73,7 @@ class Client:
         Args:
             token: a bearer token, used instead of `auth` (user name and password).
             ca_file: certificates to trust instead of the system's.
-            timeout_s: the longest time to connect, or without data during an answer.
+            timeout_s: the longest time to connect, or without data during a response.
             retries_max: how often a request is repeated.
             proxy: an HTTP proxy, `http://[user:password@]host:port`.
             cert_file: a client certificate, if the store requires one.

@@ -38,7 +38,7 @@ class RequestFailed(LokiError):
     """The store could not be reached, or refused the request.
 
     Attributes:
-        status: the HTTP status; 0 if there was no answer.
+        status: the HTTP status; 0 if there was no response.
         retry_after_s: seconds to wait before a retry, if the store said so.
     """
 
@@ -79,7 +79,7 @@ class Server:
         certificate: files with a client certificate and its key, if the store requires
             them; the key may be in the first file.
         verify_tls: whether the store needs a valid certificate.
-        timeout_s: the longest time to connect, or without data during an answer.
+        timeout_s: the longest time to connect, or without data during a response.
         tls_name: the name in the store's certificate, if it is not the host.
         proxy: an HTTP proxy, `http://[user:password@]host:port`.
         backoff: the pauses before retries.
@@ -106,8 +106,8 @@ class Server:
         """
         parts = _parts_of(self.url)
         if parts is None or parts.scheme not in {"http", "https"}:
-            told = self.url.rpartition("@")[2]
-            raise ValueError(f"not an address such as http://localhost:3100: {told}")
+            shown = self.url.rpartition("@")[2]
+            raise ValueError(f"not an address such as http://localhost:3100: {shown}")
         user, _, host = parts.netloc.rpartition("@")
         if user:
             # Errors and messages show the address.
@@ -161,11 +161,11 @@ class Server:
         reason = getattr(error, "strerror", "") or str(error) or type(error).__name__
         if isinstance(error, ssl.SSLError) and error.reason == NO_TLS:
             reason = "it does not speak TLS; try http://"
-        return RequestFailed(f"no answer from {self.url}: {reason}")
+        return RequestFailed(f"no response from {self.url}: {reason}")
 
     def refusal(self, status: int, body: bytes, retry_after: str = "") -> RequestFailed:
-        """Return the error for an answer; a date in `Retry-After` is ignored."""
-        text = f"{self.url} answered {status}: {body.decode(errors='replace').strip()}"
+        """Return the error for a response; a date in `Retry-After` is ignored."""
+        text = f"{self.url} returned {status}: {body.decode(errors='replace').strip()}"
         wait_s = float(retry_after) if retry_after.isdecimal() else None
         return RequestFailed(text, status=status, retry_after_s=wait_s)
 
@@ -203,7 +203,7 @@ def backoff_s(
     """Return how long to wait before attempt number `attempt`, from 1.
 
     The pause doubles each time. It is shortened at random by up to half, so that
-    clients do not all return at once, but is never shorter than the server asked for.
+    clients do not all return at once, but is never shorter than the server requested.
     """
     assert attempt >= 1
     longest = min(backoff.min_s * 2.0 ** min(attempt - 1, 64), backoff.max_s)
@@ -267,7 +267,7 @@ class Connections:
         headers: Mapping[str, str] | None = None,
         retries_max: int = 0,
     ) -> bytes:
-        """Return the body of a successful answer.
+        """Return the body of a successful response.
 
         Raises: RequestFailed; after retries, that of the last attempt.
         """
@@ -296,7 +296,7 @@ class Connections:
                 sent = {**self._headers, **headers}
                 connection.request(method, self._prefix + path, body, sent)
                 response = connection.getresponse()
-                answer = response.read()
+                content = response.read()
             except BaseException:
                 connection.close()
                 raise
@@ -305,9 +305,9 @@ class Connections:
             else:
                 connection.close()
             if response.status < 300:
-                return answer
+                return content
             retry_after = response.headers.get("Retry-After", "")
-            raise self.server.refusal(response.status, answer, retry_after)
+            raise self.server.refusal(response.status, content, retry_after)
 
         try:
             if idle := self._find_idle():

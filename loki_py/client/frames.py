@@ -125,7 +125,7 @@ class Samples(_Frame):
     ) -> None:
         given = series if answer is None else answer
         if given is None:
-            raise TypeError("Samples needs series or an answer")
+            raise TypeError("Samples needs series or a query result")
         if isinstance(given, SampleAnswer):
             given, warnings = given
         self._series, self._warnings = given, warnings or []

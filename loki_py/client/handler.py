@@ -94,7 +94,7 @@ class LokiHandler(logging.Handler):
     def _start_delivery(self) -> None:
         self._pid = os.getpid()
         self._delivery = Delivery(self._server, self._bounds)
-        self._has_told = False
+        self._has_reported = False
 
     @property
     def counts(self) -> Counts:
@@ -113,7 +113,7 @@ class LokiHandler(logging.Handler):
             }
             stamp = str(self._timestamp_ns(record))
             self._delivery.offer((self._key, (stamp, line, metadata)))
-            self._tell_once()
+            self._report_once()
         except Exception:  # noqa: BLE001  # a program does not fail for its log
             self.handleError(record)
 
@@ -126,7 +126,7 @@ class LokiHandler(logging.Handler):
         """Flush and stop; later records are dropped and counted."""
         if os.getpid() == self._pid:
             self._delivery.close()
-            self._tell_once()
+            self._report_once()
         super().close()
 
     def _timestamp_ns(self, record: logging.LogRecord) -> int:
@@ -134,18 +134,18 @@ class LokiHandler(logging.Handler):
         self._newest_ns = max(created_ns, self._newest_ns + 1)
         return self._newest_ns
 
-    def _tell_once(self) -> None:
+    def _report_once(self) -> None:
         """Print once on standard error that records are lost, and why."""
         counts = self._delivery.counts
         lost = counts.dropped + counts.refused + counts.undelivered
-        if not lost or self._has_told or not logging.raiseExceptions:
+        if not lost or self._has_reported or not logging.raiseExceptions:
             return
-        self._has_told = True
+        self._has_reported = True
         why = str(self._delivery.last_error or "they come faster than they are sent")
         if sys.stderr is not None:
             # The text may come from the server, and must not control the terminal.
-            told = why if why.isprintable() else ascii(why)
-            sys.stderr.write(f"loki_py: log records are lost: {told}\n")
+            reason = why if why.isprintable() else ascii(why)
+            sys.stderr.write(f"loki_py: log records are lost: {reason}\n")
 
 
 def _storable(text: str) -> str:

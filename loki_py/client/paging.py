@@ -1,4 +1,4 @@
-"""Query more entries than an answer may have, page by page.
+"""Query more entries than one response may hold, page by page.
 
 A page begins at the last time of the page before, because more entries may have this
 time; duplicates are dropped.

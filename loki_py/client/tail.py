@@ -46,7 +46,7 @@ class Overlap:
     """Recognises recent entries that are fetched a second time."""
 
     def __init__(self) -> None:
-        self._held: deque[tuple[int, int]] = deque()
+        self._recent: deque[tuple[int, int]] = deque()
         self._newest_ns = 0
         self._repeats: Counter[int] = Counter()
 
@@ -63,7 +63,7 @@ class Overlap:
                 continue
             new.append(at)
             timestamp_ns = rows.timestamp_ns[at]
-            self._held.append((timestamp_ns, mark))
+            self._recent.append((timestamp_ns, mark))
             self._newest_ns = max(self._newest_ns, timestamp_ns)
         self._forget()
         return rows if len(new) == len(rows.lines) else rows.taken(new)
@@ -73,13 +73,15 @@ class Overlap:
 
         None if no entry was returned yet.
         """
-        self._repeats = Counter(mark for _, mark in self._held)
-        return min((held_ns for held_ns, _ in self._held), default=None)
+        self._repeats = Counter(mark for _, mark in self._recent)
+        return min((at_ns for at_ns, _ in self._recent), default=None)
 
     def _forget(self) -> None:
-        held, oldest_ns = self._held, self._newest_ns - OVERLAP_NS
-        while held and (held[0][0] < oldest_ns or len(held) > OVERLAP_ENTRIES_MAX):
-            held.popleft()
+        recent, oldest_ns = self._recent, self._newest_ns - OVERLAP_NS
+        while recent and (
+            recent[0][0] < oldest_ns or len(recent) > OVERLAP_ENTRIES_MAX
+        ):
+            recent.popleft()
 
 
 TAIL = "/loki/api/v1/tail"
@@ -137,7 +139,7 @@ class Tail:
         self._start_ns = start_ns
         self._delay_s = delay_s
         self._limit = limit
-        self._told = told
+        self._report = told
         self._overlap = Overlap()
         self._opened_ns: int | None = None
         self._missed_from_ns: int | None = None
@@ -209,7 +211,7 @@ class Tail:
             self._missed_from_ns = max(self._start_ns, self._opened_ns - OVERLAP_NS)
         if REACHED_DURATION in str(ended) and not failures:
             return
-        self._told(f"{ended}; connecting again")
+        self._report(f"{ended}; connecting again")
         pause_s = backoff_s(
             failures + 1, asked_s=ended.retry_after_s, backoff=self._server.backoff
         )
@@ -221,8 +223,8 @@ class Tail:
         self._connection = await self._connect()
         self._opened_ns = self._opened_ns or time.time_ns()
         async with self._connection as connection:
-            async for told in connection:
-                rows, dropped = decode_tail_frame(told)
+            async for message in connection:
+                rows, dropped = decode_tail_frame(message)
                 if self._missed_from_ns is not None:
                     # The first frame shows that the tail now follows new entries.
                     async for missed in self._missed(self._missed_from_ns):
@@ -293,14 +295,14 @@ class Tail:
         """Return why the connection ended, and whether a new one may help.
 
         Code 1011 stands for any error of the store, also for a slow reader or a late
-        answer to a ping. So a new connection may help unless the reason is known to be
+        reply to a ping. So a new connection may help unless the reason is known to be
         final.
         """
-        told = closed.rcvd
-        if told is None:
+        frame = closed.rcvd
+        if frame is None:
             return RequestFailed(f"the connection to {self._server.url} was lost")
-        is_final = told.code in _REFUSING_CODES or told.reason in _REFUSALS
+        is_final = frame.code in _REFUSING_CODES or frame.reason in _REFUSALS
         return RequestFailed(
-            f"{self._server.url} closed the connection: {told.reason or told.code}",
+            f"{self._server.url} closed the connection: {frame.reason or frame.code}",
             status=400 if is_final else _TRY_AGAIN,
         )

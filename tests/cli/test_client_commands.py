@@ -315,12 +315,12 @@ def test_values_are_those_of_the_label_whatever_its_name(server, run, name):
 
 
 def test_server_that_is_down_is_told_with_where_it_is_looked_for(server, run):
-    server.answers["/loki/api/v1/labels"] = RequestFailed("no answer from http://h")
+    server.answers["/loki/api/v1/labels"] = RequestFailed("no response from http://h")
 
     status, _, err = run("labels", "-q")
 
     assert status == 1
-    assert err == f"loki-py: no answer from http://h\n{main.HINTS[0]}\n"
+    assert err == f"loki-py: no response from http://h\n{main.HINTS[0]}\n"
 
 
 @pytest.mark.parametrize(

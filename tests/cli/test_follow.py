@@ -189,7 +189,7 @@ def test_end_of_the_longest_time_is_no_interruption(server, run):
 @pytest.mark.parametrize(
     ("refusal", "told"),
     [
-        (refused(400, b"parse error\n"), "answered 400: parse error\n"),
+        (refused(400, b"parse error\n"), "returned 400: parse error\n"),
         (
             [closed("only log selector is supported")],
             "only log selector is supported\n",
@@ -211,7 +211,7 @@ def test_server_that_stays_away_is_given_up(server, run):
     status, _, err = run("tail", "x", "-q")
 
     assert status == 1
-    assert "no answer from http://localhost:3100: refused" in err
+    assert "no response from http://localhost:3100: refused" in err
     assert len(server.asked) == 9
 
 

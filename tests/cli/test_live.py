@@ -7,8 +7,8 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from loki_py.cli.live import LiveScreen, level_of
-from loki_py.cli.moments import UTC
 from loki_py.cli.printing import Look, Row
+from loki_py.cli.times import UTC
 from loki_py.client.answers import DroppedEntry
 
 T = 1_767_225_600_123_000_000

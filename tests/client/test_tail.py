@@ -214,7 +214,7 @@ async def test_a_query_that_is_refused_after_the_upgrade_is_said(store):
 
 
 async def test_a_store_that_is_gone_is_said():
-    with pytest.raises(RequestFailed, match="no answer from"):
+    with pytest.raises(RequestFailed, match="no response from"):
         await first(Client("http://127.0.0.1:1").tail("{}"), 1)
 
 

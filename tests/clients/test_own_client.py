@@ -110,7 +110,7 @@ def test_logging_does_not_wait_for_a_store_that_is_away(capsys, monkeypatch):
 
     assert set(in_time) == {True}
     assert handler.counts.undelivered == 1000
-    assert "no answer from http://127.0.0.1:1" in capsys.readouterr().err
+    assert "no response from http://127.0.0.1:1" in capsys.readouterr().err
 
 
 async def test_a_tail_follows_what_is_pushed(client, app):

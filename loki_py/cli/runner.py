@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class LogAsk:
+class RangeQuery:
     """A range query.
 
     Attributes:
@@ -50,7 +50,7 @@ class IsMetric(Exception):  # not an error
 
 
 @dataclass(slots=True)
-class Asker:
+class QueryRunner:
     """Sends queries and prints their results; raises RequestFailed.
 
     Attributes:
@@ -74,11 +74,11 @@ class Asker:
 
         return cls(StdinClient(), look, quiet, stats)
 
-    def query(self, asked: LogAsk) -> None:
+    def query(self, request: RangeQuery) -> None:
         """Print the entries or samples of a range query."""
         noted = None
         try:
-            for found in self.pages(asked):
+            for found in self.pages(request):
                 rows = rows_of(found)
                 common = common_labels(rows)
                 if common != noted:
@@ -89,26 +89,26 @@ class Asker:
         except IsMetric as samples:
             print(print_samples(*samples.args))
 
-    def pages(self, asked: LogAsk) -> Iterator[Rows]:
+    def pages(self, request: RangeQuery) -> Iterator[Rows]:
         """Yield the entries of a range query, page by page.
 
         Raises: RequestFailed, IsMetric.
         """
 
         def fetch(page: Page) -> Rows:
-            more = [("step", asked.step), ("interval", asked.interval)]
-            params = page.params(asked.query) + [pair for pair in more if pair[1]]
+            more = [("step", request.step), ("interval", request.interval)]
+            params = page.params(request.query) + [pair for pair in more if pair[1]]
             body = self.get(QUERY_RANGE, params)
             data = self._decoded(body).data
             if data.kind != "streams":
                 raise IsMetric(msgspec.json.decode(data.result))
-            return decode_rows(body, forward=asked.forward)
+            return decode_rows(body, forward=request.forward)
 
-        whole = Page(asked.start_ns, asked.end_ns, asked.batch, asked.forward)
-        return pages(fetch, whole, entries_max=asked.limit or None)
+        whole = Page(request.start_ns, request.end_ns, request.batch, request.forward)
+        return pages(fetch, whole, entries_max=request.limit or None)
 
     def samples(self, path: str, params: Params) -> None:
-        """Print the result of a route that answers like a metric query."""
+        """Print the result of a route that responds like a metric query."""
         result = self._decoded(self.get(path, params)).data.result
         print(print_samples(msgspec.json.decode(result)))
 
@@ -117,14 +117,14 @@ class Asker:
         return self.client.get(path, params)
 
     def _decoded(self, body: bytes) -> Answer:
-        """Return the decoded answer, after its warnings and statistics are printed."""
-        answer = ANSWER.decode(body)
-        for warning in answer.warnings:
+        """Return the decoded response, after printing its warnings and statistics."""
+        response = ANSWER.decode(body)
+        for warning in response.warnings:
             say(f"warning: {warning}")
         if self.has_stats:
-            stats = msgspec.json.decode(answer.data.stats)
+            stats = msgspec.json.decode(response.data.stats)
             print_lines(stats_lines(stats, self.look), sys.stderr)
-        return answer
+        return response
 
     def note(self, text: str) -> None:
         if not self.quiet:

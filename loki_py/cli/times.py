@@ -14,7 +14,7 @@ _RFC3339 = re.compile(
 _EPOCH_UNITS_NS = {10: NS_PER_S, 13: 1_000_000, 16: 1_000, 19: 1}
 
 
-def parse_moment(text: str, *, zone: tzinfo | None = UTC) -> int:
+def parse_timestamp(text: str, *, zone: tzinfo | None = UTC) -> int:
     """Return unix nanoseconds of an RFC 3339 time or a unix time.
 
     A unix time of 10, 13, 16 or 19 digits has seconds, milli-, micro- or nanoseconds. A
@@ -32,28 +32,28 @@ def parse_moment(text: str, *, zone: tzinfo | None = UTC) -> int:
     if found is None:
         raise ValueError(f"not an RFC 3339 or unix time: {text!r}")
     day, clock, fraction, offset = found.groups(default="")
-    moment = datetime.fromisoformat(f"{day}T{clock or '00:00'}{offset}")
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=zone) if zone else moment.astimezone()
-    return unix_ns_of(moment) + int((fraction or "0").ljust(9, "0"))
+    when = datetime.fromisoformat(f"{day}T{clock or '00:00'}{offset}")
+    if when.tzinfo is None:
+        when = when.replace(tzinfo=zone) if zone else when.astimezone()
+    return unix_ns_of(when) + int((fraction or "0").ljust(9, "0"))
 
 
 def print_clock(time_ns: int, zone: tzinfo | None) -> str:
     """Return the time of day with milliseconds in `zone`; None is the local one."""
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
-    moment = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
-    return f"{moment:%H:%M:%S}.{fraction_ns // 1_000_000:03}"
+    when = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
+    return f"{when:%H:%M:%S}.{fraction_ns // 1_000_000:03}"
 
 
-def print_moment(time_ns: int, zone: tzinfo | None, *, digits: bool = False) -> str:
+def print_timestamp(time_ns: int, zone: tzinfo | None, *, digits: bool = False) -> str:
     """Return the time in RFC 3339 in `zone`; None is the local one.
 
     Args:
         digits: show the fraction of the second, without trailing zeros.
     """
     seconds, fraction_ns = divmod(time_ns, NS_PER_S)
-    moment = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
-    offset = moment.strftime("%z")
+    when = datetime.fromtimestamp(seconds, UTC).astimezone(zone)
+    offset = when.strftime("%z")
     shown_offset = "Z" if offset in {"+0000", ""} else f"{offset[:3]}:{offset[3:5]}"
     fraction = f".{fraction_ns:09d}".rstrip("0") if digits and fraction_ns else ""
-    return f"{moment:%Y-%m-%dT%H:%M:%S}{fraction}{shown_offset}"
+    return f"{when:%Y-%m-%dT%H:%M:%S}{fraction}{shown_offset}"

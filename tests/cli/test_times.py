@@ -4,7 +4,7 @@ from datetime import UTC, timedelta, timezone
 
 import pytest
 
-from loki_py.cli.moments import parse_moment, print_moment
+from loki_py.cli.times import parse_timestamp, print_timestamp
 
 T = 1_767_225_600
 
@@ -25,7 +25,7 @@ T = 1_767_225_600
     ],
 )
 def test_moment_is_read(text, expected_ns):
-    assert parse_moment(text) == expected_ns
+    assert parse_timestamp(text) == expected_ns
 
 
 @pytest.mark.parametrize(
@@ -34,14 +34,14 @@ def test_moment_is_read(text, expected_ns):
 )
 def test_other_texts_are_refused(text):
     with pytest.raises(ValueError, match=r"time|month"):
-        parse_moment(text)
+        parse_timestamp(text)
 
 
 def test_moment_is_shown_in_its_zone():
     zone = timezone(timedelta(hours=5, minutes=30))
 
-    assert print_moment(T * 10**9, UTC) == "2026-01-01T00:00:00Z"
-    assert print_moment(T * 10**9, zone) == "2026-01-01T05:30:00+05:30"
-    assert print_moment(T * 10**9 + 1_500, UTC, digits=True) == (
+    assert print_timestamp(T * 10**9, UTC) == "2026-01-01T00:00:00Z"
+    assert print_timestamp(T * 10**9, zone) == "2026-01-01T05:30:00+05:30"
+    assert print_timestamp(T * 10**9 + 1_500, UTC, digits=True) == (
         "2026-01-01T00:00:00.0000015Z"
     )
