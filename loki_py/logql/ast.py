@@ -136,7 +136,7 @@ COMPARISONS: dict[str, Callable[[Any, Any], Any]] = {
 
 @dataclass(frozen=True, slots=True)
 class StringFilter:
-    """`level=~"warn|error"`: a missing label compares as the empty text."""
+    """`level=~"warn|error"`: a missing label compares as the empty string."""
 
     matcher: Matcher
 
@@ -490,7 +490,7 @@ class BinaryOperation:
     """`left op right`; never between two literals, those are folded.
 
     Attributes:
-        returns_bool: comparisons answer 0 or 1 and keep every series.
+        returns_bool: comparisons return 0 or 1 and keep every series.
         matching: None matches series on all labels, one to one.
     """
 

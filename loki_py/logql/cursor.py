@@ -18,7 +18,7 @@ _CHILDREN = ("left", "right", "operand")
 """The attributes of filters and metrics that hold others."""
 
 _BEFORE_REGEXPS = frozenset({"=~", "!~", "|~", "regexp", "or", ","})
-"""After these a text is, or may be, a regular expression."""
+"""After these a string is, or may be, a regular expression."""
 
 _TOO_DEEP = f"parse error : query nests deeper than {DEPTH_MAX} levels"
 

@@ -2,7 +2,7 @@
 
 The rules are those of Go's text/scanner with LogQL's additions: durations and
 sizes are one token, `[…]` is one token, and function names are tokens only
-where an argument list follows. Tokens are made when asked for, so an error in
+where an argument list follows. Tokens are made on demand, so an error in
 the text shows only if nothing before it is wrong. Linear in the text.
 """
 
@@ -27,7 +27,7 @@ from loki_py.logql.literals import (
 
 END, IDENTIFIER, STRING, NUMBER = "$end", "IDENTIFIER", "STRING", "NUMBER"
 BYTES, DURATION, RANGE, FLAG = "BYTES", "DURATION", "RANGE", "FUNCTION_FLAG"
-"""Kinds of tokens whose texts differ; all others are of a kind of their own."""
+"""Kinds of tokens whose text varies; all others are of a kind of their own."""
 
 FUNCTIONS: dict[str, str] = {
     "ip": "ip",

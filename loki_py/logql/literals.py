@@ -1,6 +1,6 @@
 """Durations, sizes, numbers and strings as LogQL, Prometheus and Go write them.
 
-Parsers raise TextInvalid with the text that Loki has for the same input.
+Parsers raise TextInvalid with Loki's message for the same input.
 """
 
 import math
@@ -210,7 +210,7 @@ def parse_size(text: str) -> float:
     return float(int(size))
 
 
-# Everything of a double-quoted literal up to its end or its first mistake.
+# Everything of a double-quoted literal up to its end or its first error.
 QUOTED_PREFIX = re.compile(
     r'"(?:[^"\\\n]+|\\(?:[abfnrtv\\"]|[0-7]{3}|x[0-9a-fA-F]{2}'
     r"|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}))*"

@@ -1,4 +1,5 @@
-"""Parse LogQL. `parse` is the entry; errors are QueryInvalid with Loki's exact texts.
+"""Parse LogQL. `parse` is the entry; errors are QueryInvalid with Loki's exact
+messages.
 
 Recursive descent over one token of look-ahead: linear in the text, bounded in
 depth (`cursor.DEPTH_MAX`) and size (QUERY_BYTES_MAX, TOKENS_MAX).
@@ -17,9 +18,9 @@ from loki_py.model.matchers import Matcher
 QUERY_BYTES_MAX = 131_072
 """A query text is shorter than this."""
 
-PARSED_KEPT = 100
+PARSED_CACHED_MAX = 100
 PARSED_CHARS_MAX = 1_000
-"""So many parsed queries of at most this length are kept: dashboards repeat theirs."""
+"""Parsed queries up to this length are cached, because dashboards repeat theirs."""
 
 TOKENS_MAX = 4_000
 """Tokens of one query: reading more would hold up everybody else's requests."""
@@ -27,7 +28,7 @@ TOKENS_MAX = 4_000
 
 def parse(text: str) -> Expr:
     """Return the query, checked as far as its text allows."""
-    return _kept(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
+    return _cached(text) if len(text) <= PARSED_CHARS_MAX else _checked(text)
 
 
 def _checked(text: str) -> Expr:
@@ -36,7 +37,7 @@ def _checked(text: str) -> Expr:
     return expr
 
 
-_kept = lru_cache(PARSED_KEPT)(_checked)
+_cached = lru_cache(PARSED_CACHED_MAX)(_checked)
 
 
 def parse_form(text: str) -> Expr:

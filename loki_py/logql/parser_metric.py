@@ -208,12 +208,12 @@ class MetricParser:
         operand = self._metric(self._expr())
         if cursor.kind != ",":
             raise cursor.unexpected()
-        texts = []
+        strings = []
         for _ in range(4):
             cursor.expect(",")
-            texts.append(cursor.expect_text(STRING))
+            strings.append(cursor.expect_text(STRING))
         cursor.expect(")")
-        target, replacement, source, pattern = texts
+        target, replacement, source, pattern = strings
         try:
             compile_regexp(f"^(?:{pattern})$")
         except TextInvalid as error:

@@ -189,11 +189,11 @@ def _parts_of(text: str) -> tuple[PatternPart, ...]:
             f"{len(text)} characters; limit is {PATTERN_CHARS_MAX}: invalid expression"
         )
     parts: list[PatternPart] = []
-    for index, piece in enumerate(_CAPTURE.split(text)):
+    for index, segment in enumerate(_CAPTURE.split(text)):
         if index % 2:
-            parts.append(Capture(None if piece == "_" else piece))
-        elif piece:
-            parts.append(piece)
+            parts.append(Capture(None if segment == "_" else segment))
+        elif segment:
+            parts.append(segment)
     return tuple(parts)
 
 

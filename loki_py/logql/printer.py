@@ -41,8 +41,8 @@ def print_expr(expr: ast.Expr) -> str:
         case ast.Vector():
             return f"vector({expr.value:f})"
         case ast.LabelReplace():
-            texts = ",".join(_replace_texts(expr))
-            return f"label_replace({print_expr(expr.operand)},{texts})"
+            printed = ",".join(_replace_arguments(expr))
+            return f"label_replace({print_expr(expr.operand)},{printed})"
 
 
 def print_matchers(matchers: Iterable[Matcher]) -> str:
@@ -139,7 +139,7 @@ def _operator(operation: ast.BinaryOperation) -> str:
     return " ".join(parts)
 
 
-def _replace_texts(expr: ast.LabelReplace) -> Iterator[str]:
+def _replace_arguments(expr: ast.LabelReplace) -> Iterator[str]:
     return map(quote, (expr.target, expr.replacement, expr.source, expr.pattern))
 
 
@@ -172,7 +172,7 @@ LINE_CHARS_MAX = 100
 
 
 def pretty(expr: ast.Expr) -> str:
-    """Return the text that format_query answers: long parts get lines of their own."""
+    """Return the text that format_query returns: long parts get lines of their own."""
     text = print_expr(expr)
     if len(text.encode()) <= LINE_CHARS_MAX:
         return text
@@ -194,15 +194,17 @@ def pretty(expr: ast.Expr) -> str:
             left, right = (_indented(_leg(expr, e)) for e in (expr.left, expr.right))
             return f"{left}\n{_operator(expr)}\n{right}"
         case ast.LabelReplace():
-            return _call("label_replace", pretty(expr.operand), *_replace_texts(expr))
+            return _call(
+                "label_replace", pretty(expr.operand), *_replace_arguments(expr)
+            )
     return text
 
 
 def _stage_lines(stages: Sequence[ast.Stage]) -> Iterator[str]:
     """Yield a line for each stage; neighbouring line filters share one."""
     for is_filter, run in groupby(stages, lambda s: isinstance(s, ast.LineFilter)):
-        texts = map(print_stage, run)
-        yield from [" ".join(texts)] if is_filter else texts
+        printed = map(print_stage, run)
+        yield from [" ".join(printed)] if is_filter else printed
 
 
 def _leg(parent: ast.BinaryOperation, leg: ast.MetricExpr) -> str:

@@ -1,4 +1,4 @@
-"""Regular expressions: RE2, with Go's words for what is wrong with them."""
+"""Regular expressions: RE2, with Go's error messages."""
 
 import re
 
@@ -9,13 +9,13 @@ from loki_py.logql.literals import TextInvalid
 _PROGRAM_BYTES_MAX = 4 << 20
 """RE2's memory limit for one expression; it refuses a larger one within 25 ms."""
 
-_DEAR_PROGRAM_BYTES_MAX = 16 << 10
-_DEAR_CHARS_MAX = 1_000
+_EXPENSIVE_PROGRAM_BYTES_MAX = 16 << 10
+_EXPENSIVE_CHARS_MAX = 1_000
 """The limit for a short expression that is compiled only for its error: 15 ms."""
 
 _TOO_LARGE = "expression too large"
 
-# RE2's reasons in C++ and in Go; the offending piece is the same but for one.
+# RE2's reasons in C++ and in Go; the quoted excerpt is the same but for one.
 _GO_REASONS = {
     "missing )": "missing closing )",
     "missing ]": "missing closing ]",
@@ -27,7 +27,7 @@ _GO_REASONS = {
     "trailing \\": "trailing backslash at end of expression",
     "pattern too large - compile failed": _TOO_LARGE,
 }
-_NO_PIECE = {"trailing backslash at end of expression"}
+_NO_EXCERPT = {"trailing backslash at end of expression"}
 _LOOKBEHIND = re.compile(r"\(\?<[=!]")
 # Skips escapes and classes; what is left of interest are named groups.
 _NAMED_GROUP = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\(\?P?<([^>]*)>", re.DOTALL)
@@ -39,9 +39,9 @@ def compile_regexp(pattern: str) -> "re2._Regexp":
     Raises: TextInvalid.
     """
     if weight_of(pattern) > WEIGHT_MAX:
-        if len(pattern) <= _DEAR_CHARS_MAX:
+        if len(pattern) <= _EXPENSIVE_CHARS_MAX:
             # With so little memory RE2 says what is wrong with it, or that it is large.
-            _compiled(pattern, program_bytes_max=_DEAR_PROGRAM_BYTES_MAX)
+            _compiled(pattern, program_bytes_max=_EXPENSIVE_PROGRAM_BYTES_MAX)
         raise TextInvalid(f"error parsing regexp: {_TOO_LARGE}: ``")
     return _compiled(pattern, program_bytes_max=_PROGRAM_BYTES_MAX)
 
@@ -64,15 +64,15 @@ def group_names(pattern: str) -> list[str]:
 def _message(pattern: str, error: Exception) -> str:
     raw = error.args[0]
     text = raw.decode(errors="replace") if isinstance(raw, bytes) else str(raw)
-    reason, _, piece = text.partition(": ")
+    reason, _, excerpt = text.partition(": ")
     reason = _GO_REASONS.get(reason, reason)
     lookbehind = _LOOKBEHIND.search(pattern)
-    if lookbehind and piece == lookbehind.group():
+    if lookbehind and excerpt == lookbehind.group():
         # Go takes `(?<` for the start of a name.
         rest = pattern[lookbehind.start() :]
         head, bracket, _ = rest.partition(">")
-        reason, piece = "invalid named capture", head + bracket
-    suffix = "``" if reason in _NO_PIECE else f"`{piece}`"
+        reason, excerpt = "invalid named capture", head + bracket
+    suffix = "``" if reason in _NO_EXCERPT else f"`{excerpt}`"
     return f"error parsing regexp: {reason}: {suffix}"
 
 

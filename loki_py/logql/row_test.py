@@ -16,7 +16,7 @@ from loki_py.model.removals import Mask, RowTest
 
 
 def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:
-    """Return what tells which entries pass; None if all do. Threads may share it."""
+    """Return the test of which entries pass; None if all do. Threads may share it."""
     if not any(map(_is_filter, stages)):
         return None
     pipeline = filtering(stages)

@@ -1,4 +1,4 @@
-"""Keeps the alerts of groups in the object store, so that no restart forgets them.
+"""Persists the alerts of groups in the object store, so that they survive restarts.
 
     <tenant>/alerts/<namespace>/<group>/<ulid>.json     as in `store`; the newest counts
 
@@ -91,7 +91,7 @@ def stored_rules(stored: GroupAlerts, rules: Sequence[RuleId]) -> Sequence[Store
 
 
 TENANTS_MAX = 1_000
-"""Tenants whose alerts are kept in memory; the least recently used is evicted."""
+"""Tenants whose alerts are cached; the least recently used is evicted."""
 
 _log = logger_of("ruler")
 
@@ -119,7 +119,7 @@ class AlertStore:
             except ObjectNotFound:
                 continue  # another ruler has just replaced it
             except CorruptData as error:
-                _log.error("alerts can not be read", key=key, error=str(error))
+                _log.error("alerts cannot be read", key=key, error=str(error))
                 if isinstance(error, UnknownVersion):  # a newer release's: it stays
                     self._newest_is_unknown |= key == self._newest
                     continue
@@ -148,7 +148,7 @@ class AlertStore:
 class StoredAlerts:
     """The alerts of all groups of a tenant, as their rulers stored them last.
 
-    Objects never change, so those that were read are kept as long as they are listed.
+    Objects never change, so those that were read are cached while they are listed.
     """
 
     def __init__(self, store: ObjectStore) -> None:

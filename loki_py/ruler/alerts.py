@@ -18,14 +18,14 @@ from loki_py.model.results import Labels
 ALERT_NAME = "alertname"
 
 RESOLVED_NS = 15 * 60 * 1_000_000_000
-"""How long a resolved alert is kept, so that every Alertmanager is notified."""
+"""How long a resolved alert is retained, so that every Alertmanager is notified."""
 
 RESTART_NS = 10 * 60 * 1_000_000_000
 """An outage up to this long counts as a restart, which does not change alerts."""
 
 
 class RuleFailed(RequestRejected):
-    """A rule cannot be evaluated; the API shows the text as its last error."""
+    """A rule cannot be evaluated; the API shows the message as its last error."""
 
 
 class AlertState(Enum):
@@ -125,13 +125,13 @@ def after(
         known = before.get(labels)
         if known is None or not known.is_active:
             known = Alert(labels, one.annotations, one.value, at_ns)
-        held = at_ns - known.active_ns >= policy.for_ns
+        is_due = at_ns - known.active_ns >= policy.for_ns
         alerts[labels] = replace(
             known,
             annotations=one.annotations,
             value=one.value,
             missing_ns=0,
-            fired_ns=known.fired_ns or (at_ns if held else 0),
+            fired_ns=known.fired_ns or (at_ns if is_due else 0),
         )
     for labels, alert in before.items():
         if labels not in there:

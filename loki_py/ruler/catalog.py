@@ -47,7 +47,7 @@ class RuleCatalog:
 
     Attributes:
         alerts: as other rulers stored them.
-        tell: tells all rulers that rules of a tenant have changed.
+        notify: notifies all rulers that rules of a tenant have changed.
         interval_ns: of groups without one.
     """
 
@@ -57,7 +57,7 @@ class RuleCatalog:
     overrides: Overrides
     clock: Clock
     interval_ns: int
-    tell: Callable[[str], Awaitable[None]]
+    notify: Callable[[str], Awaitable[None]]
 
     async def list(self, tenant: str, namespace: str = "") -> Sequence[NamedGroup]:
         """Return the groups of a tenant, or of one of its namespaces."""
@@ -77,16 +77,16 @@ class RuleCatalog:
     async def put(self, tenant: str, namespace: str, group: RuleGroup) -> None:
         """Store a group, replacing the one with its name."""
         await asyncio.to_thread(self._put, tenant, namespace, group)
-        await self.tell(tenant)
+        await self.notify(tenant)
 
     async def delete(self, tenant: str, namespace: str, name: str) -> None:
         await asyncio.to_thread(self.groups.delete, tenant, namespace, name)
-        await self.tell(tenant)
+        await self.notify(tenant)
 
     async def delete_namespace(self, tenant: str, namespace: str) -> None:
         if not await asyncio.to_thread(self.groups.delete_namespace, tenant, namespace):
             raise RequestRejected(NO_NAMESPACE, status=404)
-        await self.tell(tenant)
+        await self.notify(tenant)
 
     async def statuses(self, tenant: str) -> Sequence[GroupStatus]:
         runs = {run.named.place: run for run in self.ruler.runs(tenant)}

@@ -208,7 +208,7 @@ def _is_same_server(first: Url, url: Url) -> bool:
 
 
 def _cause_of(error: Exception) -> Exception:
-    """Return the system's error behind one of urllib3, whose texts are long."""
+    """Return the system's error behind one of urllib3, whose messages are long."""
     causes = error.__cause__, *error.args
     inner = next((each for each in causes if isinstance(each, Exception)), None)
     is_wrapper = isinstance(error, urllib3.exceptions.HTTPError)

@@ -1,6 +1,6 @@
 """Turn the result of a rule's query into recorded series, or into alerts.
 
-Pure, but for templates that ask queries of their own. A rule records series, or has
+Pure, except for templates that run queries of their own. A rule records series, or has
 alerts, which are recorded too: `ALERTS` says which there are, and `ALERTS_FOR_STATE`
 since when.
 """
@@ -21,13 +21,13 @@ from loki_py.ruler.alerts import (
     labels_with,
 )
 from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.templates import Texts
+from loki_py.ruler.templates import TemplateExpander
 
 NAME = "__name__"
 NOT_A_VECTOR = "rule result is not a vector or scalar"
 
-TEXTS_CHARS_MAX = 16 * 1024 * 1024
-"""All texts of all alerts of a rule together."""
+EXPANDED_CHARS_MAX = 16 * 1024 * 1024
+"""The expanded templates of all alerts of a rule together."""
 
 Sample: TypeAlias = tuple[Labels, float]
 """The labels of a series, and its value at the time of an evaluation."""
@@ -87,31 +87,33 @@ class AlertRule:
 
     @property
     def has_templates(self) -> bool:
-        """Whether its texts have to be expanded, which may take long."""
-        texts = (*self.labels.values(), *self.annotations.values())
-        return any("{{" in text for text in texts)
+        """Whether its templates have to be expanded, which may take long."""
+        templates = (*self.labels.values(), *self.annotations.values())
+        return any("{{" in text for text in templates)
 
     def evaluated(
-        self, before: Alerts, samples: Sequence[Sample], texts: Texts
+        self, before: Alerts, samples: Sequence[Sample], expander: TemplateExpander
     ) -> Outcome:
-        """Return samples and alerts after an evaluation at `texts.at_ns`.
+        """Return samples and alerts after an evaluation at `expander.at_ns`.
 
         Raises: RuleFailed.
         """
-        found = list(self._found(samples, texts))
-        alerts = after(before, found, self.policy, at_ns=texts.at_ns)
+        found = list(self._found(samples, expander))
+        alerts = after(before, found, self.policy, at_ns=expander.at_ns)
         return Outcome(tuple(alert_samples(alerts)), alerts)
 
-    def _found(self, samples: Sequence[Sample], texts: Texts) -> Iterator[Found]:
+    def _found(
+        self, samples: Sequence[Sample], expander: TemplateExpander
+    ) -> Iterator[Found]:
         size = 0
         for series, value in samples:
-            added = texts.expanded(self.labels, series, value)
-            annotations = texts.expanded(self.annotations, series, value)
+            added = expander.expanded(self.labels, series, value)
+            annotations = expander.expanded(self.annotations, series, value)
             size += sum(map(len, (*added.values(), *annotations.values())))
-            if size > TEXTS_CHARS_MAX:
+            if size > EXPANDED_CHARS_MAX:
                 raise RuleFailed(
-                    f"texts of {size} or more characters are longer than "
-                    f"{TEXTS_CHARS_MAX}"
+                    f"expanded templates have {size} or more characters; limit is "
+                    f"{EXPANDED_CHARS_MAX}"
                 )
             yield Found(
                 alert_labels(series, added.items(), self.name),

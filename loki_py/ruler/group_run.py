@@ -34,20 +34,20 @@ from loki_py.ruler.evaluation import (
 from loki_py.ruler.groups import NamedGroup, Rule, RuleId
 from loki_py.ruler.notifier import Notifier, link_to, notice_of
 from loki_py.ruler.remote_write import RemoteWriter
-from loki_py.ruler.templates import Surroundings, Texts
+from loki_py.ruler.templates import Surroundings, TemplateExpander
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import in_own_thread
 
 INTERVAL_NS_MIN = 1_000_000_000
-"""Groups of tenants are not evaluated more often, whatever they ask for."""
+"""Groups of tenants are not evaluated more often, whatever their interval."""
 
-TEXTS_NS_MAX = 60 * 1_000_000_000
-"""How long the templates of a rule may ask queries."""
+TEMPLATES_NS_MAX = 60 * 1_000_000_000
+"""How long the templates of a rule may run queries."""
 
 _log = logger_of("ruler")
 
-Ask: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
+RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
 """Returns what a query of a tenant finds at a time. Raises: LokiError."""
 
 
@@ -56,7 +56,7 @@ class Evaluator:
     """What all groups of a ruler need for an evaluation."""
 
     config: RulerConfig
-    ask: Ask
+    run_query: RunQuery
     notifier: Notifier
     writer: RemoteWriter
     clock: Clock
@@ -196,7 +196,9 @@ class GroupRun:
             state.error = f"rule evaluation failed: {error}"
         except Exception as error:  # noqa: BLE001  # the other rules go on
             state.error = f"rule evaluation failed: {type(error).__name__}"
-            _log.exception("rule broke", tenant=self.tenant, group=self.group.name)
+            _log.exception(
+                "unexpected error in rule", tenant=self.tenant, group=self.group.name
+            )
         else:
             samples = outcome.samples
             state.error, state.good_ns, state.alerts = "", at_ns, outcome.alerts
@@ -213,27 +215,29 @@ class GroupRun:
         if rule.record:
             return recorded(rule.name, group.labels_of(rule), found, limit=group.limit)
         alerting = AlertRule.of(group, rule)
-        texts = Texts(rule.alert, self._surroundings(at_ns), at_ns)
-        evaluated = partial(alerting.evaluated, state.alerts, found, texts)
+        expander = TemplateExpander(rule.alert, self._surroundings(at_ns), at_ns)
+        evaluated = partial(alerting.evaluated, state.alerts, found, expander)
         if not found or not alerting.has_templates:
             return evaluated()
         # Templates may take long, and run queries of their own.
-        return await in_own_thread(evaluated, name="rule-texts")
+        return await in_own_thread(evaluated, name="rule-templates")
 
     async def _query(self, query: str, at_ns: int) -> Sequence[Sample]:
-        return samples_of(await self._evaluator.ask(self.tenant, query, at_ns))
+        return samples_of(await self._evaluator.run_query(self.tenant, query, at_ns))
 
     def _surroundings(self, at_ns: int) -> Surroundings:
         loop, config = asyncio.get_running_loop(), self._config
-        until_ns = self.clock.monotonic_ns() + TEXTS_NS_MAX
+        until_ns = self.clock.monotonic_ns() + TEMPLATES_NS_MAX
 
-        def ask(query: str) -> Sequence[Sample]:
+        def run_query(query: str) -> Sequence[Sample]:
             if self.clock.monotonic_ns() > until_ns:
-                raise RuleFailed(f"templates take longer than {TEXTS_NS_MAX / 1e9} s")
+                raise RuleFailed(
+                    f"templates take longer than {TEMPLATES_NS_MAX / 1e9} s"
+                )
             found = asyncio.run_coroutine_threadsafe(self._query(query, at_ns), loop)
             return found.result()
 
-        return Surroundings(config.external_labels, config.external_url, ask)
+        return Surroundings(config.external_labels, config.external_url, run_query)
 
     async def _notify(self, state: RuleState, at_ns: int) -> None:
         """Send those alerts of a rule to Alertmanager that are due."""

@@ -20,7 +20,7 @@ from loki_py.runtime.scheduler import FairSemaphore
 from loki_py.runtime.tasks import backoff_s, end_task
 
 STORED_NS = 5 * 60 * 1_000_000_000
-"""After so long, alerts are stored again although they did not change: their age tells
+"""After so long, alerts are stored again although they did not change: their age shows
 how long an outage was."""
 
 _MS = 1_000_000
@@ -39,10 +39,10 @@ def last_due_ns(now_ns: int, *, interval_ns: int, offset_ns: int) -> int:
 
 
 class GroupTask:
-    """Evaluates a group until it is told to end.
+    """Evaluates a group until it is stopped.
 
     Args:
-        turns: limits how many groups are evaluated at once.
+        slots: limits how many groups are evaluated at once.
         before: the task of an earlier version of the group; this one ends it.
         has_peers: whether other rulers read the health of its rules from the store.
     """
@@ -51,14 +51,14 @@ class GroupTask:
         self,
         run: GroupRun,
         store: AlertStore,
-        turns: FairSemaphore,
+        slots: FairSemaphore,
         metrics: GroupMetrics,
         before: "GroupTask | None",
         *,
         has_peers: bool,
     ) -> None:
         self.run = run
-        self._store, self._turns, self._metrics = store, turns, metrics
+        self._store, self._slots, self._metrics = store, slots, metrics
         self._clock = run.clock
         self._marks = partial(run.marks, with_health=has_peers)
         # The marks of the stored state, and its time; None if it must be stored again.
@@ -71,7 +71,7 @@ class GroupTask:
 
     @property
     def is_broken(self) -> bool:
-        """Whether it ended although nobody told it to."""
+        """Whether it ended without being stopped."""
         return self._task.done() and not self._ends.is_set()
 
     async def finish(self) -> None:
@@ -128,15 +128,15 @@ class GroupTask:
             self._metrics.missed.labels(*self._label).inc(due_count - 1)
             at_ns = next_ns
             try:
-                async with self._turns.slot(self.run.tenant):
+                async with self._slots.slot(self.run.tenant):
                     await self.run.evaluate(at_ns)
                 self._count()
                 await self._keep(at_ns)
             except Exception:  # noqa: BLE001  # the next evaluation may do better
-                _log.exception("group broke", group=self._label)
+                _log.exception("unexpected error in group", group=self._label)
 
     async def _wait_until(self, time_ns: int) -> None:
-        """Return at this time, or earlier if the task is told to end."""
+        """Return at this time, or earlier if the task is stopped."""
         seconds = (time_ns - self._clock.now_ns()) / 1e9
         with suppress(TimeoutError):
             async with asyncio.timeout(max(seconds, 0.001)):
@@ -154,7 +154,7 @@ class GroupTask:
             except (LokiError, OSError) as error:
                 failures += 1
                 if failures == 1:
-                    _log.warning("alerts can not be read yet", error=str(error))
+                    _log.warning("alerts cannot be read yet", error=str(error))
                 await asyncio.sleep(backoff_s(failures))
                 continue
             if stored is not None:

@@ -26,7 +26,7 @@ class Rule:
         for_ns: how long a series must be there before its alert fires.
         keep_firing_for_ns: how long an alert goes on firing without its series.
         labels: added to series or alerts; templates if the rule makes alerts.
-        annotations: templates of the texts that an alert carries.
+        annotations: templates of an alert's annotations.
     """
 
     record: str = ""
@@ -49,7 +49,7 @@ class RuleGroup:
     Attributes:
         interval_ns: the time between two evaluations, 0 for the configured one.
         limit: the most series or alerts of one rule, 0 for no limit.
-        query_offset_ns: how much earlier than the evaluation the queries ask.
+        query_offset_ns: how far the query time lies before the evaluation.
         labels: added to each rule that does not set them itself.
     """
 

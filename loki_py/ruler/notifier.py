@@ -75,10 +75,10 @@ def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notic
 
 def link_to(query: str, *, external_url: str, datasource_uid: str) -> str:
     """Return the address of Grafana's Explore with a query."""
-    asked: dict[str, object] = {"expr": print_expr(parse(query)), "queryType": "range"}
+    pane: dict[str, object] = {"expr": print_expr(parse(query)), "queryType": "range"}
     if datasource_uid:
-        asked["datasource"] = {"type": "loki", "uid": datasource_uid}
-    left = json.dumps({"queries": [asked]}, separators=(",", ":"), ensure_ascii=False)
+        pane["datasource"] = {"type": "loki", "uid": datasource_uid}
+    left = json.dumps({"queries": [pane]}, separators=(",", ":"), ensure_ascii=False)
     return f"{external_url}/explore?left={quote_plus(left.translate(_HTML))}"
 
 
@@ -87,8 +87,8 @@ def encode_notices(notices: Iterable[Notice]) -> bytes:
 
 
 def _time_of(time_ns: int) -> str:
-    moment = datetime.fromtimestamp(time_ns // 1_000_000_000, UTC)
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{time_ns // 1_000_000 % 1000:03d}Z"
+    when = datetime.fromtimestamp(time_ns // 1_000_000_000, UTC)
+    return f"{when:%Y-%m-%dT%H:%M:%S}.{time_ns // 1_000_000 % 1000:03d}Z"
 
 
 class NoticeQueue:
@@ -268,13 +268,13 @@ class _Queue:
             self._added.clear()
             failures = 0
             while notices := self._waiting.take():
-                asked_s = await self._send(notices, is_first=not failures)
-                if asked_s is None:
+                retry_after_s = await self._send(notices, is_first=not failures)
+                if retry_after_s is None:
                     failures = 0
                     continue
                 failures += 1
                 pause_s = backoff_s(failures, min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
-                await asyncio.sleep(max(pause_s, min(asked_s, RETRY_AFTER_S_MAX)))
+                await asyncio.sleep(max(pause_s, min(retry_after_s, RETRY_AFTER_S_MAX)))
 
     async def _send(self, notices: Sequence[Notice], *, is_first: bool) -> float | None:
         """Send a request; if it has to be repeated, return the least pause before."""

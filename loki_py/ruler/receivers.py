@@ -59,13 +59,13 @@ class Receiver:
             try:
                 endpoint.post(body, headers)
             finally:
-                if self._is_closed:  # nobody waited for this answer
+                if self._is_closed:  # nobody waited for this response
                     endpoint.close()
 
         await in_own_thread(send, name="ruler-send")
 
     def close(self) -> None:
-        """Close connections; one that is in use is closed after its answer."""
+        """Close connections; one that is in use is closed after its response."""
         self._is_closed = True
         if self._endpoint is not None:
             self._endpoint.close()
@@ -241,10 +241,10 @@ class Alertmanagers:
         for url in urls:
             # One lock per name, so that a slow look-up does not delay other names.
             async with self._one_at_a_time.setdefault(url, asyncio.Lock()):
-                found += await self._behind(url, config.refresh_ns)
+                found += await self._resolved(url, config.refresh_ns)
         return found
 
-    async def _behind(self, url: str, refresh_ns: int) -> Sequence[str]:
+    async def _resolved(self, url: str, refresh_ns: int) -> Sequence[str]:
         urls, looked_ns = self._found.get(url, ((), None))
         now_ns = self._clock.monotonic_ns()
         if looked_ns is not None and now_ns - looked_ns < refresh_ns:

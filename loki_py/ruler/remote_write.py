@@ -1,7 +1,7 @@
 """Send samples by Prometheus's remote write; they wait on disk until then.
 
 Each tenant has a queue of its own for each of its receivers, so none waits for another.
-Requests are repeated until the receiver answers, in order, for hours. If it refuses
+Requests are repeated until the receiver responds, in order, for hours. If it refuses
 a request, the halves are sent separately, so that bad samples do not cost good ones.
 """
 
@@ -104,9 +104,7 @@ class RemoteWriter:
             try:
                 await self._queue(tenant, name, config)
             except OSError as error:
-                _log.error(
-                    "samples can not be read", folder=str(path), error=str(error)
-                )
+                _log.error("samples cannot be read", folder=str(path), error=str(error))
 
     async def stop(self) -> None:
         """Try for LAST_S to send the waiting samples; the rest stays on disk."""
@@ -119,13 +117,13 @@ class RemoteWriter:
             return
         for name, config in self.receivers_of(tenant).items():
             try:
-                kept = _relabelled(samples, config)
-                if not kept:
+                retained = _relabelled(samples, config)
+                if not retained:
                     continue
                 queue = await self._queue(tenant, name, config)
                 at_ms, count_max = at_ns // _MS, config.queue_config.samples_max
-                for first in range(0, len(kept), count_max):
-                    some = kept[first : first + count_max]
+                for first in range(0, len(retained), count_max):
+                    some = retained[first : first + count_max]
                     request = compressed(encode_samples(some, at_ms=at_ms))
                     await queue.add(Part(at_ms, len(some), request))
             except (OSError, ConfigInvalid) as error:
@@ -133,7 +131,7 @@ class RemoteWriter:
                 _log.error("samples are lost", tenant=tenant, error=str(error))
                 continue
             self.metrics.ready.labels(tenant).set(1)
-            self.metrics.appended.labels(tenant).inc(len(kept))
+            self.metrics.appended.labels(tenant).inc(len(retained))
             self.metrics.newest.labels(tenant).set(at_ns / NS_PER_S)
 
     def release(self, tenant: str) -> None:
@@ -227,7 +225,7 @@ class _Queue:
             try:
                 await self._send_all()
             except OSError as error:
-                _log.error("samples can not be read", error=str(error))
+                _log.error("samples cannot be read", error=str(error))
             if self.on_empty is not None and not self._added.is_set():
                 self._receiver.close()
                 self._files.remove_folder()
@@ -284,8 +282,8 @@ class _Queue:
                 if failures == 1:
                     _log.warning("samples are sent again", error=str(error))
                 self._retried.inc(count)
-                asked_s = error.retry_after_s or 0.0
-                await asyncio.sleep(max(self._pause_s(failures), asked_s))
+                retry_after_s = error.retry_after_s or 0.0
+                await asyncio.sleep(max(self._pause_s(failures), retry_after_s))
             else:
                 self._sent.inc(count)
                 return True

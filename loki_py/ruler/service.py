@@ -1,7 +1,7 @@
 """The ruler: polls the rule groups, and evaluates those that this process owns.
 
 Owns a task per group. It notices a change at once if `changed` is called, otherwise
-within `poll_ns`. A tenant's first stored rules may take `TURNS` polls.
+within `poll_ns`. A tenant's first stored rules may take `IDLE_POLLS` polls.
 """
 
 import asyncio
@@ -26,12 +26,12 @@ GROUPS_AT_ONCE = 16
 """Groups that are evaluated at the same time."""
 
 GROUPS_AT_ONCE_EACH = 4
-"""The same for those of one tenant: its other queries take turns with them."""
+"""The same for those of one tenant: its other queries are scheduled with them."""
 
 MOVES_S = 5.0
 """How often the ruler checks whether groups have moved to another ruler."""
 
-TURNS = 15
+IDLE_POLLS = 15
 """A tenant without rules is checked once in this many polls, because each check is a
 listing of the object store. Changes through the API are announced anyway."""
 
@@ -59,8 +59,8 @@ class Ruler:
 
     Args:
         store: keeps alerts for the next ruler.
-        owns: returns whether this ruler evaluates a group, or None if the ring cannot
-            tell; then the group stays where it is. Not given if this is the only ruler.
+        owns: returns whether this ruler evaluates a group, or None if the ring does not
+            know; then the group stays where it is. Not given if this is the only ruler.
     """
 
     def __init__(
@@ -77,13 +77,13 @@ class Ruler:
         self._config, self._clock = evaluator.config, evaluator.clock
         self._owns = owns
         self._metrics = metrics
-        self._turns = FairSemaphore(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
+        self._slots = FairSemaphore(GROUPS_AT_ONCE, each_max=GROUPS_AT_ONCE_EACH)
         self._tasks: dict[Place, GroupTask] = {}
         self._served: frozenset[str] = frozenset()  # tenants with groups of ours
         self._known: frozenset[str] = frozenset()  # tenants with any
         self._ending: set[asyncio.Task[None]] = set()
         self._changed = asyncio.Event()
-        self._told = {""}
+        self._notified = {""}
         self._polls = 0
         self._stored: Sequence[str] = ()  # the tenants of the last listing
         self._task: asyncio.Task[None] | None = None
@@ -99,7 +99,7 @@ class Ruler:
 
     def changed(self, tenant: str = "") -> None:
         """Look for groups at once: those of a tenant, or all, have changed."""
-        self._told.add(tenant)
+        self._notified.add(tenant)
         self._changed.set()
 
     def runs(self, tenant: str) -> Sequence[GroupRun]:
@@ -111,37 +111,45 @@ class Ruler:
         poll_ns = self._clock.monotonic_ns()
         while True:
             self._changed.clear()
-            told, self._told = self._told, set()
+            notified, self._notified = self._notified, set()
             try:
-                if "" in told or self._clock.monotonic_ns() >= poll_ns:
+                if "" in notified or self._clock.monotonic_ns() >= poll_ns:
                     poll_ns = self._clock.monotonic_ns() + self._config.poll_ns
-                    due = await asyncio.to_thread(self._due_tenants, of_all="" in told)
-                    tenants = (due | looked.tenants | told) - {""}
+                    due = await asyncio.to_thread(
+                        self._due_tenants, of_all="" in notified
+                    )
+                    tenants = (due | looked.tenants | notified) - {""}
                     looked = await asyncio.to_thread(self._look, tenants, {})
-                elif told := told | looked.unread:
-                    looked = await asyncio.to_thread(self._look, told, looked.groups)
+                elif notified := notified | looked.unread:
+                    looked = await asyncio.to_thread(
+                        self._look, notified, looked.groups
+                    )
                 self._take(looked)
             except (LokiError, OSError) as error:
-                self._told.add("")  # try again soon
-                _log.warning("rules can not be read", error=str(error))
+                self._notified.add("")  # try again soon
+                _log.warning("rules cannot be read", error=str(error))
             except Exception:  # noqa: BLE001  # what runs goes on
-                _log.exception("looking for rules broke")
+                _log.exception("unexpected error while polling rules")
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(self._config.poll_ns / 1e9, MOVES_S)):
                     await self._changed.wait()
 
     def _due_tenants(self, *, of_all: bool) -> set[str]:
-        """Return the tenants with files, the new ones, and those whose turn it is.
+        """Return the tenants with files, the new ones, and those that are due.
 
         The fewer tenants share the cost of listing them, the rarer that is. Blocking.
 
         Raises: Unavailable.
         """
         self._polls += 1
-        before, period = set(self._stored), -(-TURNS // max(len(self._stored), 1))
+        before, period = set(self._stored), -(-IDLE_POLLS // max(len(self._stored), 1))
         if of_all or self._polls % period == 0:
             self._stored = self._groups.tenants()
-        due = self._stored if of_all else self._stored[self._polls % TURNS :: TURNS]
+        due = (
+            self._stored
+            if of_all
+            else self._stored[self._polls % IDLE_POLLS :: IDLE_POLLS]
+        )
         return {*due, *(set(self._stored) - before), *self._groups.tenants_with_files()}
 
     def _look(
@@ -155,7 +163,7 @@ class Ruler:
                 groups = self._groups.groups(tenant)
             except (LokiError, OSError) as error:
                 unread.add(tenant)
-                _log.warning("rules can not be read", tenant=tenant, error=str(error))
+                _log.warning("rules cannot be read", tenant=tenant, error=str(error))
             else:
                 found |= {(tenant, *g.place): g for g in groups}
         return _Looked(found, frozenset(unread))
@@ -205,7 +213,7 @@ class Ruler:
         store = AlertStore(self._store, alerts_prefix(*place))
         shares = self._owns is not None
         return GroupTask(
-            run, store, self._turns, self._metrics, before, has_peers=shares
+            run, store, self._slots, self._metrics, before, has_peers=shares
         )
 
     def _in_background(self, ending: Coroutine[Any, Any, None]) -> None:

@@ -97,7 +97,7 @@ def _read_of(path: Path, known: _Read | None) -> _Read | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError, ValidationFailed) as error:
-        _log.error("rules can not be read", file=str(path), error=str(error))
+        _log.error("rules cannot be read", file=str(path), error=str(error))
         groups = known.groups if known else ()
     return _Read(mark, groups)
 
@@ -128,7 +128,7 @@ def _is_tenant(path: Path) -> bool:
 
 
 VERSION = 1
-VERSIONS_KEPT = 5
+VERSIONS_RETAINED = 5
 """Of each group, the newest one included."""
 
 READS_MAX = 10
@@ -217,7 +217,7 @@ class RuleStore:
         ulid = new_ulid(now_ns, after=versions[-1] if versions else "")
         stored = StoredGroup(namespace=namespace, group=group)
         self._store.put(f"{prefix}{ulid}.json", msgspec.json.encode(stored))
-        for old in versions[: 1 - VERSIONS_KEPT]:
+        for old in versions[: 1 - VERSIONS_RETAINED]:
             remove_object(self._store, old, Reason.REPLACED)
 
     def delete(self, tenant: str, namespace: str, name: str) -> bool:
@@ -254,7 +254,7 @@ class RuleStore:
             except ObjectNotFound:
                 continue  # deleted or replaced since it was listed
             except CorruptData as error:
-                _log.error("rule group can not be read", key=key, error=str(error))
+                _log.error("rule group cannot be read", key=key, error=str(error))
                 return None
         raise Unavailable(f"{prefix} changed {READS_MAX} times while it was read")
 

@@ -11,7 +11,7 @@ from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.gotime import NS, GoTime
 from loki_py.logql.template.replacing import regexp_count, regexp_replaced
 from loki_py.logql.template.signatures import Signature
-from loki_py.logql.template.texts import lowered, title, uppered, url_escaped
+from loki_py.logql.template.strings import lowered, title, uppered, url_escaped
 from loki_py.logql.template.values import Duration, Record, Value, type_name
 
 _SMALL = "munpfazy"
@@ -74,7 +74,7 @@ def _humanized_duration(value: Value) -> str:
 def _time_of(value: Value) -> GoTime:
     number = _number(value)
     if not abs(number) < _SECONDS_MAX:
-        raise CallFailed(f"{_shown(number)} is no time")
+        raise CallFailed(f"{_shown(number)} is not a time")
     whole = math.floor(number)
     # Rounded to milliseconds: a float cannot hold today's times much more exactly.
     return GoTime(whole * NS + round((number - whole) * 1000) * (NS // 1000), UTC)
@@ -88,7 +88,7 @@ def _humanized_time(value: Value) -> str:
 def _duration_of(value: Value) -> Duration:
     number = _number(value)
     if not abs(number) < _SECONDS_MAX:
-        raise CallFailed(f"{_shown(number)} is no duration")
+        raise CallFailed(f"{_shown(number)} is not a duration")
     return Duration(int(number * NS))
 
 

@@ -1,4 +1,4 @@
-"""The texts of an alert: templates that know its series, value and surroundings.
+"""Expand an alert's templates with its series, value and surroundings.
 
 The engine is that of `line_format`, with its bounds on loops and sizes. Nothing here
 does I/O; `query` calls what the caller gave, on the thread that expands the template.
@@ -23,7 +23,7 @@ _VARIABLES = (
     "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}"
     "{{$externalURL := .ExternalURL}}{{$value := .Value}}"
 )
-"""Prepended to each text, as in Prometheus; columns in errors include it."""
+"""Prepended to each template, as in Prometheus; columns in errors include it."""
 
 _DATA = (
     "struct { Labels map[string]string; ExternalLabels map[string]string; "
@@ -34,17 +34,17 @@ _NAMES = (*ALERT_FUNCTIONS, "query", "now", "externalURL", "pathPrefix")
 _NAME_PREFIX = "__alert_"
 """In errors, a template is called by this and the name of its rule."""
 QUERIES_MAX = 1_000
-"""Different queries that the templates of a rule may ask for all its alerts."""
+"""Different queries that the templates of a rule may run for all its alerts."""
 
 SERIES_MAX = 100_000
 """Series that these may find together."""
 
-AskVector = Callable[[str], Sequence[tuple[Labels, float]]]
+QueryVector = Callable[[str], Sequence[tuple[Labels, float]]]
 """Returns the series that a query finds; blocks. Raises: LokiError."""
 
 
 def _no_query(text: str) -> Sequence[tuple[Labels, float]]:
-    raise CallFailed(f"queries can not be asked here: {text}")
+    raise CallFailed(f"queries cannot be run here: {text}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,29 +53,29 @@ class Surroundings:
 
     external_labels: Mapping[str, str] = field(default_factory=dict)
     external_url: str = ""
-    ask: AskVector = _no_query
+    run_query: QueryVector = _no_query
 
 
 @dataclass(frozen=True, slots=True)
-class Texts:
+class TemplateExpander:
     """Expands the templates of one rule at one evaluation.
 
     Attributes:
-        asked: what its queries found, or why they failed; each is asked once for all
+        results: what its queries found, or why they failed; each runs once for all
             alerts.
     """
 
     rule: str
     surroundings: Surroundings
     at_ns: int
-    asked: dict[str, list[Record] | str] = field(default_factory=dict)
+    results: dict[str, list[Record] | str] = field(default_factory=dict)
 
     def expanded(
-        self, texts: Mapping[str, str], labels: Labels, value: float
+        self, templates: Mapping[str, str], labels: Labels, value: float
     ) -> dict[str, str]:
-        """Return the expanded texts by name; if one fails, its error is the text."""
-        if not any("{{" in text for text in texts.values()):
-            return dict(texts)
+        """Return the expanded templates by name; a failed one yields its error."""
+        if not any("{{" in text for text in templates.values()):
+            return dict(templates)
         around = self.surroundings
         data = Record(
             _DATA,
@@ -94,26 +94,27 @@ class Texts:
             "pathPrefix": Signature("", lambda: urlsplit(around.external_url).path),
         }
         return {
-            name: self._expanded(text, data, functions) for name, text in texts.items()
+            name: self._expanded(text, data, functions)
+            for name, text in templates.items()
         }
 
     def _found(self, query: str) -> Value:
-        if query not in self.asked:
-            if len(self.asked) >= QUERIES_MAX:
+        if query not in self.results:
+            if len(self.results) >= QUERIES_MAX:
                 raise CallFailed(f"more than {QUERIES_MAX} queries")
-            self.asked[query] = self._asked_once(query)
-        found = self.asked[query]
+            self.results[query] = self._run(query)
+        found = self.results[query]
         if isinstance(found, str):
             raise CallFailed(found)
         return found
 
-    def _asked_once(self, query: str) -> list[Record] | str:
+    def _run(self, query: str) -> list[Record] | str:
         """Return what a query finds, or why it fails."""
         try:
-            found = self.surroundings.ask(query)
+            found = self.surroundings.run_query(query)
         except (LokiError, CallFailed) as error:
             return f"rule evaluation failed: {error}"
-        known = (each for each in self.asked.values() if isinstance(each, list))
+        known = (each for each in self.results.values() if isinstance(each, list))
         if len(found) + sum(map(len, known)) > SERIES_MAX:
             return f"queries find more than {SERIES_MAX} series"
         return [
@@ -128,10 +129,10 @@ class Texts:
         try:
             return Execution(_parsed(text, name), functions).text(data)
         except TemplateInvalid as error:
-            told = f"error parsing template {name}: {error}"
+            message = f"error parsing template {name}: {error}"
         except TemplateError as error:
-            told = f"error executing template {name}: {error}"
-        return f"<error expanding template: {told}>"
+            message = f"error executing template {name}: {error}"
+        return f"<error expanding template: {message}>"
 
 
 def check_template(text: str, *, rule: str) -> None:

@@ -24,7 +24,7 @@ from loki_py.ruler.evaluation import (
     recorded,
 )
 from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.templates import Surroundings, Texts
+from loki_py.ruler.templates import Surroundings, TemplateExpander
 from loki_py.runtime.tasks import in_own_thread
 
 EVALUATIONS_MAX = 11_000
@@ -49,8 +49,8 @@ class RunCost:
     lines_count: int = 0
 
 
-class Answers(Protocol):
-    """Answers metric queries under the limits of their tenant; raises LokiError."""
+class RuleQuerier(Protocol):
+    """Runs metric queries under the limits of their tenant; raises LokiError."""
 
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
@@ -58,7 +58,7 @@ class Answers(Protocol):
         """Return what a query finds from start to end, both included."""
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
-        """Return what it costs to ask once."""
+        """Return the cost of one evaluation."""
 
 
 Found: TypeAlias = Mapping[int, Sequence[Sample] | str]
@@ -98,7 +98,7 @@ class RuleTrials:
         interval_ns: of groups without one.
     """
 
-    answers: Answers
+    querier: RuleQuerier
     interval_ns: int
     surroundings: Surroundings
 
@@ -119,15 +119,15 @@ class RuleTrials:
         self, tenant: str, group: RuleGroup, rule: Rule, times: range
     ) -> TriedRule:
         offset_ns = group.query_offset_ns
-        asked = range(times.start - offset_ns, times.stop - offset_ns, times.step)
+        query_times = range(times.start - offset_ns, times.stop - offset_ns, times.step)
         cost = RunCost()
         if isinstance(parse(rule.expr), ast.LogQuery):
-            found: Found = dict.fromkeys(asked, NOT_A_VECTOR)
+            found: Found = dict.fromkeys(query_times, NOT_A_VECTOR)
         else:
-            found = await self._found(tenant, rule.expr, asked)
+            found = await self._found(tenant, rule.expr, query_times)
             with suppress(RequestRejected):  # `found` has the error
-                most_ns = max(asked, key=lambda at_ns: _size_of(found[at_ns]))
-                cost = await self.answers.cost(tenant, rule.expr, at_ns=most_ns)
+                most_ns = max(query_times, key=lambda at_ns: _size_of(found[at_ns]))
+                cost = await self.querier.cost(tenant, rule.expr, at_ns=most_ns)
         by_time = {at_ns: found[at_ns - offset_ns] for at_ns in times}
         replay = partial(_replayed, group, rule, by_time, self.surroundings)
         tried = await in_own_thread(replay, name="rule-trial")
@@ -135,7 +135,7 @@ class RuleTrials:
         return tried
 
     async def _found(self, tenant: str, query: str, times: range) -> Found:
-        """Return what a query finds at each time, asked as few times as possible.
+        """Return what a query finds at each time, with as few queries as possible.
 
         Raises: ValidationFailed if that is too much; Unavailable.
         """
@@ -144,7 +144,7 @@ class RuleTrials:
         while waiting:
             part = waiting.pop()
             try:
-                data = await self.answers.over(
+                data = await self.querier.over(
                     tenant, query, start_ns=part[0], end_ns=part[-1], step_ns=part.step
                 )
             except RequestRejected as error:
@@ -213,8 +213,8 @@ def _replayed(
                 new = recorded(rule.record, labels, there, limit=group.limit)
                 series.update(labels for labels, _ in new.samples)
                 continue
-            texts = Texts(rule.alert, surroundings, at_ns)
-            after = alerting.evaluated(alerts, there, texts).alerts
+            expander = TemplateExpander(rule.alert, surroundings, at_ns)
+            after = alerting.evaluated(alerts, there, expander).alerts
         except RuleFailed as error:
             tried.failed_count += 1
             tried.error = tried.error or str(error)

@@ -1,4 +1,4 @@
-"""Validate rule groups, with Loki's error texts. Pure."""
+"""Validate rule groups, with Loki's error messages. Pure."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -15,9 +15,9 @@ _SERIES_NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 
 
 def check_groups(groups: Sequence[RuleGroup]) -> None:
-    """Refuse groups of one file or request, if one of them can not be evaluated.
+    """Refuse groups of one file or request, if one of them cannot be evaluated.
 
-    Raises: ValidationFailed; the text has the first fault of each rule.
+    Raises: ValidationFailed; the message has the first error of each rule.
     """
     faults = []
     names = set()
@@ -67,8 +67,8 @@ def _name_faults_of(rule: Rule) -> Iterator[str]:
 
 
 def _template_faults_of(rule: Rule) -> Iterator[str]:
-    for what, texts in (("label", rule.labels), ("annotation", rule.annotations)):
-        for name, text in texts.items():
+    for what, templates in (("label", rule.labels), ("annotation", rule.annotations)):
+        for name, text in templates.items():
             try:
                 check_template(text, rule=rule.alert)
             except TemplateInvalid as error:

@@ -16,7 +16,7 @@ from loki_py.logql.literals import print_prometheus_duration
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 
 Values: TypeAlias = Mapping[str, Any]
-"""What is printed: texts, whole numbers, mappings and lists of mappings."""
+"""What is printed: strings, whole numbers, mappings and lists of mappings."""
 
 _INDENT = 4
 _ITEM_INDENT = 2
@@ -118,7 +118,7 @@ def _item_lines(item: Values, indent: int) -> Iterator[str]:
 
 
 def _scalar(text: str) -> str:
-    """Return a text on one line, in the quotes that it needs."""
+    """Return a string on one line, in the quotes that it needs."""
     is_odd = re.search(_ODD, text) or "\n" in text or "\t" in text
     if is_odd or not text or re.fullmatch(_OTHER_TYPES, text):
         dumped = yaml.safe_dump(
@@ -131,7 +131,7 @@ def _scalar(text: str) -> str:
 
 
 def _may_be_block(text: str) -> bool:
-    """Return whether a text of several lines keeps its bytes without quotes."""
+    """Return whether a string of several lines keeps its bytes without quotes."""
     return not (re.search(_ODD, text) or " \n" in text or text.endswith(" "))
 
 

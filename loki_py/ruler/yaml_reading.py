@@ -22,7 +22,7 @@ T = TypeVar("T")
 DEPTH_MAX = 50
 
 CHARS_MAX = 8 << 20
-"""Of all texts after aliases are replaced; a short text can stand for a huge one."""
+"""Of all strings after aliases are expanded; short YAML can expand hugely."""
 
 _PAIR_CHARS = 16
 _DIGITS_MAX = 100
@@ -32,7 +32,7 @@ _NULLS = {"", "~", "null", "Null", "NULL"}
 _PLAIN = "plain"
 """The tag of scalars that stand without quotes and without a tag."""
 
-# Without libyaml, texts take ten times as long.
+# Without libyaml, parsing takes ten times as long.
 _Events: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
@@ -232,7 +232,7 @@ class _Reader:
                     merged = {**self._mapping(source), **merged}
                     self._count(node, _PAIR_CHARS * len(merged))
             elif not isinstance(key, ScalarNode):
-                raise unreadable(key, "a key is not a text")
+                raise unreadable(key, "a key is not a string")
             elif key.value in own:
                 raise unreadable(key, f"the key {key.value!r} is repeated")
             else:
@@ -244,7 +244,7 @@ class _Reader:
 
     def _text(self, node: Node) -> str:
         if not isinstance(node, ScalarNode):
-            raise unreadable(node, "not a text")
+            raise unreadable(node, "not a string")
         self._count(node, len(node.value))
         return "" if _is_null(node) else node.value
 

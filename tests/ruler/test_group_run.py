@@ -236,7 +236,7 @@ async def test_templates_do_not_ask_for_ever(world):
     world.found["vector(2)"] = [SHOP]
     text = "{{ range $n := 9 }}{{ query (printf `vector(%d)` $n) | len }}{{ end }}"
     run = world.run(replace(ALERT, annotations={"a": text}))
-    run._evaluator, run.clock = replace(run._evaluator, ask=ask), clock
+    run._evaluator, run.clock = replace(run._evaluator, run_query=ask), clock
     await run.evaluate(T0)
 
     [(_, told)] = world.told[0].annotations

@@ -6,7 +6,7 @@ import pytest
 from loki_py.model.results import Scalar, Vector
 from loki_py.ruler.alerts import AlertPolicy, RuleFailed
 from loki_py.ruler.evaluation import AlertRule, recorded, samples_of
-from loki_py.ruler.templates import Surroundings, Texts
+from loki_py.ruler.templates import Surroundings, TemplateExpander
 
 S = 1_000_000_000
 AT_NS = 1_700_000_000 * S
@@ -14,7 +14,7 @@ ONE, TWO = (("n", "1"),), (("n", "2"),)
 
 
 def texts(at_ns=AT_NS):
-    return Texts("A", Surroundings(), at_ns)
+    return TemplateExpander("A", Surroundings(), at_ns)
 
 
 def test_vectors_and_numbers_are_series():
@@ -68,5 +68,5 @@ def test_texts_that_are_too_long_together_are_refused():
     rule = AlertRule("A", {}, {"a": '{{ printf "%9999d" 1 }}' * 200}, AlertPolicy())
     many = [((("n", str(number)),), 1.0) for number in range(20)]
 
-    with pytest.raises(RuleFailed, match="are longer than"):
+    with pytest.raises(RuleFailed, match="or more characters; limit is"):
         rule.evaluated({}, many, texts())

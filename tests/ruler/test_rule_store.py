@@ -8,7 +8,7 @@ import pytest
 
 from loki_py.errors import CorruptData
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
-from loki_py.ruler.store import VERSIONS_KEPT, RuleStore, decode_group
+from loki_py.ruler.store import VERSIONS_RETAINED, RuleStore, decode_group
 from tests.fakes.format_pages import FORMATS
 from tests.fakes.memory_store import MemoryStore
 
@@ -62,11 +62,11 @@ def test_the_newest_version_wins_whatever_the_clock_does(rules):
 
 def test_few_earlier_versions_are_kept(objects, rules):
     """The group does not grow with its changes."""
-    for number in range(VERSIONS_KEPT + 3):
+    for number in range(VERSIONS_RETAINED + 3):
         put(rules, expr=str(number), at=number)
 
-    assert len(list(objects.list(""))) == VERSIONS_KEPT
-    assert rules.get("t", "ns", "g") == group(expr=str(VERSIONS_KEPT + 2))
+    assert len(list(objects.list(""))) == VERSIONS_RETAINED
+    assert rules.get("t", "ns", "g") == group(expr=str(VERSIONS_RETAINED + 2))
 
 
 def test_a_group_that_did_not_change_is_the_same_object(rules):

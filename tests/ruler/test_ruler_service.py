@@ -24,7 +24,7 @@ from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
-from loki_py.ruler.service import TURNS, Ruler
+from loki_py.ruler.service import IDLE_POLLS, Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.runtime.clock import SystemClock
 from tests.fakes.memory_store import MemoryStore
@@ -158,7 +158,7 @@ async def test_idle_tenant_costs_few_listings(rulers, world, monkeypatch, tenant
         listings += ruler._due_tenants(of_all=False)
 
     assert len(listings) <= 8 * tenants
-    assert Counter(filter(None, listings)) == dict.fromkeys(listed(), 60 // TURNS)
+    assert Counter(filter(None, listings)) == dict.fromkeys(listed(), 60 // IDLE_POLLS)
 
 
 async def test_tenant_with_rules_is_looked_at_in_each_poll(rulers, world, monkeypatch):
@@ -173,7 +173,7 @@ async def test_tenant_with_rules_is_looked_at_in_each_poll(rulers, world, monkey
         ruler._groups, "groups", lambda name: (counted.update([name]), groups(name))[1]
     )
     await until(lambda: counted["empty"] == 2)
-    assert counted["t"] >= TURNS - 1
+    assert counted["t"] >= IDLE_POLLS - 1
 
 
 async def test_what_could_not_be_read_is_read_again_before_the_next_poll(

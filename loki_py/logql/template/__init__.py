@@ -2,6 +2,6 @@
 
 Reading order: `template` (the entry), `lexer`, `nodes`, `parser`,
 `bounds` (how much may be made), `values`, `signatures`, `builtins`,
-`functions`, `texts`, `replacing` (regular expressions), `utf8`, `numbers`, `printf`,
+`functions`, `strings`, `replacing` (regular expressions), `utf8`, `numbers`, `printf`,
 `gotime`, `methods` (of times), `errors`.
 """

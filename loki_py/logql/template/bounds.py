@@ -16,10 +16,10 @@ ON_THE_WAY_BYTES_MAX = 16 * 1024 * 1024
 """All results of a template's functions for one line, including intermediate ones."""
 
 MADE_BYTES_MAX = 64 * 1024 * 1024
-"""All output of templates for one answer, or for one batch of lines."""
+"""All output of templates for one response, or for one batch of lines."""
 
 LABELS_BYTES_MAX = 256 * 1024 * 1024
-"""All labels that parsers extract for one answer, or for one batch of lines. Repeated
+"""All labels that parsers extract for one response, or for one batch of lines. Repeated
 stages can copy each line many times."""
 
 
@@ -65,7 +65,7 @@ class Held:
         if self.size > MADE_BYTES_MAX:
             raise TemplatesTooLarge(
                 f"templates make {self.size} or more bytes of {self.lines} lines, "
-                f"which is more than {MADE_BYTES_MAX} at once; consider shorter texts "
+                f"which is more than {MADE_BYTES_MAX} at once; consider shorter output "
                 "or a lower limit"
             )
 

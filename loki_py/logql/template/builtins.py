@@ -6,7 +6,7 @@ from loki_py.logql.template.bounds import checked_size, collected
 from loki_py.logql.template.errors import CallFailed
 from loki_py.logql.template.printf import sprintf
 from loki_py.logql.template.signatures import Signature
-from loki_py.logql.template.texts import text_slice, url_escaped
+from loki_py.logql.template.strings import text_slice, url_escaped
 from loki_py.logql.template.utf8 import raw, size_of, valid
 from loki_py.logql.template.values import (
     TextMap,

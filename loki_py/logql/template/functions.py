@@ -7,7 +7,7 @@ import json
 from datetime import UTC, tzinfo
 
 from loki_py.logql.literals import TextInvalid
-from loki_py.logql.template import numbers, texts
+from loki_py.logql.template import numbers, strings
 from loki_py.logql.template.bounds import ON_THE_WAY_BYTES_MAX, memory_of
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.errors import CallFailed
@@ -83,7 +83,7 @@ def _date(layout: str, value: Value) -> str:
         return format_time(GoTime(value.ns), layout)
     if isinstance(value, int):
         return format_time(GoTime(value * NS), layout)
-    raise CallFailed("date of a value that is no time")
+    raise CallFailed("date of a value that is not a time")
 
 
 def _to_date(layout: str, text: str, zone: tzinfo) -> GoTime:
@@ -117,7 +117,7 @@ _TIME = {
 
 FUNCTIONS: dict[str, Signature] = {
     **BUILTINS,
-    **texts.FUNCTIONS,
+    **strings.FUNCTIONS,
     **numbers.FUNCTIONS,
     "default": Signature("a*a", _default),
     "fromJson": Signature("s", _from_json, _json_weight, grows=True),

@@ -48,17 +48,17 @@ class GoTime:
     def __str__(self) -> str:
         return format_time(self, "2006-01-02 15:04:05.999999999 -0700 MST")
 
-    def moment(self) -> datetime:
+    def when(self) -> datetime:
         """Return the calendar's fields, without what is below a second.
 
         Years outside 1 to 9999 are shown as the nearest of them.
         """
         seconds = self.ns // NS
         try:
-            moment = _EPOCH + timedelta(seconds=seconds)
+            when = _EPOCH + timedelta(seconds=seconds)
             if self.zone is LOCAL or self.zone is UTC:
-                return moment
-            return moment.astimezone(self.zone)
+                return when
+            return when.astimezone(self.zone)
         except OverflowError:
             year, month, day = (9999, 12, 31) if seconds > 0 else (1, 1, 1)
             return datetime(year, month, day, tzinfo=UTC)
@@ -76,19 +76,19 @@ def zone_named(name: str) -> tzinfo:
         return UTC
 
 
-def zone_text(moment: datetime) -> str:
-    """Return the abbreviation of a moment's zone, its offset if it has none."""
-    if isinstance(moment.tzinfo, timezone) and moment.utcoffset():
-        return _shown_offset("-0700", _offset_seconds(moment))
-    return moment.tzname() or ""
+def zone_text(when: datetime) -> str:
+    """Return the abbreviation of a datetime's zone, its offset if it has none."""
+    if isinstance(when.tzinfo, timezone) and when.utcoffset():
+        return _shown_offset("-0700", _offset_seconds(when))
+    return when.tzname() or ""
 
 
-def _offset_seconds(moment: datetime) -> int:
-    return int((moment.utcoffset() or timedelta()).total_seconds())
+def _offset_seconds(when: datetime) -> int:
+    return int((when.utcoffset() or timedelta()).total_seconds())
 
 
-_Piece: TypeAlias = Callable[[datetime, int], str]
-"""(moment, nanoseconds below a second) to what a layout shows."""
+_Printer: TypeAlias = Callable[[datetime, int], str]
+"""(datetime, nanoseconds below a second) to what a layout shows."""
 
 
 def format_time(time: GoTime, layout: str) -> str:
@@ -96,27 +96,27 @@ def format_time(time: GoTime, layout: str) -> str:
 
     Raises: CallFailed where that is too long.
     """
-    moment, fraction_ns = time.moment(), time.ns % NS
+    when, fraction_ns = time.when(), time.ns % NS
     is_short = len(layout) <= _LAYOUT_CHARS_MAX
-    pieces = _compiled(layout) if is_short else _pieces_of(layout)
-    texts = [p if isinstance(p, str) else p(moment, fraction_ns) for p in pieces]
-    text = "".join(texts)
+    elements = _compiled(layout) if is_short else _elements_of(layout)
+    parts = [p if isinstance(p, str) else p(when, fraction_ns) for p in elements]
+    text = "".join(parts)
     checked_size(len(text))
     return text
 
 
 @lru_cache(maxsize=_LAYOUTS_MAX)
-def _compiled(layout: str) -> tuple[str | _Piece, ...]:
-    return tuple(_pieces_of(layout))
+def _compiled(layout: str) -> tuple[str | _Printer, ...]:
+    return tuple(_elements_of(layout))
 
 
-def _pieces_of(layout: str) -> Iterator[str | _Piece]:
+def _elements_of(layout: str) -> Iterator[str | _Printer]:
     at = 0
     for match in _LAYOUT.finditer(layout):
         if match.start() > at:
             yield layout[at : match.start()]
-        piece = match.group()
-        yield _ELEMENTS[piece][2] if piece in _ELEMENTS else _shown_other(piece)
+        element = match.group()
+        yield _ELEMENTS[element][2] if element in _ELEMENTS else _shown_other(element)
         at = match.end()
     if at < len(layout):
         yield layout[at:]
@@ -125,7 +125,7 @@ def _pieces_of(layout: str) -> Iterator[str | _Piece]:
 _TWO, _ONE_OR_TWO = "[0-9]{2}", "[0-9]{1,2}"
 _SHORT_MONTHS, _SHORT_DAYS = ([name[:3] for name in each] for each in (MONTHS, DAYS))
 
-_ELEMENTS: dict[str, tuple[str, str, _Piece]] = {
+_ELEMENTS: dict[str, tuple[str, str, _Printer]] = {
     "January": ("month_name", "|".join(MONTHS), lambda at, _: MONTHS[at.month - 1]),
     "Jan": (
         "month_name",
@@ -163,30 +163,30 @@ _ELEMENTS: dict[str, tuple[str, str, _Piece]] = {
 its printer. Zones are parsed only as abbreviations such as UTC and CEST."""
 
 
-def _shown_other(piece: str) -> _Piece:
+def _shown_other(element: str) -> _Printer:
     """Return what shows an offset, or what is below a second."""
-    if piece[0] in "-Z":
-        return lambda moment, _: _shown_offset(piece, _offset_seconds(moment))
-    count = len(piece) - 1
+    if element[0] in "-Z":
+        return lambda when, _: _shown_offset(element, _offset_seconds(when))
+    count = len(element) - 1
 
     def fraction(_: datetime, fraction_ns: int) -> str:
         digits = f"{fraction_ns:09d}"[:count]
-        if piece[1] == "9":
+        if element[1] == "9":
             digits = digits.rstrip("0")
-            return piece[0] + digits if digits else ""
-        return piece[0] + digits.ljust(count, "0")
+            return element[0] + digits if digits else ""
+        return element[0] + digits.ljust(count, "0")
 
     return fraction
 
 
-def _shown_offset(piece: str, offset: int) -> str:
-    if piece[0] == "Z" and offset == 0:
+def _shown_offset(element: str, offset: int) -> str:
+    if element[0] == "Z" and offset == 0:
         return "Z"
     sign = "-" if offset < 0 else "+"
     minutes, seconds = divmod(abs(offset), 60)
     hours, minutes = divmod(minutes, 60)
-    numbers = [hours, minutes, seconds][: len(re.findall("07|00", piece))]
-    return sign + (":" if ":" in piece else "").join(f"{n:02d}" for n in numbers)
+    numbers = [hours, minutes, seconds][: len(re.findall("07|00", element))]
+    return sign + (":" if ":" in element else "").join(f"{n:02d}" for n in numbers)
 
 
 def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
@@ -203,18 +203,21 @@ def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
     for match in _LAYOUT.finditer(layout):
         parts.append(re.escape(layout[at : match.start()]))
         at = match.end()
-        piece = match.group()
-        if piece[0] in ".,":
+        element = match.group()
+        if element[0] in ".,":
             roles.append("fraction")
-            count = f"{{{len(piece) - 1}}}" if piece[1] == "0" else "+"
-            optional = "" if piece[1] == "0" else "?"
+            count = f"{{{len(element) - 1}}}" if element[1] == "0" else "+"
+            optional = "" if element[1] == "0" else "?"
             parts.append(f"((?:[.,][0-9]{count}){optional})")
             continue
-        role, pattern, *_ = _ELEMENTS.get(piece) or ("offset", _offset_pattern(piece))
+        role, pattern, *_ = _ELEMENTS.get(element) or (
+            "offset",
+            _offset_pattern(element),
+        )
         roles.append(role)
         parts.append(f"({pattern})")
         # A fraction after seconds is taken even where the layout has none.
-        if piece in {"05", "5"} and layout[at : at + 1] not in {".", ","}:
+        if element in {"05", "5"} and layout[at : at + 1] not in {".", ","}:
             roles.append("fraction")
             parts.append("((?:[.,][0-9]+)?)")
     found = re.fullmatch("".join([*parts, re.escape(layout[at:])]), text, re.IGNORECASE)
@@ -224,10 +227,10 @@ def parse_time(layout: str, text: str, zone: tzinfo = LOCAL) -> GoTime:
     return _time_of(values, zone)
 
 
-def _offset_pattern(piece: str) -> str:
-    colon = ":" if ":" in piece else ""
-    numbers = colon.join(["[0-9]{2}"] * len(re.findall("07|00", piece)))
-    return f"[+-]{numbers}" + ("|Z" if piece[0] == "Z" else "")
+def _offset_pattern(element: str) -> str:
+    colon = ":" if ":" in element else ""
+    numbers = colon.join(["[0-9]{2}"] * len(re.findall("07|00", element)))
+    return f"[+-]{numbers}" + ("|Z" if element[0] == "Z" else "")
 
 
 def _time_of(values: dict[str, str], zone: tzinfo) -> GoTime:
@@ -250,13 +253,13 @@ def _time_of(values: dict[str, str], zone: tzinfo) -> GoTime:
         # Go's default is the year 0, which datetime does not have.
         zone = _zone_of(values.get("offset"), zone)
         clock = hour, number("minute", 0), number("second", 0)
-        moment = datetime(year or 1, month, number("day", 1), *clock, tzinfo=zone)
+        when = datetime(year or 1, month, number("day", 1), *clock, tzinfo=zone)
         if "year_day" in values:
             days = timedelta(days=number("year_day", 1) - 1)
-            moment = moment.replace(month=1, day=1) + days
+            when = when.replace(month=1, day=1) + days
     except (ValueError, OverflowError):
         raise TextInvalid(str(values)) from None
-    time_ns = unix_ns_of(moment) - (0 if year else 366 * DAY_NS)
+    time_ns = unix_ns_of(when) - (0 if year else 366 * DAY_NS)
     return GoTime(time_ns + int(fraction), zone)
 
 

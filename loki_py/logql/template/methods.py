@@ -39,19 +39,19 @@ def _sub(time: GoTime, other: GoTime) -> Duration:
 
 def _add_date(time: GoTime, years: int, months: int, days: int) -> GoTime:
     """Return the time with its date moved; the 31st of a short month is in the next."""
-    moment = time.moment()
-    year, month = divmod(moment.year * 12 + moment.month - 1 + years * 12 + months, 12)
+    when = time.when()
+    year, month = divmod(when.year * 12 + when.month - 1 + years * 12 + months, 12)
     try:
-        first = datetime(year, month + 1, 1, tzinfo=moment.tzinfo)
-        day = first + timedelta(days=moment.day - 1 + days)
+        first = datetime(year, month + 1, 1, tzinfo=when.tzinfo)
+        day = first + timedelta(days=when.day - 1 + days)
     except (ValueError, OverflowError):
         return GoTime(ZERO_NS, UTC)
-    moved = datetime.combine(day.date(), moment.timetz())
+    moved = datetime.combine(day.date(), when.timetz())
     return GoTime(unix_ns_of(moved) + time.ns % NS, time.zone)
 
 
 def _rest(time: GoTime, unit: int) -> int:
-    """Return how far the time is behind a multiple of the unit since the year 1."""
+    """Return how far the time is past a multiple of the unit since the year 1."""
     return (time.ns - ZERO_NS) % unit if unit > 0 else 0
 
 
@@ -69,7 +69,7 @@ def _location(zone: tzinfo) -> Location:
 
 
 def _go_string(time: GoTime) -> str:
-    at = time.moment()
+    at = time.when()
     name = _location(time.zone).name
     zone = f"time.{name}" if name in {"UTC", "Local"} else f'time.Location("{name}")'
     return (
@@ -106,24 +106,24 @@ _TIME = {
         "t", lambda time, other: (time.ns > other.ns) - (time.ns < other.ns)
     ),
     "Date": _uncallable("Date"),
-    "Day": Signature("", lambda time: time.moment().day),
+    "Day": Signature("", lambda time: time.when().day),
     "Equal": Signature("t", lambda time, other: time.ns == other.ns),
     "Format": Signature("s", format_time, grows=True),
     "GoString": Signature("", _go_string),
-    "Hour": Signature("", lambda time: time.moment().hour),
+    "Hour": Signature("", lambda time: time.when().hour),
     "ISOWeek": _uncallable("ISOWeek", "int"),
     "In": Signature("l", lambda time, location: GoTime(time.ns, location.zone)),
-    "IsDST": Signature("", lambda time: bool(time.moment().dst())),
+    "IsDST": Signature("", lambda time: bool(time.when().dst())),
     "IsZero": Signature("", lambda time: time.ns == ZERO_NS),
     "Local": Signature("", lambda time: GoTime(time.ns, LOCAL)),
     "Location": Signature("", lambda time: _location(time.zone)),
     "MarshalJSON": Signature("", lambda time: _marshalled(time, '"')),
     "MarshalText": Signature("", _marshalled),
-    "Minute": Signature("", lambda time: time.moment().minute),
-    "Month": Signature("", lambda time: Month(time.moment().month)),
+    "Minute": Signature("", lambda time: time.when().minute),
+    "Month": Signature("", lambda time: Month(time.when().month)),
     "Nanosecond": Signature("", lambda time: time.ns % NS),
     "Round": Signature("d", _round),
-    "Second": Signature("", lambda time: time.moment().second),
+    "Second": Signature("", lambda time: time.when().second),
     "String": Signature("", str),
     "Sub": Signature("t", _sub),
     "Truncate": Signature(
@@ -134,9 +134,9 @@ _TIME = {
     "UnixMicro": Signature("", lambda time: time.ns // 1_000),
     "UnixMilli": Signature("", lambda time: time.ns // 1_000_000),
     "UnixNano": Signature("", lambda time: time.ns),
-    "Weekday": Signature("", lambda time: Weekday(time.moment().isoweekday() % 7)),
-    "Year": Signature("", lambda time: time.moment().year),
-    "YearDay": Signature("", lambda time: time.moment().timetuple().tm_yday),
+    "Weekday": Signature("", lambda time: Weekday(time.when().isoweekday() % 7)),
+    "Year": Signature("", lambda time: time.when().year),
+    "YearDay": Signature("", lambda time: time.when().timetuple().tm_yday),
     "Zone": _uncallable("Zone", "int"),
     "ZoneBounds": _uncallable("ZoneBounds", "time.Time"),
 }

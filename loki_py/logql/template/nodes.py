@@ -10,7 +10,7 @@ class Constant:
 
     Attributes:
         text: as written.
-        as_int: the value where an int is asked for; None if it is none.
+        as_int: the value where an int is expected; None if it is not one.
         as_float: the same for a float.
     """
 

@@ -50,7 +50,7 @@ class _Spec:
 def sprintf(layout: str, *values: Value) -> str:
     """Return the layout with its verbs replaced by the values.
 
-    Mistakes show in the text, as `%!d(string=x)`; they do not fail.
+    Errors show in the output, as `%!d(string=x)`; they do not fail.
 
     Raises: CallFailed for a width beyond WIDTH_MAX, and for too long a text.
     """

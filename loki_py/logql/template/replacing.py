@@ -1,7 +1,7 @@
 """Count and replace the matches of a regular expression, in bounded size and time.
 
 A match costs about 8 µs in Python and 0.1 µs in Arrow, whose call costs 50 µs. Both run
-RE2; short texts go to the first and long ones to the second.
+RE2; short strings go to the first and long ones to the second.
 """
 
 import re

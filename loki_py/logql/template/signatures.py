@@ -28,8 +28,8 @@ class Signature:
         kinds: one letter a parameter (KINDS); what follows `*` may come
             any number of times, also never.
         call: takes values of these kinds; raises CallFailed.
-        weight: estimates from the arguments the memory of a result that is not a text;
-            None if that is negligible.
+        weight: estimates from the arguments the memory of a result that is not a
+            string; None if that is negligible.
         grows: whether a result may be much longer than what it is made of.
         fault: why a template cannot call this method, if it cannot.
     """

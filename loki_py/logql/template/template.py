@@ -76,7 +76,7 @@ class Entries:
 
     Attributes:
         labels: a column for each name, None where an entry lacks the label.
-        now_ns: what `now` answers.
+        now_ns: what `now` returns.
     """
 
     labels: Mapping[str, Sequence[str | None]]
@@ -99,8 +99,8 @@ class Entries:
         column = self.labels.get(name)
         return [""] * len(self) if column is None else [text or "" for text in column]
 
-    def answer(self, function: str) -> Column | None:
-        """Return what a function of the entry answers; None if it is another one."""
+    def entry_value(self, function: str) -> Column | None:
+        """Return the values of a function of the entry; None for other functions."""
         match function:
             case "__line__":
                 return [*self.lines]
@@ -136,7 +136,7 @@ def outcomes_of(
 ) -> Iterator[tuple[Sequence[int], Sequence[str] | TemplateError]]:
     """Yield some entries and what nodes print for each of them, or why one fails.
 
-    Texts may hold stray bytes, see `utf8`.
+    Strings may hold stray bytes, see `utf8`.
     """
     count = len(entries)
     waiting: list[tuple[Sequence[int], int]] = [
@@ -146,9 +146,9 @@ def outcomes_of(
     while waiting:
         rows, partings = waiting.pop()
         own = entries if len(rows) == count else entries.take(rows)
-        run = Execution(tree, FUNCTIONS, len(own), own.answer)
+        run = Execution(tree, FUNCTIONS, len(own), own.entry_value)
         try:
-            yield rows, run.texts(body, own)
+            yield rows, run.outputs(body, own)
         except TemplateError as error:
             yield rows, error
         except _PartWays as parted:
@@ -168,13 +168,13 @@ class Execution:
     Attributes:
         functions: those that the tree was parsed with.
         count: how many entries there are.
-        answer: what a function answers for each entry; None if it is an ordinary one.
+        entry_value: a function's value for each entry; None for an ordinary function.
     """
 
     tree: nodes.Tree
     functions: Mapping[str, Signature]
     count: int = 1
-    answer: Callable[[str], Column | None] = lambda _: None
+    entry_value: Callable[[str], Column | None] = lambda _: None
     _output: list[Column] = field(default_factory=list)
     _size: int = 0
     _made: int = 0
@@ -189,9 +189,9 @@ class Execution:
 
         Raises: TemplateError.
         """
-        return valid(self.texts(self.tree.body, [dot])[0])
+        return valid(self.outputs(self.tree.body, [dot])[0])
 
-    def texts(self, body: Iterable[nodes.Node], dot: Column | Entries) -> list[str]:
+    def outputs(self, body: Iterable[nodes.Node], dot: Column | Entries) -> list[str]:
         """Return what nodes print if `.` is each of these values at their beginning.
 
         Raises: TemplateError for a single value; _PartWays for several.
@@ -199,10 +199,10 @@ class Execution:
         self._run(self.tree.name, body, dot)
         if not self._output:
             return [""] * self.count
-        texts = list(map("".join, zip(*self._output, strict=True)))
-        if self._size > TEXT_BYTES_MAX and max(map(size_of, texts)) > TEXT_BYTES_MAX:
+        outputs = list(map("".join, zip(*self._output, strict=True)))
+        if self._size > TEXT_BYTES_MAX and max(map(size_of, outputs)) > TEXT_BYTES_MAX:
             raise _PartWays
-        return texts
+        return outputs
 
     # Nodes.
 
@@ -228,8 +228,8 @@ class Execution:
                 case nodes.Action():
                     values = self._pipeline(node.pipe)
                     if not node.pipe.variables:
-                        are_texts = {*map(type, values)} == {str}
-                        self._print(values if are_texts else [*map(printed, values)])
+                        are_strings = {*map(type, values)} == {str}
+                        self._print(values if are_strings else [*map(printed, values)])
                 case nodes.Branch():
                     jump = self._branch(node)
                 case nodes.Jump():
@@ -241,14 +241,14 @@ class Execution:
         self._depth -= 1
         return jump
 
-    def _print(self, texts: Column) -> None:
-        self._size += size_of(texts[0] if self.count == 1 else "".join(texts))
+    def _print(self, outputs: Column) -> None:
+        self._size += size_of(outputs[0] if self.count == 1 else "".join(outputs))
         most = TEXT_BYTES_MAX if self.count == 1 else ON_THE_WAY_BYTES_MAX
         if self._size > most:
             raise self._failed(
                 f"output of {self._size} or more bytes is longer than {most}"
             )
-        self._output.append(texts)
+        self._output.append(outputs)
 
     def _branch(self, node: nodes.Branch) -> str | None:
         known = len(self._variables)
@@ -318,7 +318,7 @@ class Execution:
             node.name, body, nothing if node.pipe is None else self._pipeline(node.pipe)
         )
 
-    # Values. Arguments are operands, and behind them what comes through the pipe.
+    # Values. Arguments are operands, and after them what comes through the pipe.
 
     def _pipeline(self, pipe: nodes.Pipe) -> Column:
         values: list[Column] = []
@@ -434,9 +434,9 @@ class Execution:
         fault = signature.count_fault(name, len(arguments))
         if fault is not None:
             raise self._failure(function, fault)
-        answer = self.answer(name)
-        if answer is not None:
-            return answer
+        column = self.entry_value(name)
+        if column is not None:
+            return column
         if name in {"and", "or"}:
             for argument in arguments:
                 values = self._operand(argument)

@@ -1,6 +1,6 @@
-"""Texts as Go has them: bytes, which need not be UTF-8.
+"""Strings as Go has them: bytes, which need not be UTF-8.
 
-A byte that is no part of a character stands in a text as Python's lone surrogate
+A byte that is no part of a character stands in a string as Python's lone surrogate
 for it, until the template has printed: cut characters may be joined again.
 """
 

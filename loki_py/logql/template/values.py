@@ -1,6 +1,6 @@
 """Values inside a template: how Go types, tests, prints and compares them.
 
-A value is a str, int, float, bool, None (nil), a time or what times are asked for,
+A value is a str, int, float, bool, None (nil), a time or the result of its methods,
 or what JSON holds: lists and dicts of values.
 """
 

@@ -1,4 +1,4 @@
-"""Text functions of templates; lengths and positions are bytes, as in Go.
+"""String functions of templates; lengths and positions are bytes, as in Go.
 
 They raise CallFailed where Go's refuse their arguments, and for too long a text.
 """
