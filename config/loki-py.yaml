@@ -3,7 +3,7 @@
 #   loki-py serve --config config/loki-py.yaml
 #
 # Names and nesting are Loki's where the meaning is Loki's. `--set key.path=value`
-# wins over this file; `--config.expand-env` replaces ${NAME} and ${NAME:default}.
+# overrides this file; `--config.expand-env` replaces ${NAME} and ${NAME:default}.
 # Durations: 30s, 5m, 1h30m, 1w. Sizes: 256KB, 4MB, 2GB, powers of 1,024.
 
 # all; in a cluster also write (distributor, ingester), read (querier), backend
@@ -15,7 +15,7 @@ auth_enabled: false
 no_auth_tenant: fake
 
 server:
-  http_listen_address: 127.0.0.1    # 0.0.0.0 to be reached from elsewhere
+  http_listen_address: 127.0.0.1    # 0.0.0.0 accepts remote connections
   http_listen_port: 3100
   http_path_prefix: ""              # every route is also served below it, as /logs
   http_tls_config:                  # files are read again while running
@@ -25,7 +25,7 @@ server:
     client_ca_file: ""
   admin_listen_address: ""          # metrics and admin calls are served here only
   admin_listen_port: 3101
-  http_allowed_origins: []          # web pages of others that may ask: https://logs.example.com
+  http_allowed_origins: []          # other origins that may send requests: https://logs.example.com
   grpc_listen_address: 127.0.0.1
   grpc_listen_port: 9095            # what follows is used in a cluster only
   grpc_server_max_recv_msg_size: 256MB
@@ -35,15 +35,15 @@ server:
     key_file: ""
     client_auth_type: NoClientCert  # or RequireAndVerifyClientCert
     client_ca_file: ""
-  http_server_read_timeout: 30s     # a request is whole by then, or ended
-  http_server_write_timeout: 30s    # a client takes what it is sent, or is left
-  http_server_idle_timeout: 2m      # a connection without one is ended
-  graceful_shutdown_timeout: 30s    # requests may finish so long after SIGTERM
+  http_server_read_timeout: 30s     # deadline for reading a whole request
+  http_server_write_timeout: 30s    # a client that stalls this long is disconnected
+  http_server_idle_timeout: 2m      # idle connections are closed after this
+  graceful_shutdown_timeout: 30s    # time for running requests after SIGTERM
   log_level: info                   # debug, info, warn, error
   log_format: logfmt                # or json
 
-# Off, everybody who can connect may do everything. On, every request but /ready and /docs
-# shows a token: `Authorization: Bearer …`, or as the password of basic authentication.
+# If off, anyone who can connect may do everything. If on, every request but /ready and /docs
+# needs a token: `Authorization: Bearer …`, or as the password of basic authentication.
 security:
   enabled: false
   # Made by `loki-py token`, for example:
@@ -58,12 +58,12 @@ security:
     tenants_claim: tenants
     scopes_claim: scope
     leeway: 30s
-  reload_period: 10s                # key and certificate files are looked at so often
+  reload_period: 10s                # how often key and certificate files are checked
   audit_file: ""                    # a JSON line for each admin call; empty: our own log
-  group_may_read: false             # files are our group's to read too, not our user's alone
+  group_may_read: false             # our group may read our files too
 
 common:
-  path_prefix: ./data               # everything is kept below this
+  path_prefix: ./data               # all local data is below this
   replication_factor: 1             # ingesters that store each stream; 3 in a cluster
   instance_id: ""                   # part of object names; the machine's name if empty
   instance_addr: ""                 # where others reach us; empty: where gRPC listens
@@ -82,24 +82,24 @@ common:
         username: ""
         password: ""
     heartbeat_period: 5s
-    heartbeat_timeout: 1m           # others take over; after twice of it: forgotten
+    heartbeat_timeout: 1m           # others take over; removed after twice this time
     instance_availability_zone: ""
     zone_awareness_enabled: false   # replicas of a stream are in different zones
   storage:
     prefix: ""                      # our folder in a shared bucket or directory
     filesystem:
       chunks_directory: ""          # flushed packs and their index; <path_prefix>/chunks
-    # Used in the place of the directory as soon as a bucket is named.
+    # Used instead of the directory if a bucket is set.
     s3:
       bucketnames: ""               # one bucket
       endpoint: ""                  # host:port or URL; empty: AWS
       region: ""
-      access_key_id: ""             # empty: environment, files, roles, as boto3 looks
+      access_key_id: ""             # empty: boto3's default credential chain
       secret_access_key: ""
       session_token: ""
       s3forcepathstyle: false       # true for most servers that are not AWS
-      insecure: false               # HTTP where the endpoint is no URL
-      put_checksum: crc32c          # what uploads are checked by; or md5, none
+      insecure: false               # HTTP if the endpoint is not a URL
+      put_checksum: crc32c          # upload checksum; or md5, none
       storage_class: ""             # empty: the default of the bucket
       sse:
         type: ""                    # SSE-S3 or SSE-KMS
@@ -107,7 +107,7 @@ common:
         kms_encryption_context: ""  # JSON
       http_config:
         dial_timeout: 5s
-        response_header_timeout: 15s  # silence after which a request is tried again
+        response_header_timeout: 15s  # a request is retried after this much silence
         max_connections: 64
         insecure_skip_verify: false
         ca_file: ""
@@ -117,7 +117,7 @@ common:
         max_retries: 5
 
 distributor:
-  max_recv_msg_size: 100MB          # a push body as it comes
+  max_recv_msg_size: 100MB          # a push body as received
   max_decompressed_size: 256MB      # and after decompression
   max_inflight_size: 512MB          # all pushes at once; beyond, 503
   otlp_config:
@@ -128,7 +128,7 @@ distributor:
        k8s.replicaset.name, k8s.deployment.name, k8s.statefulset.name, k8s.daemonset.name,
        k8s.cronjob.name, k8s.job.name]
 
-otlp:                               # OpenTelemetry's logs, over HTTP at any rate
+otlp:                               # OpenTelemetry logs; HTTP is always on
   grpc_listen_address: ""           # empty: where HTTP is served
   grpc_listen_port: 4317            # 0: not over gRPC
   grpc_server_max_recv_msg_size: 16MB
@@ -138,18 +138,18 @@ ingester:
   head_max_age: 5m
   block_size: 4MB                   # lines in one block of a block file
   block_dir: ""                     # <path_prefix>/blocks
-  pack_target_size: 256MB           # a tenant is flushed at so many lines
-  hot_tier_size: 2GB                # block files kept after their flush, for fast reads
+  pack_target_size: 256MB           # a tenant is flushed at this much unflushed data
+  hot_tier_size: 2GB                # flushed block files retained for fast reads
   flush_check_period: 10s
   flush_on_shutdown: false          # the WAL keeps what is not flushed
-  chunk_idle_period: 30m            # a silent tenant is flushed after this
-  max_chunk_age: 2h                 # and any tenant when its oldest entry is so old
-  chunk_retain_period: 0s           # block files stay at least so long after a flush
-  handover_max_size: 0B             # chunks that who leaves for good gives to others
+  chunk_idle_period: 30m            # an idle tenant is flushed after this
+  max_chunk_age: 2h                 # and any tenant whose oldest entry has this age
+  chunk_retain_period: 0s           # minimum retention of flushed block files
+  handover_max_size: 0B             # largest chunk that a leaving ingester hands over
   unordered_writes_window: 1h       # how far behind its stream an entry may be; 0: any;
                                     # half of max_chunk_age if it is not set
-  memory_ceiling: 0B                # lines in memory; 0: a quarter of what there is
-  disk_ceiling_ratio: 0.95          # pushes are refused when the disk is so full
+  memory_ceiling: 0B                # lines in memory; 0: a quarter of the memory
+  disk_ceiling_ratio: 0.95          # pushes are refused beyond this disk usage
   wal:
     dir: ""                         # <path_prefix>/wal
     # always: an acknowledged push is on disk, with fsync: nothing can be lost.
@@ -161,7 +161,7 @@ ingester:
 
 ingester_client:
   remote_timeout: 5s                # the deadline of a call to an ingester
-  max_inflight_size: 128MB          # sent to one ingester and not answered
+  max_inflight_size: 128MB          # unacknowledged bytes sent to one ingester
   grpc_client_config:
     max_recv_msg_size: 256MB
     tls_enabled: false
@@ -171,25 +171,25 @@ ingester_client:
     tls_server_name: ""
 
 querier:
-  max_concurrent: 4                 # queries at work; more wait their turn
+  max_concurrent: 4                 # running queries; more are queued
   worker_threads: 0                 # threads that read and evaluate; 0: one per core
-  memory_ceiling: 0B                # what running queries hold; 0: half of what there is
+  memory_ceiling: 0B                # for running queries; 0: half of the memory
   tail_max_duration: 1h             # a tail is closed after this; clients open the next
-  multi_tenant_queries_enabled: false   # X-Scope-OrgID: a|b asks several tenants
+  multi_tenant_queries_enabled: false   # X-Scope-OrgID: a|b queries several tenants
 
 compactor:
-  compaction_interval: 10m          # how often to look for work; 0: when asked
-  compaction_delay: 1h              # a day is merged so long after its end
-  retention_delete_delay: 2h        # replaced packs stay so long for running queries
+  compaction_interval: 10m          # how often to look for work; 0: on request
+  compaction_delay: 1h              # a day is merged this long after its end
+  retention_delete_delay: 2h        # replaced packs stay this long for running queries
   retention_enabled: true           # lines expire as limits_config says, and can be deleted
-  delete_request_cancel_period: 1d  # so long a delete request can be cancelled
+  delete_request_cancel_period: 1d  # how long a delete request can be cancelled
   delete_max_interval: 1d           # the longest max_interval of one
 
 storage:
-  disk_share_max: 0.0               # 0.8: beyond 80 % of the disk, the oldest days go
+  disk_share_max: 0.0               # 0.8: beyond 80 % of the disk, oldest days are deleted
 
 ruler:                              # see docs/rules.md
-  alertmanager_url: ""              # http://localhost:9093; several with commas between
+  alertmanager_url: ""              # http://localhost:9093; comma-separated
   enable_alertmanager_discovery: false
   alertmanager_refresh_interval: 1m
   alert_relabel_configs: []
@@ -219,7 +219,7 @@ ruler:                              # see docs/rules.md
   disabled_tenants: ""
   wal:
     dir: ""                         # <path_prefix>/ruler-wal
-    max_age: 4h                     # samples that could not be sent are dropped then
+    max_age: 4h                     # older unsent samples are dropped
   remote_write:
     enabled: false
     add_org_id_header: true
@@ -227,14 +227,14 @@ ruler:                              # see docs/rules.md
 
 ruler_storage:
   local:
-    directory: ""                   # rules in files, besides those that come by the API
+    directory: ""                   # rules in files, besides those set through the API
 
 frontend:
   max_outstanding_per_tenant: 2048  # queries of one tenant that may wait
   compress_responses: true
 
 # Patterns of recent lines, for Grafana's Logs Drilldown. Up to 5,000 lines a second
-# are looked at, which takes about a tenth of a core.
+# are sampled, which takes about a tenth of a core.
 pattern_ingester:
   enabled: false
 
@@ -255,17 +255,17 @@ feeder:
     queue_url: ""
     visibility_timeout: 1m
 
-# The page to read logs on, at /.
+# The web UI, at /.
 ui:
   enabled: true
 
-# What is kept of objects in S3 after they were read. Files are not cached.
+# Caches for objects read from S3. Local files are not cached.
 chunk_store_config:
   chunk_cache_config:
     memcached_client:
-      host: ""                      # a name of all servers
+      host: ""                      # a name that resolves to all servers
       service: memcached            # their port: a number or a name
-      addresses: ""                 # or host:port,host:port; dns+host:port is all of a name
+      addresses: ""                 # or host:port,host:port; dns+host:port for all addresses
       timeout: 100ms                # a query waits no longer
       max_idle_conns: 16
       update_interval: 1m           # names are looked up again after this
@@ -275,7 +275,7 @@ chunk_store_config:
       max_size_mb: 100
 
 # What every tenant may do unless its overrides say otherwise; the whole list
-# with its defaults is what `/config?mode=defaults` answers.
+# with its defaults is what `/config?mode=defaults` returns.
 limits_config:
   ingestion_rate_mb: 4
   ingestion_burst_size_mb: 6

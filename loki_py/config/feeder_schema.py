@@ -16,7 +16,7 @@ from loki_py.errors import TenantInvalid
 from loki_py.model.tenants import check_tenant
 
 TENANT_GROUP = "tenant"
-"""The group of `key_pattern` that is no label."""
+"""The group of `key_pattern` that is not a label."""
 
 _LABEL_NAME = re.compile(r"(?!__)[a-zA-Z_][a-zA-Z0-9_]*")
 
@@ -116,7 +116,7 @@ class FeederS3Config(Section):
         return self
 
     def instead_of(self, store: S3Config) -> S3Config:
-        """Return the store's settings if we have none, else ours with its HTTP's."""
+        """Return `store` if nothing is set here, else ours with its HTTP settings."""
         if not any(dict(self).values()):
             return store
         return S3Config.model_construct(**dict(self), http=store.http)
@@ -126,7 +126,8 @@ class FeederSqsConfig(Section):
     """`feeder.sqs`: a queue with events; none by default.
 
     Attributes:
-        visibility_ns: after how long a message returns if its feeder fails or dies.
+        visibility_ns: how long until a message is redelivered if its feeder fails or
+            dies.
     """
 
     queue_url: str = Field("", pattern=r"^(https?://[^/]+/.+)?$")

@@ -70,8 +70,8 @@ class IngesterClientConfig(Section):
 
     Attributes:
         call_ns_max: the deadline of a call.
-        inflight_bytes_max: the most bytes of unanswered pushes to one ingester; beyond
-            it, pushes to this ingester fail at once.
+        inflight_bytes_max: the most bytes of unacknowledged pushes to one ingester;
+            beyond it, pushes to this ingester fail at once.
     """
 
     call_ns_max: PositiveNs = Field(5 * NS_PER_S, alias="remote_timeout")

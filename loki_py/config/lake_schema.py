@@ -35,6 +35,6 @@ class LakeConfig(Section):
         for number, dsn in enumerate(self.clickhouse):
             if urlsplit(dsn.get_secret_value()).scheme not in _SCHEMES:
                 raise ValueError(
-                    f"clickhouse.{number} is no DSN such as https://user:password@host/db"
+                    f"clickhouse.{number} is not a DSN such as https://user:password@host/db"
                 )
         return self

@@ -23,8 +23,8 @@ from pydantic import (
 
 from loki_py.config.loki_files import NO_EFFECT, is_lokis
 from loki_py.config.loki_refusals import check_refused
-from loki_py.config.mistakes import error_texts
 from loki_py.config.otlp import OtlpRules
+from loki_py.config.redaction import WrongValue, kind_of, unknown_key_message
 from loki_py.config.ruler_schema import (
     AlertmanagerConfig,
     PrometheusSection,
@@ -33,7 +33,6 @@ from loki_py.config.ruler_schema import (
 )
 from loki_py.config.scalars import value_of
 from loki_py.config.sections import ONLY_SET, Section, SizeBytes, Texts, Whole
-from loki_py.config.telling import WrongValue, kind_of, unknown_text
 from loki_py.config.units import (
     DAY_NS,
     HOUR_NS,
@@ -44,6 +43,7 @@ from loki_py.config.units import (
     print_duration,
     print_time,
 )
+from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import parse_yaml
 
 ONLY_0 = "only 0 has an effect here"
@@ -67,8 +67,8 @@ def _mebibytes(value: object) -> int:
 
 def _check_period(period_ns: int) -> int:
     if period_ns < DAY_NS:
-        told = print_duration(period_ns)
-        raise ValueError(f"retention period must be >= 24h was {told}")
+        period = print_duration(period_ns)
+        raise ValueError(f"retention period must be >= 24h was {period}")
     return period_ns
 
 
@@ -104,7 +104,7 @@ class BlockedQuery(Section):
 
 
 class StreamRetention(Section):
-    """How long the streams that match a selector are kept."""
+    """How long the streams that match a selector are retained."""
 
     selector: str = ""
     priority: Whole = 0
@@ -142,7 +142,7 @@ class ShardStreams(PrometheusSection):
 
     Attributes:
         rate_bytes: per second; a busier stream is spread over all ingesters.
-        accepts_any_order: whether entries may be any time behind their stream.
+        accepts_any_order: whether entries may arrive in any order.
     """
 
     without_effect: ClassVar[frozenset[str]] = frozenset(
@@ -235,7 +235,7 @@ class Limits(Section):
     tsdb_query_parallelism_max: Whole = Field(128, alias="tsdb_max_query_parallelism")
     shard_bytes_max: SizeBytes = Field(600 * MIB, alias="tsdb_max_bytes_per_shard")
     queriers_per_tenant_max: Whole = Field(0, alias="max_queriers_per_tenant")
-    # Keeping and deleting.
+    # Retention and deletion.
     retention_period_ns: Duration = Field(0, alias="retention_period")
     retention_stream: tuple[StreamRetention, ...] = ()
     retention_bytes: SizeBytes = 0
@@ -282,7 +282,7 @@ class Limits(Section):
         check_refused({"limits_config": dict(mapping)})
         for name in mapping:
             if name not in YAML_NAMES and not is_lokis(f"limits_config.{name}"):
-                raise ValueError(unknown_text("limit", name, YAML_NAMES))
+                raise ValueError(unknown_key_message("limit", name, YAML_NAMES))
         known = {name: value for name, value in mapping.items() if name in YAML_NAMES}
         changes = {}
         if known:
@@ -290,7 +290,7 @@ class Limits(Section):
             try:
                 read = cls.model_validate(given)
             except ValidationError as error:
-                raise ValueError("; ".join(error_texts(error))) from None
+                raise ValueError("; ".join(error_messages(error))) from None
             changes = {YAML_NAMES[n]: getattr(read, YAML_NAMES[n]) for n in known}
         base = base or cls.model_construct()
         if known.get("shard_streams") is not None:
@@ -316,7 +316,7 @@ class Limits(Section):
 YAML_NAMES: Mapping[str, str] = {
     field.alias or name: name for name, field in Limits.model_fields.items()
 }
-"""The names of fields by Loki's names."""
+"""Maps Loki's names to field names."""
 
 
 class Overrides(Protocol):

@@ -13,11 +13,11 @@ from pydantic import BaseModel, ValidationError
 from loki_py.config import loki_files, loki_storage
 from loki_py.config.key_paths import Tell, assign, find
 from loki_py.config.limits import YAML_NAMES, Limits
-from loki_py.config.mistakes import error_texts
+from loki_py.config.redaction import kind_of, unknown_key_message, without_credentials
 from loki_py.config.scalars import value_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
-from loki_py.config.telling import kind_of, unknown_text, without_credentials
+from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import REFERENCE, parse_scalar, parse_yaml
 from loki_py.errors import ConfigInvalid
 
@@ -44,7 +44,7 @@ def parse_config(
     Args:
         text: YAML, which may be written for Loki; keys that are not in it have their
             defaults.
-        switches: keys with their values as text; they override the file.
+        switches: keys with their values as strings; they override the file.
         assignments: `key.path=value` with YAML values; they override both.
         environment: values for `${NAME}` and `${NAME:default}` in the text; None leaves
             these as they are.
@@ -69,11 +69,11 @@ def parse_config(
             assign(wanted, loki_files.our_key(key), value)
         loki_files.adapt(wanted, tell)
         former = loki_storage.choose(wanted, tell)
-        problem = "; ".join(_misfits(wanted, _KEYS, tell))
+        problem = "; ".join(_key_errors(wanted, _KEYS, tell))
         if not problem:
             return _with_former(Config.model_validate(wanted), former)
     except ValidationError as error:
-        problem = "; ".join(error_texts(error))
+        problem = "; ".join(error_messages(error))
     except (ConfigInvalid, ValueError) as error:
         problem = str(error)
     if environment is None and REFERENCE.search(text):
@@ -83,7 +83,9 @@ def parse_config(
 
 def _with_former(config: Config, former: dict[str, Any] | None) -> Config:
     """Return the settings with `StorageConfig.former`, if that is a valid store."""
-    if former is None or any(_misfits({"common": {"storage": former}}, _KEYS, _silent)):
+    if former is None or any(
+        _key_errors({"common": {"storage": former}}, _KEYS, _silent)
+    ):
         return config
     try:
         found = StorageConfig.model_validate(former)
@@ -142,12 +144,12 @@ def _keys_of(model: type[BaseModel]) -> KeyTree:
 _KEYS = _keys_of(Config)
 
 
-def _misfits(
+def _key_errors(
     values: dict[str, Any], tree: KeyTree, tell: Tell, prefix: str = ""
 ) -> Iterator[str]:
     """Yield an error for each unknown key.
 
-    Keys of Loki that this store does not have are reported to `tell` and removed.
+    Keys of Loki that this store does not have are passed to `tell` and removed.
     """
     for key, value in list(values.items()):
         path = f"{prefix}{key}"
@@ -159,7 +161,7 @@ def _misfits(
             if not unknown and any(_leaves({key: value})):
                 tell(path, loki_files.instead_of(path))
         elif below is not None and isinstance(value, dict):
-            yield from _misfits(value, below, tell, f"{path}.")
+            yield from _key_errors(value, below, tell, f"{path}.")
         elif below is not None:
             yield f"{path}: not a section with keys of its own: {kind_of(value)}"
 
@@ -167,7 +169,9 @@ def _misfits(
 def _unknown_to_loki(path: str, value: object) -> Iterator[str]:
     if not loki_files.is_lokis(path):
         section = path.rpartition(".")[0]
-        yield unknown_text("key", path, known_keys(), loki_files.names_below(section))
+        yield unknown_key_message(
+            "key", path, known_keys(), loki_files.names_below(section)
+        )
     elif isinstance(value, dict):
         for key, below in value.items():
             yield from _unknown_to_loki(f"{path}.{key}", below)
@@ -187,7 +191,7 @@ def _mapping_of(value: object, what: str, tree: KeyTree) -> dict[str, Any]:
     """Return nested mappings; an empty value means the default.
 
     Args:
-        tree: says where values are expected, which may be texts like `a: b`.
+        tree: says where values are expected, which may be strings like `a: b`.
     """
     value = value_of(value)
     if value is None:

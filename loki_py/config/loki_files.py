@@ -37,14 +37,14 @@ _MOVED = {
         "frontend.max_outstanding_per_tenant"
     ),
 }
-"""Our keys by those of Loki with the same meaning. Loki's more specific keys win."""
+"""Maps Loki's keys to ours with the same meaning; the more specific ones win."""
 
 _NO_COMPONENT = "this store has no such component, and needs none"
-_ONE_STORE = "rules that come by the API are stored where common.storage says"
+_ONE_STORE = "rules set through the API are stored where common.storage says"
 _WITH_PACKS = "delete requests are stored where common.storage says"
 _OWN_FORMAT = "this store has formats of its own"
 _INSTEAD = {
-    "analytics": "this store reports nothing to anybody",
+    "analytics": "this store sends no usage reports",
     "block_builder": _NO_COMPONENT,
     "bloom_build": _NO_COMPONENT,
     "bloom_gateway": _NO_COMPONENT,
@@ -55,15 +55,15 @@ _INSTEAD = {
     "compactor": "packs are merged as docs/compaction.md says",
     "compactor.delete_request_store": _WITH_PACKS,
     "compactor.delete_request_store_key_prefix": _WITH_PACKS,
-    "frontend": "queriers answer themselves",
-    "frontend_worker": "queriers answer themselves",
+    "frontend": "queriers serve queries directly",
+    "frontend_worker": "queriers serve queries directly",
     "index_gateway": _NO_COMPONENT,
     "ingester": _OWN_FORMAT,
     "ingester.lifecycler": "common.ring says how instances are found",
     "ingester.wal": "the WAL is always written, and read back in bounded memory",
     "memberlist": "processes of a cluster find each other by common.ring.kvstore.etcd",
     "query_range": "results are always cached, by block and pack",
-    "query_scheduler": "queriers answer themselves",
+    "query_scheduler": "queriers serve queries directly",
     "ruler": "rules are evaluated as docs/rules.md says",
     "ruler.ring": "common.ring says how instances are found",
     "ruler.storage": _ONE_STORE,
@@ -72,9 +72,9 @@ _INSTEAD = {
     "storage_config": "objects and their index are stored as common.storage says",
     "table_manager": "it deletes nothing; see limits_config.retention_period",
     "tracing": "this store sends no traces",
-    "ui": "the page at / has no other settings than ui.enabled",
+    "ui": "the web UI has only the setting ui.enabled",
 }
-"""What happens instead, by section; the longest name that matches counts."""
+"""What happens instead, by section; the longest name that matches wins."""
 
 
 def is_lokis(key: str) -> bool:

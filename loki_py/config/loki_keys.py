@@ -1,12 +1,13 @@
 """Every key of Loki's configuration, and the switch of its command line that sets it.
 
-`loki_keys.txt` lists them as a tree, one key a line, a space deeper than its section:
+`loki_keys.txt` lists them as a tree, one per line, indented one space more than its
+section:
 
     key              a value; its switch is its section's prefix and its name
     key? / key*      true or false / a list
     key switch       the switch has another name; `-`: there is none
     key: prefix      a section, where its prefix is not its section's and its name
-    key: @block pre  what stands below `@block`, in which `~` is `pre`
+    key: @block pre  the keys of `@block`, in which `~` is `pre`
     @block pre       the same among the keys of a section; at the start of a line, the
                      block itself
 
@@ -28,8 +29,8 @@ class Switch:
 
     Attributes:
         key: the key that it sets, `section.key`.
-        is_boolean: it stands alone, or with `=true` or `=false`.
-        is_list: its value is one or several, with commas between.
+        is_boolean: it is given alone, or with `=true` or `=false`.
+        is_list: its value is a comma-separated list.
     """
 
     key: str
@@ -55,7 +56,7 @@ def switches() -> Mapping[str, Switch]:
 
 @cache
 def tree() -> Tree:
-    """Return Loki's keys: each to those below it."""
+    """Return Loki's keys as nested dicts."""
     found: Tree = {}
     for key, _, _ in _keys_of(_blocks()[""]):
         section = found

@@ -1,7 +1,7 @@
 """Keys of Loki that stop the start, because ignoring them would be dangerous.
 
 Each changes where data is stored, who can read it or how long it is retained, and this
-store cannot do what it asks. The choice of the object store is in `loki_storage`.
+store cannot do what it requires. The choice of the object store is in `loki_storage`.
 
 Pure.
 """

@@ -12,8 +12,8 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from loki_py.config.key_paths import Tell, Values, assign, find, put, rename, take
+from loki_py.config.redaction import shown
 from loki_py.config.scalars import value_of
-from loki_py.config.telling import told
 
 _THANOS = "storage_config.use_thanos_objstore"
 
@@ -71,7 +71,7 @@ MOVED = {
         for section in ("common.storage", "storage_config")
     },
 }
-"""Our keys by those of Loki with the same meaning. Loki's more specific keys win."""
+"""Maps Loki's keys to ours with the same meaning; the more specific ones win."""
 
 
 def set_choosing(values: Values, given: Iterable[tuple[str, Any]]) -> None:
@@ -123,7 +123,7 @@ def _use_named_store(values: Values, tell: Tell) -> bool:
     for section, kind, settings in _named(values, name):
         key = f"{section}.named_stores.{kind}.{name}"
         if kind not in {*_S3_KINDS, "filesystem"}:
-            raise ValueError(_unsupported_text(key, kind))
+            raise ValueError(_unsupported_message(key, kind))
         alone: Values = {}
         assign(alone, f"{section}.{kind}", settings)
         move(alone, lambda *_: None)
@@ -162,14 +162,14 @@ def _check_chosen(values: Values, tell: Tell) -> None:
     if not find(values, _BUCKET):
         if store != "filesystem":
             raise ValueError(
-                f"schema_config: object_store is {told(store)}, but only S3 and "
+                f"schema_config: object_store is {shown(store)}, but only S3 and "
                 f"directories are supported and no bucket is set: set {_BUCKET}, or "
                 "object_store: filesystem to store logs on the local disk"
             )
     elif store not in _S3_KINDS:
         tell(
             "schema_config.configs",
-            f"object_store is {told(store)}, but objects go to the bucket of {_S3}",
+            f"object_store is {shown(store)}, but objects go to the bucket of {_S3}",
         )
 
 
@@ -185,7 +185,7 @@ def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
         kind = find(values, key)
         if kind in (*_S3_KINDS, *_UNSUPPORTED):
             raise ValueError(
-                f"{key} is {told(kind)}, but rules and delete requests are stored "
+                f"{key} is {shown(kind)}, but rules and delete requests are stored "
                 f"with the logs, on the local disk: set {_BUCKET}, or remove the key"
             )
     if is_chosen:
@@ -193,10 +193,10 @@ def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
     for section in ("common.storage", "storage_config", *_THANOS_SECTIONS):
         for kind, names in _UNSUPPORTED.items():
             if any(find(values, f"{section}.{kind}.{name}") for name in names):
-                raise ValueError(_unsupported_text(f"{section}.{kind}", kind))
+                raise ValueError(_unsupported_message(f"{section}.{kind}", kind))
 
 
-def _unsupported_text(key: str, kind: str) -> str:
+def _unsupported_message(key: str, kind: str) -> str:
     return (
         f"{key}: {kind} is not supported; set {_BUCKET}, or remove the section to "
         "store logs on the local disk"
@@ -249,7 +249,7 @@ def _adapt_s3(values: Values, tell: Tell) -> None:
     key = f"{_S3}.http_config.response_header_timeout"
     if find(values, key) in ("0", "0s"):
         take(values, key)
-        tell(key, "what is not answered within 15s is asked again")
+        tell(key, "requests without a response in 15s are retried")
 
 
 def _choose_path_style(values: Values) -> None:

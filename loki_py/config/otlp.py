@@ -105,7 +105,7 @@ class OtlpRules(Section):
 
 
 class DefaultOtlpRules(Section):
-    """`distributor.otlp_config`: what holds for tenants that do not ignore defaults."""
+    """`distributor.otlp_config`: the labels of tenants that do not ignore defaults."""
 
     labels: Texts = Field(
         DEFAULT_LABELS, alias="default_resource_attributes_as_index_labels"

@@ -12,7 +12,7 @@ class EtcdConfig(Section):
     """`common.ring.kvstore.etcd`: the connection to etcd.
 
     Attributes:
-        endpoints: `host:port`; tried in turn.
+        endpoints: `host:port`; tried in order.
         call_ns_max: the deadline of a call; then the next endpoint is tried.
         tls_server_name: the name in the server's certificate, if it is not the host of
             the endpoint.

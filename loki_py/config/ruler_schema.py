@@ -19,10 +19,10 @@ RelabelAction = Literal[
 
 
 class RelabelConfig(Section):
-    """A step of relabelling, as Prometheus has it.
+    """A step of relabelling, as in Prometheus.
 
     Attributes:
-        regex: matches the whole text, as RE2 does.
+        regex: matches the whole value, as RE2 does.
     """
 
     source_labels: tuple[str, ...] = ()
@@ -57,7 +57,7 @@ class AlertmanagerClientConfig(Section):
 
 
 class AlertmanagerConfig(Section):
-    """The keys of `ruler` about Alertmanager, which tenants may have of their own.
+    """The keys of `ruler` about Alertmanager, which tenants may override.
 
     Attributes:
         alertmanager_url: URLs, separated by commas; each gets every alert.
@@ -124,7 +124,7 @@ class ProxyConfig(PrometheusSection):
 
     Attributes:
         proxy_url: a secret, because it may contain a password.
-        no_proxy: hosts and domains that are called directly, with commas.
+        no_proxy: hosts and domains that are called directly, separated by commas.
     """
 
     proxy_url: Secret = SecretStr("")
@@ -146,7 +146,7 @@ class OAuth2Config(ProxyConfig):
 
 
 class SigV4Config(Section):
-    """`sigv4` of a receiver; what is not set is found as by AWS's own tools."""
+    """`sigv4` of a receiver; unset keys are looked up as AWS's own tools do."""
 
     region: str = ""
     access_key: str = ""
@@ -222,7 +222,7 @@ class RemoteWriteConfig(Section):
 
     Attributes:
         add_org_id_header: whether requests name the tenant in `X-Scope-OrgID`.
-        clients: by any name; each gets everything.
+        clients: by name; each gets everything.
     """
 
     enabled: bool = False
@@ -249,10 +249,10 @@ class RulerConfig(AlertmanagerConfig):
         datasource_uid: of this store in that Grafana.
         external_labels: added to alerts that do not have them.
         evaluation_ns: the interval of groups without one.
-        poll_ns: how often changed groups are looked for.
-        outage_ns_max: states of alerts that are older are not taken up again.
-        grace_ns: how long an alert stays pending at least after such an outage.
-        resend_ns: how often Alertmanager is told of an alert that goes on.
+        poll_ns: how often to check for changed groups.
+        outage_ns_max: older alert states are not restored.
+        grace_ns: the minimum time an alert stays pending after such an outage.
+        resend_ns: how often a firing alert is resent to Alertmanager.
         enabled_tenants, disabled_tenants: names with commas; empty: all, and none.
     """
 
@@ -284,7 +284,7 @@ class LocalRulesConfig(Section):
 
 
 class RulerStorageConfig(Section):
-    """`ruler_storage`: rules that do not come by the API."""
+    """`ruler_storage`: rules that are not set through the API."""
 
     local: LocalRulesConfig = LocalRulesConfig.model_construct()
 

@@ -1,13 +1,14 @@
-"""Values without quotes, which can be text or what YAML makes of them.
+"""Unquoted YAML scalars, which can be read as strings or as typed values.
 
-Only the setting decides which is meant: 29 is text as a tenant, and a number as a port.
+Only the setting decides which is meant: 29 is a string as a tenant, and a number as a
+port.
 """
 
 from typing import Any, Self
 
 
 class Plain(str):
-    """Text without quotes that YAML reads as a number, a date or the like.
+    """An unquoted scalar that YAML reads as a number, a date or the like.
 
     Attributes:
         value: the value that YAML reads.
@@ -28,10 +29,10 @@ class Plain(str):
 
 
 def value_of(given: Any) -> Any:
-    """Return the value that YAML reads, for settings that are no text."""
+    """Return the value that YAML reads, for settings that are not strings."""
     return given.value if isinstance(given, Plain) else given
 
 
 def text_of(given: Any) -> Any:
-    """Return the text as it was written, for settings that are text."""
+    """Return the scalar as it was written, for settings that are strings."""
     return str(given) if isinstance(given, Plain) else given

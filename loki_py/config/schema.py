@@ -23,6 +23,7 @@ from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.config.lake_schema import LakeConfig
 from loki_py.config.limits import Limits
 from loki_py.config.otlp import DefaultOtlpRules
+from loki_py.config.redaction import kind_of
 from loki_py.config.ring_schema import RingConfig
 from loki_py.config.ruler_schema import RulerConfig, RulerStorageConfig
 from loki_py.config.sections import (
@@ -36,7 +37,6 @@ from loki_py.config.sections import (
 )
 from loki_py.config.security_schema import SecurityConfig
 from loki_py.config.storage_schema import ChunkStoreConfig, StorageConfig
-from loki_py.config.telling import kind_of
 from loki_py.config.units import DAY_NS, HOUR_NS, MIB, MINUTE_NS, NS_PER_S
 
 _ORIGIN = re.compile(r"[a-z][a-z0-9+.-]*://[^/\s]+")
@@ -46,7 +46,7 @@ _PATH = re.compile(r"(/[\w~-][\w.~-]*)*", re.ASCII)
 def _check_origin(text: str) -> str:
     if not _ORIGIN.fullmatch(text):
         raise ValueError(
-            f"{text!r} is no origin: scheme, host and port of an address, as "
+            f"{text!r} is not an origin: scheme, host and port of an address, as "
             "https://logs.example.com"
         )
     return text
@@ -143,8 +143,8 @@ class DistributorConfig(Section):
     Attributes:
         body_bytes_max: of a body as received.
         decoded_bytes_max: of a body after decompression.
-        inflight_bytes_max: of all pushes that are not answered yet, decompressed;
-            beyond it, pushes get 503.
+        inflight_bytes_max: of all pushes that are in flight, decompressed; beyond it,
+            pushes get 503.
     """
 
     body_bytes_max: SizeBytes = Field(100 * MIB, alias="max_recv_msg_size")
@@ -178,7 +178,7 @@ class WalConfig(Section):
     """`ingester.wal`: when an acknowledged entry is on disk.
 
     Attributes:
-        sync: `always`: before the push is answered, so that nothing is lost.
+        sync: `always`: before the push is acknowledged, so that nothing is lost.
             `interval`: every `sync_interval_ns`, so that a crash of the machine can
             lose the entries since then. `never`: when the system decides. A crash of
             only the process never loses entries.
@@ -199,18 +199,18 @@ class IngesterConfig(Section):
         pack_bytes_target: unflushed lines at which a tenant is flushed.
         hot_tier_bytes_max: block files kept after their flush, for fast reads.
         chunk_idle_ns, chunk_age_ns_max: a tenant's data is flushed when nothing
-            came for so long, or when its oldest part is so old.
-        chunk_retain_ns: how long block files stay after their flush at least,
+            arrived for this long, or when its oldest part has this age.
+        chunk_retain_ns: the minimum time that block files stay after their flush,
             whatever their size.
         handover_bytes_max: when an ingester leaves for good, it sends a stream's
             unflushed lines to the next owners if they are at most this large, and
             uploads them otherwise; 0 uploads all.
-        unordered_window_ns: how far behind its stream's newest entry an entry
-            may be; 0 means no window, every entry is taken. If it is not set, it is
-            half of `chunk_age_ns_max`, as in Loki.
-        memory_bytes_max: the memory of all heads, including those that wait for
-            the disk; a larger `head_bytes_max` is lowered to a third of it. Beyond
-            it pushes wait and are refused. 0 means a quarter of the memory there is.
+        unordered_window_ns: how far behind its stream's newest entry an entry may be; 0
+            means no window, every entry is accepted. If it is not set, it is half of
+            `chunk_age_ns_max`, as in Loki.
+        memory_bytes_max: the memory of all heads, including those that wait for the
+            disk; a larger `head_bytes_max` is lowered to a third of it. Beyond it
+            pushes wait and are refused. 0 means a quarter of the available memory.
         disk_ratio_max: share of the file system in use beyond which pushes
             are refused.
     """
@@ -246,7 +246,7 @@ class QuerierConfig(Section):
         concurrent_max: the most queries that this process runs at the same time.
         threads_count: threads that read and evaluate; 0 means one per core.
         memory_bytes_max: what running queries hold together; those of one tenant get
-            three quarters of it at most. 0 means half of the memory there is.
+            three quarters of it at most. 0 means half of the available memory.
         tail_ns_max: how long a tail may last; its client then opens a new one.
         takes_several_tenants: whether a query may name several tenants, as `a|b`.
     """
@@ -264,7 +264,7 @@ class CompactorConfig(Section):
     """`compactor`: merging, deletion and retention.
 
     Attributes:
-        interval_ns: how often the compactor looks for work; 0 for only when asked.
+        interval_ns: how often the compactor looks for work; 0 for only on request.
         closed_ns: how long after its end a day (UTC) is merged.
         grace_ns: how long replaced objects stay.
         retention_enabled: whether limits make data expire, and tenants may delete.
@@ -282,17 +282,17 @@ class CompactorConfig(Section):
 
 
 class DiskConfig(Section):
-    """`storage`: what one process may take of its own disk.
+    """`storage`: how much of its disk one process may use.
 
     Attributes:
-        disk_share_max: 0 for all of it; beyond it, the oldest days go.
+        disk_share_max: 0 for all of it; beyond it, the oldest days are deleted.
     """
 
     disk_share_max: float = Field(0.0, ge=0, le=1)
 
 
 class FrontendConfig(Section):
-    """`frontend`: the queue of queries, and the compression of answers."""
+    """`frontend`: the queue of queries, and the compression of responses."""
 
     outstanding_max: Count = Field(2_048, alias="max_outstanding_per_tenant")
     compress_responses: bool = True
@@ -305,7 +305,7 @@ class PatternsConfig(Section):
 
 
 class UiConfig(Section):
-    """`ui`: whether there is a page to read logs on at `/`."""
+    """`ui`: whether the web UI is served at `/`."""
 
     enabled: bool = True
 

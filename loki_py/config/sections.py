@@ -59,7 +59,7 @@ def _texts_in(value: object) -> object:
 
 
 Texts = Annotated[tuple[str, ...], BeforeValidator(_texts_in)]
-"""A list, or one text with commas between its items."""
+"""A list, or a comma-separated string."""
 
 HIDDEN = PlainSerializer(lambda value: "<secret>" if value else "")
 Secret = Annotated[SecretStr, HIDDEN]
@@ -67,7 +67,7 @@ Secret = Annotated[SecretStr, HIDDEN]
 ONLY_SET = PlainSerializer(
     lambda section: section.model_dump(mode="json", by_alias=True, exclude_unset=True)
 )
-"""Of a section, print only the keys that were set."""
+"""Prints only those keys of a section that were set."""
 
 
 class Section(BaseModel):
@@ -86,7 +86,7 @@ class Section(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _read_scalars(cls, given: object) -> object:
-        """Read values without quotes as text if the field is text."""
+        """Read unquoted values as strings if the field is a string."""
         if not isinstance(given, Mapping):
             return given
         kinds = _kinds_of(cls)
@@ -104,7 +104,7 @@ def _kinds_of(section: type[Section]) -> Mapping[str, Any]:
 
 
 def _read_as(kind: Any, given: Any) -> Any:
-    """Return text if `kind` is text, also in lists and mappings, else values."""
+    """Return strings if `kind` is a string, also in lists and mappings, else values."""
     parts = get_args(kind)
     if get_origin(kind) is Annotated:
         return _read_as(parts[0], given)

@@ -6,10 +6,10 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, TypeAdapter, ValidationError, model_validator
 
-from loki_py.config.mistakes import error_texts
+from loki_py.config.redaction import kind_of
 from loki_py.config.sections import HIDDEN, DurationNs, PositiveNs, Section
-from loki_py.config.telling import kind_of
 from loki_py.config.units import NS_PER_S
+from loki_py.config.validation_errors import error_messages
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.errors import ConfigInvalid
 
@@ -42,7 +42,7 @@ class TokenConfig(Section):
         """Refuse unknown keys without showing them, because a key may be a secret."""
         known = cls.model_fields
         if isinstance(given, Mapping) and not given.keys() <= known.keys():
-            raise ValueError(f"a key is none of {', '.join(known)}")
+            raise ValueError(f"a key is not one of {', '.join(known)}")
         return given
 
     @model_validator(mode="after")
@@ -141,7 +141,9 @@ def parse_tokens(text: str) -> tuple[TokenConfig, ...]:
         tokens = _TOKENS.validate_python(tuple(given or ()))
         check_alone(tokens)
     except ValidationError as error:
-        raise ConfigInvalid("; ".join(error_texts(error, holds_secrets=True))) from None
+        raise ConfigInvalid(
+            "; ".join(error_messages(error, holds_secrets=True))
+        ) from None
     except ValueError as error:
         raise ConfigInvalid(f"not a YAML list of tokens: {error}") from None
     return tokens

@@ -78,7 +78,7 @@ class S3Config(Section):
 
     Attributes:
         endpoint: `host`, `host:port` or a URL; empty means AWS.
-        insecure: use HTTP if `endpoint` is no URL.
+        insecure: use HTTP if `endpoint` is not a URL.
         access_key_id, secret_access_key, session_token: credentials; if empty, those of
             the environment, of AWS's files or of the machine's role are used.
         force_path_style: put the bucket into the path, not into the host name.
@@ -132,7 +132,7 @@ class StorageConfig(Section):
     Attributes:
         prefix: the folder, in the bucket or directory, that has all our objects; empty
             or ending in a slash.
-        former: no key. Where versions that ignored Loki's prefixes and named stores
+        former: not a key. Where versions that ignored Loki's prefixes and named stores
             put the objects of this configuration, if that is elsewhere.
     """
 
@@ -159,8 +159,8 @@ class MemcachedConfig(Section):
             `memcached` is 11211 whatever is there.
         addresses: `host:port`, separated by commas; `dns+host:port` stands for
             every address that the host resolves to.
-        call_ns_max: how long a query waits for an answer.
-        connections_max: connections and threads that are kept.
+        call_ns_max: how long a query waits for a response.
+        connections_max: connections and threads that stay open.
         resolve_ns: how old looked-up addresses may be.
         value_bytes_max: larger values are not stored (memcached's own `-I`).
     """

@@ -9,7 +9,7 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime
 
-from loki_py.config.telling import WrongValue
+from loki_py.config.redaction import WrongValue
 
 NS_PER_S = 1_000_000_000
 MINUTE_NS = 60 * NS_PER_S
@@ -67,7 +67,7 @@ def print_duration(duration_ns: int) -> str:
 def parse_bytes(value: object) -> int:
     """Return the bytes of `256KB`, `4MB`, `4MiB` or a bare whole number.
 
-    As in Loki all units are powers of 1,024; `MiB` only says so.
+    As in Loki all units are powers of 1,024; `MiB` is the same as `MB`.
 
     Raises: ValueError.
     """
@@ -109,9 +109,9 @@ def parse_time_ns(value: object) -> int:
     return unix_ns_of(value)
 
 
-def unix_ns_of(moment: datetime) -> int:
+def unix_ns_of(when: datetime) -> int:
     """Return unix nanoseconds of a time with a zone."""
-    since = moment - datetime(1970, 1, 1, tzinfo=UTC)
+    since = when - datetime(1970, 1, 1, tzinfo=UTC)
     whole_s = since.days * 86_400 + since.seconds
     return whole_s * NS_PER_S + since.microseconds * 1_000
 
@@ -124,10 +124,10 @@ def print_time(time_ns: int, *, fraction: bool = False) -> str:
     """Return RFC 3339 in UTC, `2026-11-13T21:45:53Z`.
 
     Args:
-        fraction: show that of the second, without trailing zeros, as Go does.
+        fraction: show fractional seconds, without trailing zeros, as Go does.
     """
     seconds, rest_ns = divmod(time_ns, NS_PER_S)
     assert _YEAR_1_S <= seconds < _YEAR_10000_S
-    moment = datetime.fromtimestamp(seconds, tz=UTC)
+    when = datetime.fromtimestamp(seconds, tz=UTC)
     shown = f".{rest_ns:09d}".rstrip("0") if fraction and rest_ns else ""
-    return moment.strftime(f"%Y-%m-%dT%H:%M:%S{shown}Z")
+    return when.strftime(f"%Y-%m-%dT%H:%M:%S{shown}Z")

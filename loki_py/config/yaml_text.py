@@ -1,7 +1,7 @@
 """Parse YAML, with errors of one line.
 
-Scalars without quotes that are no text for YAML become `Plain`, which has both the text
-and the value.
+Unquoted scalars that YAML does not read as strings become `Plain`, which has both the
+text and the value.
 """
 
 import re
@@ -40,7 +40,7 @@ class _Expanded(str):
 
 
 class _Loader(yaml.SafeLoader):
-    """Loads YAML, but refuses duplicate keys and keeps every key as text.
+    """Loads YAML, but refuses duplicate keys and keeps every key as a string.
 
     Attributes:
         expansions: the values for placeholders in the text.
@@ -65,13 +65,13 @@ class _Loader(yaml.SafeLoader):
         for key, _ in node.value if node else ():
             if not isinstance(key, yaml.ScalarNode):
                 raise ConstructorError(
-                    problem="a key is not a text", problem_mark=key.start_mark
+                    problem="a key is not a string", problem_mark=key.start_mark
                 )
             if key.tag == "tag:yaml.org,2002:merge":
                 continue
             if first := marks.get(key.value):
                 raise ConstructorError(
-                    problem=f"this key stands in line {first.line + 1} already",
+                    problem=f"duplicate key, first in line {first.line + 1}",
                     problem_mark=key.start_mark,
                 )
             marks[key.value] = key.start_mark

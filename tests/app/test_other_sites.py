@@ -137,5 +137,5 @@ async def test_pages_can_not_be_framed(new_client):
 
 @pytest.mark.parametrize("origin", ["logs.example.com", "https://a/b", "*", "null"])
 def test_setting_takes_origins_alone(origin):
-    with pytest.raises(ConfigInvalid, match="is no origin"):
+    with pytest.raises(ConfigInvalid, match="is not an origin"):
         parse_config("", assignments=[f"server.http_allowed_origins=['{origin}']"])

@@ -71,8 +71,8 @@ def test_every_unknown_key_is_told_at_once():
         parse_config("kitchen: {}\nfrontend: {colour: blue}")
 
     assert str(caught.value) == (
-        "unknown key 'kitchen'; docs/configuration.md names all;"
-        " unknown key 'frontend.colour'; docs/configuration.md names all"
+        "unknown key 'kitchen'; docs/configuration.md lists all;"
+        " unknown key 'frontend.colour'; docs/configuration.md lists all"
     )
 
 
@@ -116,11 +116,11 @@ def test_numbers_and_switches_stay_what_yaml_says():
     ("text", "hint"),
     [
         ("server: {http_port: 1}", "'server.http_listen_port'"),
-        ("server: {enabled: true}", "docs/configuration.md names all"),
+        ("server: {enabled: true}", "docs/configuration.md lists all"),
         ("http_listen_port: 1", "'server.http_listen_port'"),
         ("schema_confg: {}", "'schema_config'"),
         ("compactor: {retention_enabld: true}", "'compactor.retention_enabled'"),
-        ("ingester: {kitchen: 1}", "docs/configuration.md names all"),
+        ("ingester: {kitchen: 1}", "docs/configuration.md lists all"),
     ],
 )
 def test_hint_is_of_the_same_section_or_none(text, hint):

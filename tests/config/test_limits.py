@@ -113,7 +113,7 @@ def test_an_empty_overrides_file_overrides_nothing():
     [
         (
             "overrides: {a: {b: 1}}",
-            "overrides.a: unknown limit 'b'; docs/configuration.md names all",
+            "overrides.a: unknown limit 'b'; docs/configuration.md lists all",
         ),
         ("override: {}", "unknown section 'override'"),
         ("a: [", "not YAML"),

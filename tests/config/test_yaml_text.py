@@ -8,7 +8,7 @@ from loki_py.config.security_schema import parse_tokens
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.errors import ConfigInvalid
 
-TWICE = "line 3, column 1: this key stands in line 1 already"
+TWICE = "line 3, column 1: duplicate key, first in line 1"
 
 
 @pytest.mark.parametrize(
@@ -23,7 +23,7 @@ def test_key_that_stands_twice_is_refused_with_both_lines(parse):
 
 def test_numbers_and_texts_are_one_key():
     """Tenant 29 is tenant "29"."""
-    with pytest.raises(ValueError, match=r"line 2, column 1: .* line 1 already"):
+    with pytest.raises(ValueError, match=r"line 2, column 1: .* first in line 1"):
         parse_yaml("29: a\n'29': b")
 
 
@@ -35,7 +35,7 @@ def test_merged_keys_may_be_overridden():
 
 
 def test_key_that_is_no_text_is_refused():
-    with pytest.raises(ValueError, match="a key is not a text"):
+    with pytest.raises(ValueError, match="a key is not a string"):
         parse_yaml("? [a]\n: 1")
 
 

@@ -109,5 +109,5 @@ def test_settings_take_one_dsn_and_hide_it():
     assert "hush" not in print_config(config)
     with pytest.raises(ConfigInvalid, match="needs enabled"):
         parse_config("lake: {clickhouse: 'http://db'}")
-    with pytest.raises(ConfigInvalid, match="is no DSN"):
+    with pytest.raises(ConfigInvalid, match="is not a DSN"):
         parse_config("lake: {enabled: true, clickhouse: 'db:8123'}")

@@ -1,4 +1,4 @@
-"""Texts about wrong settings, which never show a secret.
+"""Messages about invalid settings, which never show a secret.
 
 They reach the log and the console, and people put secrets in the wrong place easily: in
 a wrong key, or in a URL.
@@ -12,10 +12,10 @@ from loki_py.config.scalars import value_of
 
 PAGE = "docs/configuration.md"
 
-TOLD_CHARS_MAX = 100
-"""Of a longer text, or a larger number, only the type is shown."""
+SHOWN_CHARS_MAX = 100
+"""Of a longer string, or a larger number, only the type is shown."""
 
-_TOLD_BITS_MAX = 64
+_SHOWN_BITS_MAX = 64
 
 _CREDENTIALS = re.compile("://.*@", re.DOTALL)
 
@@ -24,19 +24,19 @@ class WrongValue(ValueError):
     """A value that cannot be used.
 
     Attributes:
-        untold: the text without the value, which may be a secret.
+        redacted: the message without the value, which may be a secret.
     """
 
     def __init__(self, text: str, value: object) -> None:
-        super().__init__(f"{text}: {told(value)}")
-        self.untold = f"{text}: {kind_of(value)}"
+        super().__init__(f"{text}: {shown(value)}")
+        self.redacted = f"{text}: {kind_of(value)}"
 
 
-def told(value: object) -> str:
-    """Return the value as a text may show it; only its type if it is long."""
-    if isinstance(value, str) and len(value) <= TOLD_CHARS_MAX:
+def shown(value: object) -> str:
+    """Return the value as a message may show it; only its type if it is long."""
+    if isinstance(value, str) and len(value) <= SHOWN_CHARS_MAX:
         return without_credentials(repr(value))
-    if isinstance(value, int) and value.bit_length() <= _TOLD_BITS_MAX:
+    if isinstance(value, int) and value.bit_length() <= _SHOWN_BITS_MAX:
         return repr(value)
     return repr(value) if isinstance(value, float) else kind_of(value)
 
@@ -51,13 +51,13 @@ def without_credentials(text: str) -> str:
     return _CREDENTIALS.sub("://<secret>@", text)
 
 
-def unknown_text(
+def unknown_key_message(
     what: str, name: str, known: Collection[str], others: Iterable[str] = ()
 ) -> str:
-    """Return the error for an unknown key or limit, with a hint which was meant.
+    """Return the error for an unknown key or limit, with a suggestion.
 
-    The hint is a similar name in the same section, or the same name in another section
-    if only one has it. Any other name would mislead.
+    The suggestion is a similar name in the same section, or the same name in another
+    section if only one has it. Any other name would mislead.
 
     Args:
         known: known names as `section.name`.
@@ -75,5 +75,5 @@ def unknown_text(
     same = [each for each in known if each.rpartition(".")[2] == last]
     if len(same) == 1:
         near.insert(0, same[0])
-    hint = f"the nearest known {what} is {near[0]!r}" if near else f"{PAGE} names all"
+    hint = f"the nearest known {what} is {near[0]!r}" if near else f"{PAGE} lists all"
     return without_credentials(f"unknown {what} {name!r}; {hint}")

@@ -1,24 +1,24 @@
-"""Texts for pydantic's errors: the key, the error, and the value if it is no secret.
+"""Messages for pydantic's errors: key, error, and the value unless it is secret.
 
-Not in `telling`, because the command line starts without pydantic.
+Not in `redaction`, because the command line starts without pydantic.
 """
 
 from collections.abc import Iterator
 
 from pydantic import ValidationError
 
-from loki_py.config.telling import WrongValue, kind_of, told, without_credentials
+from loki_py.config.redaction import WrongValue, kind_of, shown, without_credentials
 
 # All settings that may contain a secret are in these sections.
 SECRET_SECTIONS = (
     "security", "common.storage", "common.ring", "chunk_store_config", "ruler",
     "feeder.s3",
-    # Of limits, which are read by themselves.
+    # In limits, which are validated separately.
     "ruler_alertmanager_config", "ruler_remote_write_config",
 )  # fmt: skip
 
 # Errors about numbers, booleans and words, for which the value is shown.
-_TOLD = {
+_SHOWN = {
     "bool_parsing", "bool_type", "enum", "finite_number", "float_parsing", "float_type",
     "greater_than", "greater_than_equal", "int_from_float", "int_parsing",
     "int_parsing_size", "int_type", "less_than", "less_than_equal", "literal_error",
@@ -30,10 +30,10 @@ _ALONE = {"missing", "string_too_short", "too_short", "value_error"}
 _SECRET_PREFIXES = tuple(f"{section}." for section in SECRET_SECTIONS)
 
 
-def error_texts(
+def error_messages(
     error: ValidationError, *, holds_secrets: bool = False
 ) -> Iterator[str]:
-    """Yield a text for each error.
+    """Yield a message for each error.
 
     Args:
         holds_secrets: show no values.
@@ -44,9 +44,9 @@ def error_texts(
         text = item["msg"].removeprefix("Value error, ")
         cause = item.get("ctx", {}).get("error")
         if hides and isinstance(cause, WrongValue):
-            text = cause.untold
+            text = cause.redacted
         elif item["type"] not in _ALONE:
-            may_tell = item["type"] in _TOLD and not hides
+            may_show = item["type"] in _SHOWN and not hides
             given = item["input"]
-            text = f"{text}: {told(given) if may_tell else kind_of(given)}"
+            text = f"{text}: {shown(given) if may_show else kind_of(given)}"
         yield without_credentials(f"{where}: {text}")

@@ -5,10 +5,10 @@ from pydantic import BaseModel, SecretStr
 
 from loki_py.config.limits import Limits, parse_overrides
 from loki_py.config.loader import parse_config
-from loki_py.config.mistakes import SECRET_SECTIONS
+from loki_py.config.redaction import SHOWN_CHARS_MAX, shown
 from loki_py.config.schema import Config
 from loki_py.config.security_schema import TokenConfig, parse_tokens
-from loki_py.config.telling import TOLD_CHARS_MAX, told
+from loki_py.config.validation_errors import SECRET_SECTIONS
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.errors import ConfigInvalid
 
@@ -119,10 +119,10 @@ def test_unknown_key_of_a_token_is_told_by_those_that_are_known():
     with pytest.raises(ConfigInvalid) as caught:
         parse_tokens(f"[{{name: x, token: {SECRET}}}]")
 
-    assert str(caught.value) == "0: a key is none of name, sha256, tenants, scopes"
+    assert str(caught.value) == "0: a key is not one of name, sha256, tenants, scopes"
 
 
-def test_values_that_are_no_secrets_are_told():
+def test_values_that_are_no_secrets_are_shown():
     with pytest.raises(ConfigInvalid) as caught:
         parse_config(
             "server: {http_listen_port: abc, log_level: loud}\nauth_enabled: 7\n"
@@ -144,7 +144,7 @@ def test_values_that_are_no_secrets_are_told():
     ("value", "text"),
     [
         ("5x", "'5x'"),
-        pytest.param("x" * (TOLD_CHARS_MAX + 1), "str", id="long"),
+        pytest.param("x" * (SHOWN_CHARS_MAX + 1), "str", id="long"),
         (1.5, "1.5"),
         pytest.param(16**9000, "int", id="large"),
         (["x"], "list"),
@@ -152,7 +152,7 @@ def test_values_that_are_no_secrets_are_told():
     ],
 )
 def test_what_is_told_is_short(value, text):
-    assert told(value) == text
+    assert shown(value) == text
 
 
 def test_every_secret_is_below_a_section_of_secrets():
