@@ -1,7 +1,7 @@
 """Decide which entries of a push to accept, by stream count, rate and time window.
 
-Refused entries are reported with Loki's texts. Pure: works on columns, and changes only
-the stream table that it is given.
+Refused entries are reported with Loki's messages. Pure: works on columns, and changes
+only the stream table that it is given.
 """
 
 import math
@@ -23,7 +23,7 @@ from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts
 
 RETURNED_ERRORS_MAX = 10
-"""Refused entries listed in one answer; the others are only counted."""
+"""Refused entries listed in one response; the others are only counted."""
 
 STREAM_LIMIT = "stream_limit"
 PER_STREAM_RATE_LIMIT = "per_stream_rate_limit"
@@ -39,7 +39,8 @@ class AdmissionRules:
 
     Attributes:
         streams_max: active streams of the tenant; 0 is no bound.
-        window_ns: how far behind its stream's newest an entry may be; 0 is no bound.
+        window_ns: how much older than its stream's newest an entry may be; 0 is no
+            bound.
         stream_idle_ns: a stream without appends for longer is not active, and its
             window starts again.
         limits: the tenant's limits, for the per-stream rate.

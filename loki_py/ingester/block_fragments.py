@@ -47,7 +47,7 @@ class FileScan:
 
 @dataclass(frozen=True, slots=True)
 class BlockFragment(Fragment):
-    """What a scan needs of some neighbouring blocks of one file.
+    """What a scan needs of some adjacent blocks of one file.
 
     Attributes:
         span: the time range that it was restricted to, beyond that of the scan.

@@ -7,8 +7,8 @@ Owns one folder:
                             packs (docs/formats/flushed.md)
     *.damaged               files that could not be read; see `damaged_files`
 
-A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed
-but kept because reading it needs no decompression; *dropped*. Parts that were flushed
+A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed but
+retained because reading it needs no decompression; *dropped*. Parts that were flushed
 together are dropped together, so a query reads them either all from packs or all from
 block files. A file is deleted when all of its parts are dropped.
 
@@ -87,7 +87,7 @@ def decode_record(data: bytes) -> FlushRecord:
             )
         record = decoder_of(FlushRecord).decode(body)
     except msgspec.ValidationError as error:
-        raise CorruptData(f"flush record is not of its format: {error}") from error
+        raise CorruptData(f"invalid flush record: {error}") from error
     return record
 
 
@@ -153,7 +153,7 @@ class BlockStore:
     Attributes:
         files: open files by generation, ascending.
         records: flushes of which hot parts are still held, by ulid.
-        missing: block files that were set aside, described for warnings.
+        missing: block files that were quarantined, described for warnings.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -180,19 +180,19 @@ class BlockStore:
             try:
                 self.files[int(path.stem)] = open_file(path)
             except CorruptData as error:
-                self._set_aside(path, error)
+                self._quarantine(path, error)
         self._note_missing()
         for path in sorted(self._folder.glob(f"*{FLUSHED_SUFFIX}")):
             try:
                 record = decode_record(path.read_bytes())
             except CorruptData as error:
                 # The record is not needed: its entries are flushed again.
-                self._set_aside(path, error)
+                self._quarantine(path, error)
                 continue
             self.records[record.ulid] = record
 
     def keep_damaged(self, damage: Mapping[int, str]) -> None:
-        """Set aside files that a flush could not read completely. Blocking.
+        """Quarantine files that a flush could not read completely. Blocking.
 
         Args:
             damage: what is wrong, by generation.
@@ -206,22 +206,22 @@ class BlockStore:
         self._note_missing()
 
     def _note_missing(self) -> None:
-        """Report the files that were set aside, and the open files they affect."""
-        aside = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
+        """Report the quarantined files, and the open files they affect."""
+        damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
         self.missing = tuple(
             f"{path.name} cannot be read: entries that were only there are missing"
-            for path in aside
+            for path in damaged
         )
-        for path in aside:
+        for path in damaged:
             local = self.files.get(int(path.name.partition(".")[0]))
             if local is not None:
                 local.is_damaged = True
 
     @staticmethod
-    def _set_aside(path: Path, error: CorruptData) -> None:
+    def _quarantine(path: Path, error: CorruptData) -> None:
         if isinstance(error, UnknownVersion):
             raise UnknownVersion(f"{path}: {error}") from error
-        log.warning("file set aside", path=str(path), reason=str(error))
+        log.warning("file quarantined", path=str(path), reason=str(error))
         path.rename(path.with_name(path.name + DAMAGED_SUFFIX))
 
     def settle_records(self) -> list[tuple[str, TenantPart]]:
@@ -246,7 +246,7 @@ class BlockStore:
         return dropped
 
     def next_generation(self) -> int:
-        """Return a number above those of all files, including files set aside."""
+        """Return a number above those of all files, including quarantined ones."""
         names = [path.name.partition(".")[0] for path in self._folder.iterdir()]
         return max([0, *(int(name) for name in names if name.isdecimal())]) + 1
 
@@ -265,7 +265,7 @@ class BlockStore:
         write_durably(path, [encode_record(record)])
 
     def add_record(self, record: FlushRecord) -> None:
-        """Note that the tenant's parts of these generations are flushed."""
+        """Record that the tenant's parts of these generations are flushed."""
         self.records[record.ulid] = record
         for generation in record.generations:
             self.files[generation].parts[record.tenant].flushed = record.ulid
@@ -287,10 +287,10 @@ class BlockStore:
         return frozenset(pack for ulid in flushes for pack in self.records[ulid].packs)
 
     def origin_of(self, local: LocalFile, part: TenantPart) -> str:
-        """Return what the part's units come from, for `ScanUnit.origin`.
+        """Return the origin of the part's fragments; see `Fragment.origin`.
 
-        Files of a flush that met no duplicates are one origin: nothing of them
-        needs to be compared again.
+        Files of a flush without duplicates are one origin: they do not need to be
+        compared again.
         """
         if part.flushed and not self.records[part.flushed].duplicates:
             return f"flush/{part.flushed}"

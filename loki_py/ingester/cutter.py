@@ -51,7 +51,7 @@ class CutResult:
 
     Attributes:
         duplicates: entries dropped because they were there already.
-        entries: entries kept.
+        entries: entries written.
     """
 
     duplicates: int = 0
@@ -63,7 +63,7 @@ def snapshots_of(
 ) -> list[HeadSnapshot]:
     """Return what a cut needs, by tenant in ascending order.
 
-    Called where the tables are changed, so that the cut itself may run beside.
+    Called where the tables are changed, so that the cut itself can run concurrently.
     """
     snapshots = []
     for tenant, head in sorted(generation.heads.items()):
@@ -98,8 +98,8 @@ def encode_generation(
 
 def _in_place(snapshot: HeadSnapshot) -> EntryBatch:
     """Return all rows of a head; lines are views, so sorting them copies none."""
-    pieces = snapshot.held.behind(0)
-    whole = concat([replace(each, line=as_views(each.line)) for each in pieces])
+    batches = snapshot.held.after(0)
+    whole = concat([replace(each, line=as_views(each.line)) for each in batches])
     stream = snapshot.wanted.local_of_ref.view(np.uint32).take(whole.stream)
     return replace(whole, streams=snapshot.wanted.streams, stream=stream)
 
@@ -204,13 +204,13 @@ class Cutter:
                 pass
 
     async def _try_cut(self) -> bool:
-        """Cut the oldest sealed generation; return whether to go on at once."""
+        """Cut the oldest sealed generation; return whether to continue at once."""
         try:
             await self._cut(self._state.sealed[0])
         except OSError as error:
             self._metrics.cut_failures.inc()
             self.trouble = str(error)
-            log.warning("cut failed, will be tried again", reason=str(error))
+            log.warning("cut failed, will retry", reason=str(error))
             if not self._stopping:
                 await asyncio.sleep(RETRY_SECONDS)
             return not self._stopping

@@ -114,7 +114,7 @@ class Eviction:
         if not (files or self.blocks.has_unused):
             return True
         self.hot_tier.mark_evicted(files)
-        await self.hot_tier.trim()  # what is flushed already goes even if a flush fails
+        await self.hot_tier.trim()  # flushed files are dropped even if a flush fails
         for tenant in sorted({tenant for local in files for tenant in local.parts}):
             parts = [local.parts[tenant] for local in files if tenant in local.parts]
             if not all(part.flushed for part in parts):

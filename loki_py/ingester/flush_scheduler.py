@@ -41,7 +41,7 @@ OnFlushed = Callable[[str, str, bytes], None]
 """Called with tenant, index key and index bytes once a flush is durable."""
 
 BEHIND_PACKS = 3
-"""A flush of more than this many times `pack_target_size` does not rest for queries."""
+"""A flush larger than this multiple of `pack_target_size` does not yield to queries."""
 
 log = logger_of("ingester")
 
@@ -118,7 +118,7 @@ class FlushScheduler:
             return  # counted and logged by `_try_flush`
         except Exception:
             self._metrics.flush_failures.inc()
-            log.exception("flush broke", tenant=tenant)
+            log.exception("flush failed unexpectedly", tenant=tenant)
 
     def _reason(self, tenant: str) -> FlushReason | None:
         files = self._blocks.unflushed(tenant)
@@ -181,7 +181,9 @@ class FlushScheduler:
         try:
             await asyncio.to_thread(self._blocks.write_record, record)
         except OSError as error:
-            log.warning("no flush record", tenant=record.tenant, reason=str(error))
+            log.warning(
+                "flush record not written", tenant=record.tenant, reason=str(error)
+            )
         self._blocks.add_record(record)
         self._hot_tier.note_flush(record)
         self._waiting_ns.pop(record.tenant, None)

@@ -2,12 +2,12 @@
 
 Blocking; runs on a worker thread. Owns only one temporary file per pack. It writes the
 pack, then the index, then the local flush record: after a crash in between, entries
-exist twice at worst, and reading drops duplicates. Packs and index file lie under the
+exist twice at worst, and reading drops duplicates. Packs and index file are under the
 day of the flush's newest entry, so that finding them does not depend on our clock.
 
 The rows of a pack are sorted by stream (service, fingerprint) and time. It is made one
-slice at a time, small enough to sort in memory: some neighbouring streams in that
-order, or a time span of one large stream.
+slice at a time, small enough to sort in memory: some adjacent streams in that order, or
+a time span of one large stream.
 """
 
 import errno
@@ -101,7 +101,7 @@ class FlushOutcome:
     """The result of a durable flush.
 
     Attributes:
-        record: to be kept beside the block files.
+        record: to be stored beside the block files.
         index_key: the index file's key.
         index: the index file's bytes.
         chunks_count: chunks in it.
@@ -348,7 +348,7 @@ class Flusher:
             if error.errno not in _NO_ROOM:
                 raise
             _log.warning(
-                "flush goes on in memory", reason=str(error), free_bytes=free_bytes
+                "flush continues in memory", reason=str(error), free_bytes=free_bytes
             )
         merge.seek(position)
         merge.duplicates = duplicates

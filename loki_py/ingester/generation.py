@@ -38,7 +38,7 @@ class Generation:
     def append(
         self,
         tenant: str,
-        piece: EntryBatch,
+        batch: EntryBatch,
         runs: Runs,
         table: StreamTable,
         *,
@@ -51,7 +51,7 @@ class Generation:
         if not self.created_ns:
             self.created_ns = now_ns
         before = head.bytes
-        head.append(piece, runs, table)
+        head.append(batch, runs, table)
         self.bytes += head.bytes - before
 
     def is_due(self, *, bytes_max: int, age_ns_max: int, now_ns: int) -> bool:

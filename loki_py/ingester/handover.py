@@ -46,7 +46,7 @@ class Successors:
 
 @dataclass(frozen=True, slots=True)
 class NextOwner:
-    """An ingester as a sink for chunks that another one took from clients."""
+    """An ingester as a sink for chunks that another one accepted."""
 
     ingester: ServedIngester
 
@@ -66,9 +66,9 @@ async def handed_over(
             # What was refused once will be uploaded whole.
             is_left = np.array([s in left for s in batch.streams], np.bool_)
             batch = batch.filter(is_left[batch.stream])
-            answer = await successors.sink.push(tenant, batch)
-            successors.sent.note(batch, answer.rejected)
-            left.difference_update(batch.streams[n] for n in answer.rejected)
+            response = await successors.sink.push(tenant, batch)
+            successors.sent.note(batch, response.rejected)
+            left.difference_update(batch.streams[n] for n in response.rejected)
     except LokiError as error:
         _log.warning("not handed over", tenant=tenant, reason=str(error))
         return frozenset()

@@ -1,8 +1,8 @@
 """Heads: the newest entries of one tenant, uncompressed, in arrival order.
 
-A head keeps whole pushes as pieces and never processes single rows in Python. It
-records which pieces may contain duplicates; a push that is newer than everything before
-it, which is the usual case, is never compared. Pure.
+A head stores whole pushes as batches and never processes single rows in Python. It
+records which batches may contain duplicates; a push that is newer than everything
+before it, which is the usual case, is never compared. Pure.
 """
 
 from collections.abc import Sequence
@@ -17,22 +17,22 @@ from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.runs import run_starts
 
 MERGE_FAN_IN = 64
-"""This many pieces of one size class are merged into one of the next."""
+"""This many batches of one size class are merged into one of the next."""
 
 MERGE_LEVELS_MAX = 2
-"""Number of size classes that are merged: 64 times 64 small pushes become one piece."""
+"""Size classes that are merged: 64 times 64 small pushes become one batch."""
 
 MERGED_ROWS_MAX = 16_384
-"""Rows of a merged piece, unless a push alone had more."""
+"""Rows of a merged batch, unless a push alone had more."""
 
 LONG_ROWS = 2_048
 LONG_BYTES = 64 << 10
-"""Pieces with this many rows or bytes are not merged: copying them would gain little.
-Replicas that get the same pushes merge at the same moment, so a quorum cannot hide the
+"""Batches with this many rows or bytes are not merged: copying them would gain little.
+Replicas that get the same pushes merge at the same time, so a quorum cannot hide the
 time that a merge takes."""
 
 MERGE_BYTES = 512 << 10
-"""Pieces of one size class are also merged when their lines have this size, because
+"""Batches of one size class are also merged when their lines have this size, because
 pushes wait during a merge."""
 
 ORDERED_BYTES = 2 << 20
@@ -85,12 +85,12 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> Runs:
 
 
 class Head:
-    """Pieces of one tenant since the last cut, and their time bounds by stream.
+    """Batches of one tenant since the last cut, and their time bounds by stream.
 
-    Pieces carry refs in `stream`; their `streams` is not used and empty.
+    Batches carry refs in `stream`; their `streams` is unused and empty.
 
     Attributes:
-        bytes: what the pieces hold, lines, metadata and overhead.
+        bytes: the size of the batches: lines, metadata and overhead.
         rows: entries.
     """
 
@@ -106,19 +106,19 @@ class Head:
         self._newest_ns = np.zeros(0, np.int64)
         self._may_repeat = np.zeros(0, np.bool_)
 
-    def append(self, piece: EntryBatch, runs: Runs, table: StreamTable) -> None:
-        """Add a piece whose `stream` column holds refs of `table`."""
-        line_bytes = piece.total_line_bytes()
-        metadata_bytes = piece.total_metadata_bytes()
+    def append(self, batch: EntryBatch, runs: Runs, table: StreamTable) -> None:
+        """Add a batch whose `stream` column holds refs of `table`."""
+        line_bytes = batch.total_line_bytes()
+        metadata_bytes = batch.total_metadata_bytes()
         is_newer = runs.ascending & (runs.oldest_ns > table.newest_ns[runs.ref])
         self._note_bounds(runs, table)
         if not is_newer.all():
             self._may_repeat[runs.ref[~is_newer]] = True
-        self.bytes += line_bytes + metadata_bytes + ROW_OVERHEAD_BYTES * len(piece)
-        self.rows += len(piece)
-        self._tiers[0].append(piece)
-        self._short_bytes[0] += 0 if _is_long(piece) else line_bytes
-        self._merge_small_pieces()
+        self.bytes += line_bytes + metadata_bytes + ROW_OVERHEAD_BYTES * len(batch)
+        self.rows += len(batch)
+        self._tiers[0].append(batch)
+        self._short_bytes[0] += 0 if _is_long(batch) else line_bytes
+        self._merge_small_batches()
 
     def refs(self) -> Refs:
         """Return the refs of streams that have rows here, ascending."""
@@ -150,8 +150,8 @@ class Head:
 
     def held(self) -> HeadRows:
         """Return a snapshot of the rows."""
-        pieces = [piece for tier in reversed(self._tiers) for piece in tier]
-        return HeadRows(tuple(self._ordered), pieces)
+        batches = [batch for tier in reversed(self._tiers) for batch in tier]
+        return HeadRows(tuple(self._ordered), batches)
 
     def rows_max(self, refs: Refs) -> int:
         """Return how many rows these streams have here at most."""
@@ -160,7 +160,7 @@ class Head:
         return ordered + self.rows - self._ordered_rows
 
     def put_in_order(self) -> None:
-        """Sort the oldest pieces by stream, if there are ORDERED_BYTES of them.
+        """Sort the oldest batches by stream, if there are ORDERED_BYTES of them.
 
         Done a little at a time for queries of few streams, which find those rows
         faster from then on.
@@ -176,17 +176,17 @@ class Head:
         self._ordered_counts[part.refs] += np.diff(part.first)
 
     def _oldest_taken(self, rows: int) -> list[EntryBatch]:
-        """Take the oldest rows out of the pieces, of which one may be cut."""
+        """Remove and return the oldest rows; one batch may be split."""
         taken = []
         for level in reversed(range(len(self._tiers))):
             tier = self._tiers[level]
             while tier and rows:
-                piece = tier.pop(0)
-                if len(piece) > rows:
-                    tier.insert(0, piece.slice(rows, len(piece)))
-                    piece = piece.slice(0, rows)
-                taken.append(piece)
-                rows -= len(piece)
+                batch = tier.pop(0)
+                if len(batch) > rows:
+                    tier.insert(0, batch.slice(rows, len(batch)))
+                    batch = batch.slice(0, rows)
+                taken.append(batch)
+                rows -= len(batch)
             self._short_bytes[level] = _short_bytes_of(tier)
         return taken
 
@@ -205,13 +205,13 @@ class Head:
         self._newest_ns[ref] = np.maximum(newest_ns, runs.newest_ns)
         table.note_times(runs.ref, runs.oldest_ns, runs.newest_ns)
 
-    def _merge_small_pieces(self) -> None:
-        """Keep the pieces few: MERGE_FAN_IN of one size class become one of the next,
+    def _merge_small_batches(self) -> None:
+        """Keep the batches few: MERGE_FAN_IN of one size class become one of the next,
         or as many as have MERGE_BYTES.
 
-        Arrival order holds because the pieces of a class are all newer than
-        those of the next. The last class has pieces that are long enough, and
-        may hold any number of them.
+        Arrival order holds because the batches of a class are all newer than those of
+        the next. The last class has batches that are long enough, and may hold any
+        number of them.
         """
         for level in range(MERGE_LEVELS_MAX):
             tier = self._tiers[level]
@@ -226,33 +226,33 @@ class Head:
             self._tiers[level], self._short_bytes[level] = [], 0
 
 
-def _is_long(piece: EntryBatch) -> bool:
-    return len(piece) >= LONG_ROWS or piece.total_line_bytes() >= LONG_BYTES
+def _is_long(batch: EntryBatch) -> bool:
+    return len(batch) >= LONG_ROWS or batch.total_line_bytes() >= LONG_BYTES
 
 
-def _short_bytes_of(pieces: Sequence[EntryBatch]) -> int:
-    """Return the bytes of lines in pieces that are not long."""
-    return sum(piece.total_line_bytes() for piece in pieces if not _is_long(piece))
+def _short_bytes_of(batches: Sequence[EntryBatch]) -> int:
+    """Return the bytes of lines in batches that are not long."""
+    return sum(batch.total_line_bytes() for batch in batches if not _is_long(batch))
 
 
-def _merged_neighbours(pieces: Sequence[EntryBatch]) -> list[EntryBatch]:
-    """Return the rows of `pieces` in order, in pieces near MERGED_ROWS_MAX long.
+def _merged_neighbours(batches: Sequence[EntryBatch]) -> list[EntryBatch]:
+    """Return the rows of `batches` in order, merged up to about MERGED_ROWS_MAX.
 
-    Long pieces are not merged, and nothing is merged across them.
+    Long batches are not merged, and nothing is merged across them.
     """
     merged: list[EntryBatch] = []
     group: list[EntryBatch] = []
     rows = 0
-    for piece in pieces:
-        is_long = _is_long(piece)
-        if group and (is_long or rows + len(piece) > MERGED_ROWS_MAX):
+    for batch in batches:
+        is_long = _is_long(batch)
+        if group and (is_long or rows + len(batch) > MERGED_ROWS_MAX):
             merged.append(concat(group))
             group, rows = [], 0
         if is_long:
-            merged.append(piece)
+            merged.append(batch)
         else:
-            group.append(piece)
-            rows += len(piece)
+            group.append(batch)
+            rows += len(batch)
     if group:
         merged.append(concat(group))
     return merged

@@ -39,8 +39,8 @@ class OrderedRows:
     """Consecutive rows of a head, sorted by stream.
 
     Attributes:
-        batch: rows of a stream adjoin, in order of arrival.
-        arrival: uint32[n], the place that each row had before.
+        batch: rows of a stream are contiguous, in order of arrival.
+        arrival: uint32[n], the position that each row had before.
         refs: the streams, ascending.
         first: int64[k + 1], where the rows of each stream begin, and the end.
         min_ns, max_ns: bounds of all timestamps.
@@ -54,9 +54,9 @@ class OrderedRows:
     max_ns: int
 
     @classmethod
-    def of(cls, pieces: Sequence[EntryBatch]) -> "OrderedRows":
-        """Return the rows of neighbouring pieces, which are copied."""
-        whole = concat(pieces)
+    def of(cls, batches: Sequence[EntryBatch]) -> "OrderedRows":
+        """Return a sorted copy of the rows of adjacent batches."""
+        whole = concat(batches)
         order = order_of(whole.stream)
         batch = whole.take(order)
         starts = run_starts(batch.stream)
@@ -89,43 +89,43 @@ class HeadRows:
 
     Attributes:
         ordered: the oldest, in parts.
-        pieces: the others, in order of arrival.
+        batches: the others, in order of arrival.
     """
 
     ordered: Sequence[OrderedRows]
-    pieces: Sequence[EntryBatch]
+    batches: Sequence[EntryBatch]
 
     def __len__(self) -> int:
-        return sum(map(len, self.ordered)) + sum(map(len, self.pieces))
+        return sum(map(len, self.ordered)) + sum(map(len, self.batches))
 
-    def behind(self, rows: int) -> Iterator[EntryBatch]:
+    def after(self, rows: int) -> Iterator[EntryBatch]:
         """Yield all rows except the first `rows` that arrived."""
         for part in self.ordered:
             if rows < len(part):
                 yield part.batch.filter(part.arrival >= rows)
             rows = max(rows - len(part), 0)
-        for piece in self.pieces:
-            if rows < len(piece):
-                yield piece.slice(rows, len(piece))
-            rows = max(rows - len(piece), 0)
+        for batch in self.batches:
+            if rows < len(batch):
+                yield batch.slice(rows, len(batch))
+            rows = max(rows - len(batch), 0)
 
     def groups(self, rows_max: int) -> "Iterator[HeadRows]":
-        """Yield the rows in groups of at most `rows_max`, or of one piece."""
+        """Yield the rows in groups of at most `rows_max`, or of one batch."""
         ordered: list[OrderedRows] = []
-        pieces: list[EntryBatch] = []
+        batches: list[EntryBatch] = []
         rows = 0
-        parts: list[OrderedRows | EntryBatch] = [*self.ordered, *self.pieces]
+        parts: list[OrderedRows | EntryBatch] = [*self.ordered, *self.batches]
         for part in parts:
             if rows and rows + len(part) > rows_max:
-                yield HeadRows(ordered, pieces)
-                ordered, pieces, rows = [], [], 0
+                yield HeadRows(ordered, batches)
+                ordered, batches, rows = [], [], 0
             if isinstance(part, OrderedRows):
                 ordered.append(part)
             else:
-                pieces.append(part)
+                batches.append(part)
             rows += len(part)
         if rows:
-            yield HeadRows(ordered, pieces)
+            yield HeadRows(ordered, batches)
 
     def selected(
         self,
@@ -152,36 +152,36 @@ class HeadRows:
                 found += rows
             else:
                 found += _sought(rows, local_of_ref, columns, start_ns, end_ns)
-        return found + _sought(self.pieces, local_of_ref, columns, start_ns, end_ns)
+        return found + _sought(self.batches, local_of_ref, columns, start_ns, end_ns)
 
 
 def _sought(
-    pieces: Sequence[EntryBatch],
+    batches: Sequence[EntryBatch],
     local_of_ref: LocalOfRef,
     columns: Columns,
     start_ns: int,
     end_ns: int,
 ) -> list[EntryBatch]:
-    """Return the wanted rows of each piece that has any."""
-    if not pieces:
+    """Return the wanted rows of each batch that has any."""
+    if not batches:
         return []
-    # Pieces may be many and short: they are looked through together.
-    refs = joined_arrays([piece.stream for piece in pieces])
+    # Batches may be many and short, so they are searched together.
+    refs = joined_arrays([batch.stream for batch in batches])
     rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
-    times = joined_arrays([piece.timestamp_ns for piece in pieces]).take(rows)
+    times = joined_arrays([batch.timestamp_ns for batch in batches]).take(rows)
     rows = rows[(times >= start_ns) & (times < end_ns)]
-    starts = np.cumsum([0, *map(len, pieces)])
+    starts = np.cumsum([0, *map(len, batches)])
     spans = pairwise(rows.searchsorted(starts).tolist())
     return [
-        _rows_of(projected(piece, columns), rows[a:b] - start)
-        for piece, start, (a, b) in zip(pieces, starts.tolist(), spans, strict=False)
+        _rows_of(projected(batch, columns), rows[a:b] - start)
+        for batch, start, (a, b) in zip(batches, starts.tolist(), spans, strict=False)
         if a < b
     ]
 
 
-def _rows_of(piece: EntryBatch, rows: Rows) -> EntryBatch:
-    """Return ascending rows of a piece, without copying them if they adjoin."""
+def _rows_of(batch: EntryBatch, rows: Rows) -> EntryBatch:
+    """Return ascending rows of a batch, without a copy if they are contiguous."""
     start, end = int(rows[0]), int(rows[-1]) + 1
     if end - start > len(rows):
-        return piece.take(rows)
-    return piece if len(rows) == len(piece) else piece.slice(start, end)
+        return batch.take(rows)
+    return batch if len(rows) == len(batch) else batch.slice(start, end)

@@ -68,7 +68,7 @@ class HotTier:
         self._evicted.update(local.generation for local in files)
 
     def note_flush(self, record: FlushRecord) -> None:
-        """Start the time for which a flush stays at least."""
+        """Start the minimum retention time of a flush."""
         self._seen_ns[record.ulid] = self._clock.monotonic_ns()
 
     async def trim(self, bytes_max: int | None = None) -> None:

@@ -43,7 +43,7 @@ class IngesterMetrics:
         )
         self.cuts = counter("cuts_total", "Block files written from memory.")
         self.cut_failures = counter(
-            "cut_failures_total", "Failed tries to write a block file."
+            "cut_failures_total", "Failed attempts to write a block file."
         )
         self.duplicates = counter("duplicates_total", "Entries dropped as duplicates.")
         self.chunks_flushed = counter(
@@ -54,7 +54,7 @@ class IngesterMetrics:
         )
         self.received = TransferCounters(registry, "received")
         self.flush_failures = counter(
-            "chunks_flush_failures_total", "Uploads that failed; they are repeated."
+            "chunks_flush_failures_total", "Uploads that failed; they are retried."
         )
         self.flush_seconds = _flush_seconds(registry)
         self.wal_bytes_in_use = gauge("wal_bytes_in_use", "Bytes of WAL segments.")
@@ -71,7 +71,7 @@ class IngesterMetrics:
         )
 
     def forget(self, tenant: str) -> None:
-        """Show nothing of a tenant any more."""
+        """Remove the tenant's series."""
         for metric in (self.streams, self.streams_created, self.streams_removed):
             metric.remove(tenant)
 

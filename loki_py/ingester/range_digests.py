@@ -59,7 +59,7 @@ class Snapshot:
 
     Attributes:
         heads: generation and rows of each head.
-        files: block files, with what of them is the tenant's.
+        files: block files, each with the tenant's part.
     """
 
     tenant: str
@@ -197,7 +197,7 @@ def _of_streams(digests: RangeDigests, wanted: Wanted, shift: int) -> RangeDiges
 
     Args:
         digests: by ref, in its order.
-        shift: slices are at least so long.
+        shift: slices are at least this long.
     """
     if len(wanted.refs) <= FEW_STREAMS_MAX:
         rows = _rows_of(wanted.refs, digests)
@@ -239,7 +239,7 @@ def _after(head: HeadRows, rows: int) -> list[EntryBatch]:
     """Return the rows after the first `rows`, in few batches."""
     found: list[EntryBatch] = []
     group: list[EntryBatch] = []
-    for batch in head.behind(rows):
+    for batch in head.after(rows):
         group.append(batch)
         if sum(map(len, group)) >= BATCH_ROWS_MIN:
             found.append(concat(group))

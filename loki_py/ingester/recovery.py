@@ -78,7 +78,7 @@ class Replay:
         in_range = record.ref < len(known)
         placed = np.full(len(record.ref), _UNKNOWN, np.uint32)
         placed[in_range] = known[record.ref[in_range]]
-        piece = EntryBatch(
+        batch = EntryBatch(
             (),
             placed,
             record.timestamp_ns,
@@ -88,11 +88,11 @@ class Replay:
         )
         is_known = placed != _UNKNOWN
         self.orphans += int(np.count_nonzero(~is_known))
-        piece = piece.filter(is_known)
-        if not len(piece):
+        batch = batch.filter(is_known)
+        if not len(batch):
             return
         table = self.tables[record.tenant]
-        runs = runs_of(piece.stream, piece.timestamp_ns)
-        self.generation.append(record.tenant, piece, runs, table, now_ns=self.now_ns)
+        runs = runs_of(batch.stream, batch.timestamp_ns)
+        self.generation.append(record.tenant, batch, runs, table, now_ns=self.now_ns)
         table.appended_ns[runs.ref] = self.now_ns
-        self.entries += len(piece)
+        self.entries += len(batch)

@@ -52,7 +52,7 @@ def wanted_of(table: StreamTable, scan: Scan) -> Wanted:
 
 @dataclass(frozen=True, slots=True)
 class HeadFragment(Fragment):
-    """Some rows of one head, as they were when the query came.
+    """Some rows of one head, as they were when the query arrived.
 
     Attributes:
         is_in_order: whether there are no duplicates among them, and those of a stream

@@ -1,4 +1,4 @@
-"""The ingester: accepts pushes and answers scans, also after a restart.
+"""The ingester: accepts pushes and serves scans, also after a restart.
 
 Owns the WAL, the block files and three tasks (cut, flush, age). Start order:
 block files, WAL replay, WAL, tasks; stop order is the reverse, with a last cut,
@@ -158,7 +158,7 @@ class Ingester:
             hot_tier=hot_tier,
             clock=clock,
             metrics=self._metrics,
-            on_flushed=self._tell_flushed,
+            on_flushed=self._notify_flushed,
         )
         self._damaged = DamagedFiles(
             block_folder=settings.block_folder,
@@ -172,11 +172,11 @@ class Ingester:
 
     @property
     def flushes_by_default(self) -> bool:
-        """Whether the settings ask for a flush at the end."""
+        """Whether the settings require a flush at shutdown."""
         return self._config.flush_on_shutdown
 
     def close_to_pushes(self) -> None:
-        """Refuse pushes from now on; reads and flushes go on."""
+        """Refuse pushes from now on; reads and flushes continue."""
         self._serving = False
 
     def on_flushed(self, listener: OnFlushed) -> None:
@@ -184,7 +184,7 @@ class Ingester:
         self._listeners.append(listener)
 
     def reason_not_ready(self) -> str | None:
-        """Return why pushes would be refused, None if they are taken."""
+        """Return why pushes would be refused, None if they are accepted."""
         if not self._serving:
             return "ingester is replaying its WAL or stopping"
         return None
@@ -218,10 +218,12 @@ class Ingester:
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store the batch; see `model.components.IngesterClient.push`."""
-        answer = await self._take(tenant, batch, self._rules(tenant), is_news=True)
+        response = await self._take(
+            tenant, batch, self._rules(tenant), notifies_tails=True
+        )
         if self._patterns is not None:
-            self._patterns.offer(tenant, batch, tuple(answer.rejected))
-        return answer
+            self._patterns.offer(tenant, batch, tuple(response.rejected))
+        return response
 
     async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store imported entries; see `ServedIngester.backfill`."""
@@ -232,23 +234,28 @@ class Ingester:
                 f"flush from {BACKFILL_STREAMS_MAX} on"
             )
         rules = replace(self._rules(tenant), is_backfill=True)
-        return await self._take(tenant, batch, rules, is_news=False)
+        return await self._take(tenant, batch, rules, notifies_tails=False)
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
-        """Store what another ingester took; see `ServedIngester.take_over`.
+        """Store another ingester's chunks; see `ServedIngester.take_over`.
 
         The limit on streams applies.
         """
         rules = self._rules(tenant)
         limits = rules.limits.model_copy(update={"stream_rate_bytes": 0})
         rules = replace(rules, limits=limits, window_ns=0)
-        answer = await self._take(tenant, batch, rules, is_news=False)
+        response = await self._take(tenant, batch, rules, notifies_tails=False)
         self._eviction.forget_tokens(tenant)
-        self._metrics.received.note(batch, answer.rejected)
-        return answer
+        self._metrics.received.note(batch, response.rejected)
+        return response
 
     async def _take(
-        self, tenant: str, batch: EntryBatch, rules: AdmissionRules, *, is_news: bool
+        self,
+        tenant: str,
+        batch: EntryBatch,
+        rules: AdmissionRules,
+        *,
+        notifies_tails: bool,
     ) -> PushAnswer:
         if self._disk_trouble:
             raise Overloaded(self._disk_trouble)
@@ -269,7 +276,7 @@ class Ingester:
                 now_ns=now_ns,
                 is_live=not rules.is_backfill,
             )
-            if is_news:
+            if notifies_tails:
                 self._tails.publish(tenant, table, admission.accepted, refs)
         return PushAnswer(admission.rejected, tuple(admission.discards))
 
@@ -375,7 +382,7 @@ class Ingester:
         self,
         tenant: str,
         table: StreamTable,
-        piece: EntryBatch,
+        batch: EntryBatch,
         *,
         now_ns: int,
         is_live: bool,
@@ -387,18 +394,18 @@ class Ingester:
         memory unacknowledged; a retry of the client makes duplicates of them,
         which are dropped.
         """
-        runs = runs_of(piece.stream, piece.timestamp_ns)
+        runs = runs_of(batch.stream, batch.timestamp_ns)
         segment = self._wal.segment
         known = self._refs_known_to(tenant, table, segment)
         is_fresh = ~known[runs.ref]
-        records = [encode_entries(tenant, piece.stream, piece)]
+        records = [encode_entries(tenant, batch.stream, batch)]
         if is_fresh.any():
             fresh = runs.ref[is_fresh]
             texts = [labels.text for labels in table.labels_of(fresh)]
             records.insert(0, encode_series(tenant, fresh, texts))
             known[fresh] = True
         durable = self._wal.append(records, segment=segment)
-        self._state.open.append(tenant, piece, runs, table, now_ns=now_ns)
+        self._state.open.append(tenant, batch, runs, table, now_ns=now_ns)
         if is_live:
             table.appended_ns[runs.ref] = now_ns
         self._state.appended_ns[tenant] = now_ns
@@ -446,7 +453,7 @@ class Ingester:
         if self._is_due(self._clock.now_ns()):
             self._cutter.seal()
         usage = shutil.disk_usage(self._settings.block_folder)
-        # As `df` counts: what is kept back for root is neither used nor free.
+        # As `df` counts: space reserved for root is neither used nor free.
         ratio = usage.used / max(usage.used + usage.free, 1)
         self._disk_trouble = (
             f"local disk is {ratio:.1%} full, limit is "
@@ -466,7 +473,7 @@ class Ingester:
         for tenant, table in self._state.tables.items():
             metrics.streams.labels(tenant).set(len(table))
 
-    def _tell_flushed(self, tenant: str, key: str, data: bytes) -> None:
+    def _notify_flushed(self, tenant: str, key: str, data: bytes) -> None:
         for listener in self._listeners:
             listener(tenant, key, data)
 

@@ -45,7 +45,7 @@ class Tail:
     def __init__(self, group: "_Group", room: _Room) -> None:
         self._group = group
         self._room = room
-        self._news = asyncio.Event()
+        self._arrived = asyncio.Event()
         self._batches: list[EntryBatch] = []
         self._bytes = 0
         self._dropped: list[EntryBatch] = []
@@ -54,11 +54,11 @@ class Tail:
         self._closed = False
 
     async def begun(self) -> None:
-        """Return at once: it began when it was made."""
+        """Return at once: the tail starts when it is constructed."""
 
     async def arrivals(self) -> Arrivals:
-        await self._news.wait()
-        self._news.clear()
+        await self._arrived.wait()
+        self._arrived.clear()
         found = Arrivals(self._batches, self._dropped, self._dropped_count)
         self._room.used_bytes -= self._bytes
         self._batches, self._bytes = [], 0
@@ -84,7 +84,7 @@ class Tail:
             self._room.used_bytes += size_bytes
         else:
             self._drop(batch)
-        self._news.set()
+        self._arrived.set()
 
     def _drop(self, batch: EntryBatch) -> None:
         self._dropped_count += len(batch)
@@ -128,12 +128,12 @@ class _Group:
         self.local_of_ref[ref] = len(self.streams)
         self.streams.append(labels)
 
-    def publish(self, piece: EntryBatch, capacity: int) -> None:
+    def publish(self, entries: EntryBatch, capacity: int) -> None:
         """Hand the rows of followed streams to every tail."""
         self.local_of_ref = _grown(self.local_of_ref, capacity, -1)
-        local = self.local_of_ref[piece.stream]
+        local = self.local_of_ref[entries.stream]
         rows = np.flatnonzero(local >= 0)
-        found = piece if len(rows) == len(piece) else piece.take(rows)
+        found = entries if len(rows) == len(entries) else entries.take(rows)
         batch = EntryBatch(
             self.streams,
             local[rows].astype(np.uint32),
@@ -203,7 +203,7 @@ class _TenantTails:
                 del self.groups_of[ref]
                 self.state[ref] = _UNFOLLOWED
 
-    def publish(self, table: StreamTable, piece: EntryBatch, refs: Refs) -> None:
+    def publish(self, table: StreamTable, entries: EntryBatch, refs: Refs) -> None:
         self._settle(table)
         states = self.state[refs]
         if not states.any():
@@ -218,7 +218,7 @@ class _TenantTails:
             for group in self.groups_of[ref]
         }
         for group in touched:
-            group.publish(piece, table.capacity)
+            group.publish(entries, table.capacity)
 
     def _settle(self, table: StreamTable) -> None:
         if table is not self.table or table.removals != self.removals:
@@ -281,13 +281,13 @@ class Tails:
         return tails.follow(matchers, table, self._room)
 
     def publish(
-        self, tenant: str, table: StreamTable, piece: EntryBatch, refs: Refs
+        self, tenant: str, table: StreamTable, entries: EntryBatch, refs: Refs
     ) -> None:
-        """Hand out a piece that has become durable, `stream` holding refs.
+        """Publish a batch that has become durable, `stream` holding refs.
 
         Args:
-            refs: the refs in the piece; they may repeat.
+            refs: the refs in the entries; they may repeat.
         """
         tails = self._tenants.get(tenant)
         if tails is not None and tails.groups:
-            tails.publish(table, piece, refs)
+            tails.publish(table, entries, refs)

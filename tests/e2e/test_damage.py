@@ -13,7 +13,7 @@ FLIPS = 6
 FLIPS_NIGHTLY = 100
 STREAMS = ("a", "b", "c")
 PUSHES = 12
-DAMAGE = re.compile("damage|set aside|quarantined=[1-9]")
+DAMAGE = re.compile("damage|file quarantined|quarantined=[1-9]")
 LINES = 250
 NOW_NS = time.time_ns() - 60 * 10**9
 

@@ -65,7 +65,7 @@ def test_queries_find_the_same_rows_while_more_of_them_are_in_order(apps, span):
     scan = scan_of(*apps, start_ns=span[0], end_ns=span[1])
     first = found(table, head, scan)
 
-    while len(head.held().pieces) > 1:
+    while len(head.held().batches) > 1:
         found(table, head, scan_of("app1"))
         assert found(table, head, scan) == first
 
@@ -97,9 +97,7 @@ def test_rows_behind_those_that_came_first_are_the_same_ones():
     assert len(held.ordered) == 3
 
     for rows in (0, 70, 2 * ROWS, 3 * ROWS + 5, head.rows):
-        behind = [
-            line for batch in held.behind(rows) for line in batch.line.to_pylist()
-        ]
+        behind = [line for batch in held.after(rows) for line in batch.line.to_pylist()]
         times = sorted(int(line.partition(" ")[0]) for line in behind)
         whole = [push * 1_000 + n for push in range(4) for n in range(2 * APPS)]
         assert times == whole[rows:]
@@ -107,7 +105,7 @@ def test_rows_behind_those_that_came_first_are_the_same_ones():
 
 def test_a_head_in_order_is_cut_whole():
     table, head = filled(pushes=3)
-    while len(head.held().pieces) > 1:
+    while len(head.held().batches) > 1:
         found(table, head, scan_of("app1"))
 
     whole = selected_of(head.held(), all_of(head.refs(), table))

@@ -55,7 +55,7 @@ async def rows_of(tail):
 
 
 def is_idle(tail):
-    return not tail._news.is_set()
+    return not tail._arrived.is_set()
 
 
 async def test_matching_rows_come_in_order_of_arrival():
