@@ -54,7 +54,7 @@ class BackfillSink:
 
 
 class Backfill:
-    """The way in for imports; used on one event loop.
+    """The entry point for imports; used on one event loop.
 
     Args:
         removals: None if nothing is ever deleted or expired.
@@ -94,7 +94,7 @@ class Backfill:
         Raises:
             RequestRejected: 403 if the tenant may not backfill. With a status that
                 clients retry, such as 429, the same batch may succeed later.
-            Unavailable: nothing is promised; the caller should try again.
+            Unavailable: the outcome is unknown; the caller should try again.
         """
         limits = self._limits_for(
             self._overrides.limits_of(tenant), is_verbatim=is_verbatim
@@ -135,8 +135,8 @@ class Backfill:
             # Ingestion is blocked. Its usual status, 260, would pass for a success.
             raise RequestRejected(str(error), status=max(error.status, 403))
         if len(batch):
-            answer = await self._sink.push(tenant, batch)
-            for rejection in answer.rejected.values():
+            response = await self._sink.push(tenant, batch)
+            for rejection in response.rejected.values():
                 raise rejection
         errors = [] if error is None else [str(error)]
         return BackfillResult(len(batch), refusals.entries_count, hidden, errors)

@@ -1,8 +1,8 @@
 """Spread the pushes of busy streams over all ingesters.
 
 Loki splits such a stream by a label, `__stream_shard__`. Here only its place on the
-ring changes from push to push: queries ask all ingesters anyway, so its labels can
-stay.
+ring changes from push to push: queries read from all ingesters anyway, so its labels
+can stay.
 """
 
 from collections.abc import Callable
@@ -32,10 +32,10 @@ class BusyStreams:
         self._monotonic_ns = monotonic_ns
         self._window = 0
         self._bytes = np.zeros((2, COUNTERS))  # of this window and the one before
-        self._turns = np.zeros(COUNTERS, np.uint32)
+        self._rotations = np.zeros(COUNTERS, np.uint32)
 
     def tokens_of(self, tenant: str, batch: EntryBatch, tokens: Tokens) -> Tokens:
-        """Return the tokens of a push's streams, those of busy ones moved on."""
+        """Return the tokens of a push's streams, rotating those of busy ones."""
         rate_bytes = self._overrides.limits_of(tenant).shard_streams.busy_rate_bytes
         if not rate_bytes:
             return tokens
@@ -51,6 +51,6 @@ class BusyStreams:
         is_busy = self._bytes[:, counter].max(axis=0) > rate_bytes * WINDOW_S
         if not is_busy.any():
             return tokens
-        self._turns[counter[is_busy]] += 1
-        moved = tokens + self._turns[counter] * np.uint32(_STEP)
+        self._rotations[counter[is_busy]] += 1
+        moved = tokens + self._rotations[counter] * np.uint32(_STEP)
         return np.where(is_busy, moved, tokens)

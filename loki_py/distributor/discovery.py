@@ -25,7 +25,7 @@ Texts: TypeAlias = pa.LargeStringArray
 class LevelDiscovery:
     """Finds the level of entries: given, in labels or metadata, or in the line.
 
-    One detector is kept for each list of names that a tenant may have.
+    One detector is cached for each list of names that a tenant may have.
     """
 
     _DETECTORS_MAX = 64
@@ -57,10 +57,10 @@ class LevelDiscovery:
     def _known(
         self, batch: EntryBatch, streams: Sequence[ResolvedStream], limits: Limits
     ) -> Texts | None:
-        """Return the levels that need no look at the line, None where there are none.
+        """Return the levels known without reading the line; None if there are none.
 
-        The first source that knows an entry's level counts: the level given,
-        the labels, the metadata, the severity number.
+        The first source that has an entry's level wins: the level given, the labels,
+        the metadata, the severity number.
         """
         metadata = batch.metadata
         sources = []

@@ -56,7 +56,7 @@ class GenericFields:
             rows = np.flatnonzero(null_mask_of(known))
         line = batch.line
         assert line is not None
-        asked = EntryBatch(
+        lacking = EntryBatch(
             _NO_STREAMS,
             np.zeros(len(rows), np.uint32),
             batch.timestamp_ns[rows],
@@ -68,7 +68,7 @@ class GenericFields:
         return [
             found.take(places)
             for parser in self._parsers_of(tuple(sources))
-            for found in _parsed(parser, asked, len(sources))
+            for found in _parsed(parser, lacking, len(sources))
         ]
 
 
@@ -136,6 +136,6 @@ def _known(batch: EntryBatch, sources: Sequence[str]) -> list[Texts]:
 
 
 def _joined(columns: Sequence[Texts | None]) -> Texts | None:
-    """Return the first value of each row; None if there are no columns."""
+    """Return the first non-null value of each row; None if there are no columns."""
     given = [column for column in columns if column is not None]
     return pc.coalesce(*given) if given else None

@@ -1,8 +1,8 @@
 """Store small pushes together: a group costs little more than a single push.
 
 While a group is being written, further pushes are collected for the next one. If the
-last group had several pushes, the next one waits a moment for as many, because clients
-that were answered together send again together.
+last group had several pushes, the next one waits briefly for as many, because clients
+that were acknowledged together send again together.
 
 Owns the tasks that store groups. Used on one event loop.
 """
@@ -40,8 +40,8 @@ class _Lane:
         batches, done: the waiting pushes, and the futures of their results.
         rows, bytes: their total size, counting lines and metadata.
         running: groups that are being stored.
-        company: how many pushes the next group waits for: those of the last group,
-            whose clients may send again, and those that came meanwhile.
+        expected_count: how many pushes the next group waits for: those of the last
+            group, whose clients may send again, and those that came meanwhile.
         timer: ends that wait.
     """
 
@@ -50,7 +50,7 @@ class _Lane:
     rows: int = 0
     bytes: int = 0
     running: int = 0
-    company: int = 1
+    expected_count: int = 1
     timer: asyncio.TimerHandle | None = None
 
 
@@ -101,7 +101,7 @@ class PushGroups(Generic[Key]):
         is_full = lane.rows >= GROUP_ROWS_MAX or lane.bytes >= GROUP_BYTES_MAX
         if lane.running and not is_full:
             return
-        if is_full or len(lane.batches) >= lane.company:
+        if is_full or len(lane.batches) >= lane.expected_count:
             self._start(key, lane)
         elif lane.timer is None:
             loop = asyncio.get_running_loop()
@@ -130,7 +130,7 @@ class PushGroups(Generic[Key]):
         except Exception as error:  # noqa: BLE001  # raised where the pushes wait
             outcomes = [error] * len(done)
         lane.running -= 1
-        lane.company = len(batches) + len(lane.batches)
+        lane.expected_count = len(batches) + len(lane.batches)
         for future, outcome in zip(done, outcomes, strict=True):
             if future.done():
                 continue  # its client went away

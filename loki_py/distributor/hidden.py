@@ -1,8 +1,8 @@
 """Count and log stored entries that a delete request or retention hides at once.
 
-Such a push is answered with 204, so this is how an operator notices it. A push only
-compares its time range with the removals that are known; one background task lists
-requests and applies them, and skips pushes if it falls behind.
+Such a push gets 204, so this is how an operator notices it. A push only compares its
+time range with the known tombstones; one background task lists requests and applies
+them, and skips pushes if it falls behind.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from loki_py.runtime.tasks import TaskService, in_own_thread
 
 LATE_NS = 10 * NS_PER_S
 """Only pushes with older entries make us list delete requests. No request ends in the
-future, so it hides newer entries only in the moment after it was made."""
+future, so it hides newer entries only just after it was made."""
 
 RETRY_NS = MINUTE_NS
 """After a listing has failed, none is tried for this long."""
@@ -70,15 +70,15 @@ class HiddenEntries(TaskService):
         self._logged_ns = Lru[int](TENANTS_MAX)
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
-        answer = await self._sink.push(tenant, batch)
+        response = await self._sink.push(tenant, batch)
         if self._waiting_bytes < WAITING_BYTES_MAX and self._may_hide(tenant, batch):
             size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
             size_bytes = max(size_bytes, PUSH_BYTES_MIN)
-            refused = tuple(answer.rejected)
+            refused = tuple(response.rejected)
             self._waiting.append(_Stored(tenant, batch, refused, size_bytes))
             self._waiting_bytes += size_bytes
             self._added.set()
-        return answer
+        return response
 
     def _may_hide(self, tenant: str, batch: EntryBatch) -> bool:
         now_ns = self._clock.now_ns()

@@ -25,12 +25,12 @@ CODE_OF_WORD = {
     word: CODE_OF_VALUE[word]
     for word in b"trace debug fatal critical error err warning warn info".split()
 }
-"""What is looked for in the text of a line that has no level field."""
+"""The words searched for in a line that has no level field."""
 
 BEFORE_WORD = b" \t\n[({\"'=|"
-"""One of these, or the line's start, stands before a word."""
+"""A word follows one of these, or the line's start."""
 AFTER_WORD = BEFORE_WORD + b"])}:,!"
-"""One of these, or the line's end, stands after it."""
+"""A word is followed by one of these, or by the line's end."""
 
 _SEVERITIES = ("trace", "debug", "info", "warn", "error", "fatal")
 """OpenTelemetry gives each of these levels four numbers, starting at 1."""

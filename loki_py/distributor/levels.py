@@ -19,7 +19,7 @@ from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import bytes_of, offsets_of
 
 _WORD_BYTES_MAX = 255
-"""Names of fields beyond are not looked for."""
+"""Longer field names are not searched for."""
 _RANK_MAX = 254
 _DEPTH_MAX = 2**32 - 1
 
@@ -42,7 +42,7 @@ class LevelDetector:
             _VALUES,
             _WORDS,
             _BEFORE,
-            _BEHIND,
+            _AFTER,
         ]
 
     def codes_of(self, line: "pa.LargeStringArray") -> npt.NDArray[np.uint8]:
@@ -74,4 +74,4 @@ def _set_of(members: Iterable[int]) -> bytes:
 _VALUES = _listed(CODE_OF_VALUE)
 _WORDS = _listed(CODE_OF_WORD)
 _BEFORE = _set_of(BEFORE_WORD)
-_BEHIND = _set_of(AFTER_WORD)
+_AFTER = _set_of(AFTER_WORD)

@@ -39,7 +39,7 @@ PART_BYTES_MAX = 2 << 20
 
 
 def parts_count(batch: EntryBatch) -> int:
-    """Return in how many parts a push is worked on, some milliseconds each."""
+    """Return into how many parts a push is split, each some milliseconds of work."""
     by_rows = -(-len(batch) // PART_ROWS_MAX)
     return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX), 1)
 
@@ -55,7 +55,7 @@ def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
 class Preparation:
     """Validates entries, and adds the levels and fields that their tenant wants.
 
-    Remembers label sets and keeps buffers. Not thread-safe.
+    Caches label sets and reuses buffers. Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -142,8 +142,8 @@ def with_lines_cut(batch: EntryBatch, limits: Limits) -> tuple[EntryBatch, int]:
 def with_times_apart(batch: EntryBatch) -> EntryBatch:
     """Return the batch with a nanosecond between entries of equal time.
 
-    Of each stream, an entry that has the time of the one before it and another
-    line is moved one nanosecond behind it.
+    An entry with the timestamp of its predecessor in the stream and a different line is
+    moved one nanosecond after it.
     """
     if len(batch) < 2:
         return batch
@@ -189,7 +189,7 @@ def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
 
 
 def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
-    """Return the column with null for empty texts; itself if it has none."""
+    """Return the column with null for empty strings; itself if it has none."""
     if not has_empty(column):
         return column
     is_empty = pa.array(np.diff(offsets_of(column)) == 0)
@@ -199,8 +199,8 @@ def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
 def with_plain_names(batch: EntryBatch) -> EntryBatch:
     """Return the batch with structured-metadata names that are label names.
 
-    If two names become one, the first that an entry has counts. An empty value
-    counts as missing.
+    If two names become one, the first that an entry has wins. An empty value counts as
+    missing.
 
     Raises: ValidationFailed if a name is empty.
     """

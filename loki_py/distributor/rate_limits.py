@@ -1,4 +1,4 @@
-"""How many bytes a tenant may push a second: one token bucket for each."""
+"""How many bytes a tenant may push per second: one token bucket for each."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ TENANTS_MAX = 100_000
 
 
 UNREAD_NS_MAX = 10 * NS_PER_S
-"""How long bodies are refused without decoding them, at most: limits change."""
+"""The longest time that bodies are refused undecoded, since limits change."""
 
 
 @dataclass(slots=True)
@@ -91,7 +91,7 @@ class RateLimiter:
     def check_body(
         self, tenant: str, limits: Limits, body_bytes: int, *, now_ns: int
     ) -> None:
-        """Refuse a body that is as large as one that was refused a moment ago.
+        """Refuse a body that is as large as one that was just refused.
 
         Raises: IngestionRateExceeded; nothing is taken in either case.
         """

@@ -1,4 +1,4 @@
-"""Why entries of a push are refused: Loki's texts and reasons, counted."""
+"""Why entries of a push are refused: Loki's messages and reasons, counted."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -43,7 +43,7 @@ ENTRY_TEXTS = {
 """Loki's message for each reason that concerns single entries."""
 
 MESSAGES_MAX = 100
-"""Distinct messages in one answer; the rest is only counted."""
+"""Distinct messages in one response; the rest is only counted."""
 SHOWN_CHARS_MAX = 16_384
 """Characters of labels shown in a message."""
 
@@ -91,7 +91,7 @@ class Refusals:
         return sum(discard.entries_count for discard, _ in self.discards)
 
     def error(self) -> RequestRejected | None:
-        """Return the answer to the client, or None if nothing was refused."""
+        """Return the error for the client, or None if nothing was refused."""
         if not self.messages:
             return None
         status = self.statuses.pop() if len(self.statuses) == 1 else 400

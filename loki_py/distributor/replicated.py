@@ -1,8 +1,7 @@
-"""Send a push to the replicas of its streams, and answer at quorum.
+"""Send a push to the replicas of its streams, and return at quorum.
 
-An `EntrySink` over all ingesters of a ring. A push is answered as soon as the outcome
-of every stream is known; later answers are only counted. `stop` waits for running
-calls.
+An `EntrySink` over all ingesters of a ring. A push returns as soon as the outcome of
+every stream is known; later responses are only counted. `stop` waits for running calls.
 """
 
 import asyncio
@@ -55,7 +54,7 @@ class ReplicationMetrics:
         )
         self.failures = counter(
             "append_failures_total",
-            "Batches that an ingester did not store, or of which nobody knows.",
+            "Batches that an ingester did not store, or whose outcome is unknown.",
             "ingester",
         )
 
@@ -66,7 +65,7 @@ class TokenCache:
         self._count = 0
 
     def tokens_of(self, tenant: str, streams: Sequence[LabelSet]) -> Tokens:
-        """Return uint32 by position in `streams`."""
+        """Return the token (uint32) of each of `streams`."""
         known = self._tokens.setdefault(tenant, {})
         found = list(map(known.get, streams))
         if None in found:
@@ -85,9 +84,9 @@ class ReplicatedSink:
 
     Args:
         client_of: returns the client for an instance.
-        inflight_bytes_max: sent to one instance and not answered; beyond, the
-            instance counts as failed at once, so that one that hangs costs no
-            more memory than that.
+        inflight_bytes_max: unacknowledged bytes sent to one instance; beyond it, the
+            instance counts as failed at once, so that one that hangs costs no more
+            memory than that.
         busy: spreads busy streams; None leaves each stream with its owners.
     """
 
@@ -122,7 +121,7 @@ class ReplicatedSink:
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store the batch with a quorum of replicas of every stream.
 
-        Returns as soon as the outcome is known, without waiting for further answers.
+        Returns as soon as the outcome is known, without waiting for further responses.
 
         Raises: QuorumNotReached.
         """
@@ -143,13 +142,13 @@ class ReplicatedSink:
         async def send(part: Part) -> None:
             self._metrics.appends.labels(part.instance.instance_id).inc()
             try:
-                answer = await self._sent(tenant, part)
+                response = await self._sent(tenant, part)
             except LokiError as error:
                 self._metrics.failures.labels(part.instance.instance_id).inc()
                 tracker.fail(part, error)
             else:
-                discards.extend(answer.discards)
-                tracker.answer(part, answer.rejected)
+                discards.extend(response.discards)
+                tracker.ack(part, response.rejected)
             if tracker.outcome is not Outcome.PENDING:
                 decided.set()
 
@@ -159,7 +158,7 @@ class ReplicatedSink:
             await decided.wait()
         if tracker.outcome is Outcome.LOST:
             raise tracker.error()
-        return _answer_of(tracker.refusals, discards)
+        return _response_of(tracker.refusals, discards)
 
     async def _sent(self, tenant: str, part: Part) -> PushAnswer:
         name = part.instance.instance_id
@@ -167,8 +166,8 @@ class ReplicatedSink:
         inflight = self._inflight_bytes.get(name, 0)
         if inflight and inflight + size_bytes > self._inflight_bytes_max:
             raise Overloaded(
-                f"ingester {name} has {inflight} bytes unanswered, and {size_bytes} "
-                f"more came; limit is {self._inflight_bytes_max}"
+                f"ingester {name} has {inflight} bytes in flight, and {size_bytes} "
+                f"more arrived; limit is {self._inflight_bytes_max}"
             )
         self._inflight_bytes[name] = inflight + size_bytes
         try:
@@ -176,7 +175,7 @@ class ReplicatedSink:
         except LokiError:
             raise
         except Exception as error:
-            _log.exception("push to an ingester broke", ingester=name)
+            _log.exception("push to an ingester failed unexpectedly", ingester=name)
             raise Unavailable(repr(error)) from error
         finally:
             left = self._inflight_bytes[name] - size_bytes
@@ -186,7 +185,7 @@ class ReplicatedSink:
                 del self._inflight_bytes[name]
 
 
-def _answer_of(
+def _response_of(
     refusals: Mapping[int, LokiError], discards: list[Discard]
 ) -> PushAnswer:
     """Return what a quorum refused; what only a minority refused is stored."""

@@ -1,6 +1,6 @@
 """Which instances get which streams of a push, and when it is decided.
 
-Pure: `replicated` sends the parts and passes the answers in.
+Pure: `replicated` sends the parts and passes the responses in.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,8 +25,8 @@ class Part:
     """What one instance gets of a push.
 
     Attributes:
-        batch: rows of the push, with its `streams` object: positions in an
-            answer are positions in the push.
+        batch: rows of the push, with its `streams` object: positions in a response are
+            positions in the push.
         streams: bool by position in `streams`, those with rows in the part.
     """
 
@@ -70,7 +70,7 @@ def check_enough_replicas(
 ) -> None:
     """Refuse a push before it is sent if a quorum cannot be reached.
 
-    Raises: QuorumNotReached, with Loki's text.
+    Raises: QuorumNotReached, with Loki's message.
     """
     fewest = int(routes.chosen[routes.present].min(initial=replication_factor))
     needed = quorum_of(replication_factor)
@@ -89,15 +89,15 @@ class Outcome(Enum):
     REACHED = "reached"
     """Every stream is stored by a quorum."""
     REJECTED = "rejected"
-    """All is decided, and a quorum refused some stream by a rule."""
+    """Every stream is decided, and a quorum refused at least one by a rule."""
     LOST = "lost"
-    """Some stream can get neither; the client should push again."""
+    """Some stream can reach neither quorum; the client should retry."""
 
 
 class QuorumTracker:
-    """Decide one replicated push from the answers seen so far, per stream.
+    """Decide one replicated push from the responses seen so far, per stream.
 
-    Each part is answered once. A stream is stored when a quorum of its replicas stored
+    Each part gets one response. A stream is stored when a quorum of its replicas stored
     it, rejected when a quorum refused it by a rule, lost when neither can happen any
     more. Replicas that the ring does not have count as failed. `outcome` leaves PENDING
     at most once, as soon as every stream is decided or one is lost.
@@ -121,7 +121,7 @@ class QuorumTracker:
         refused = self._refused >= self._needed
         return {n: error for n, error in self._refusals.items() if refused[n]}
 
-    def answer(self, part: Part, rejected: Mapping[int, LokiError]) -> Outcome:
+    def ack(self, part: Part, rejected: Mapping[int, LokiError]) -> Outcome:
         """Record that an instance stored its part, except for some streams."""
         self._open -= part.streams
         self._acked += part.streams
@@ -135,10 +135,10 @@ class QuorumTracker:
         return self._decide()
 
     def fail(self, part: Part, error: LokiError) -> Outcome:
-        """Record that an instance stored nothing, or that its answer is unknown."""
+        """Record that an instance stored nothing, or that the outcome is unknown."""
         if isinstance(error, RequestRejected):
             refused = dict.fromkeys(np.flatnonzero(part.streams).tolist(), error)
-            return self.answer(part, refused)
+            return self.ack(part, refused)
         self._open -= part.streams
         self._failures[part.instance.instance_id] = error
         return self._decide()
@@ -149,17 +149,17 @@ class QuorumTracker:
             f"{name}: {str(why).removeprefix(f'ingester {name}: ')}"
             for name, why in self._failures.items()
         ]
-        told = ", ".join(reasons or map(str, self._refusals.values()))
+        details = ", ".join(reasons or map(str, self._refusals.values()))
         chosen = self._routes.chosen[self._routes.present]
         away = self._factor - chosen.min()
         missing = f", {away} of which the ring does not have" if away > 0 else ""
         return QuorumNotReached(
             f"{self._short_of_quorum(self._open)} of {len(chosen)} streams were not "
-            f"stored by a quorum of {self._factor} replicas{missing}: {told}"
+            f"stored by a quorum of {self._factor} replicas{missing}: {details}"
         )
 
     def _short_of_quorum(self, more: Counts | int) -> int:
-        """Count the streams that have no quorum even with this many more answers."""
+        """Count the streams that lack a quorum even with this many more responses."""
         votes = np.maximum(self._acked, self._refused) + more
         return int(np.count_nonzero((votes < self._needed) & self._routes.present))
 

@@ -36,11 +36,11 @@ T = TypeVar("T")
 
 
 class Distributor:
-    """The one way in for entries, whatever protocol brought them.
+    """The single entry point for pushes of all protocols.
 
     `push` returns once every entry of the push is durable. If it raises a
-    RequestRejected, entries that broke no rule may be durable all the same:
-    that is Loki's partial success, and sending them again is harmless.
+    RequestRejected, entries that broke no rule may be durable anyway: that is Loki's
+    partial success, and sending them again is harmless.
 
     Not thread-safe: pushes run on one event loop.
     """
@@ -97,7 +97,7 @@ class Distributor:
 
         Raises:
             RequestRejected: some or all entries were refused.
-            Unavailable: nothing is promised; the client should try again.
+            Unavailable: the outcome is unknown; the client should try again.
         """
         self.pushes_count += 1
         began_ns = self._clock.monotonic_ns()
@@ -108,7 +108,7 @@ class Distributor:
         else:
             await self._push_large(sender, batch, body_bytes)
         latency_ns = limits.simulated_push_latency_ns
-        if latency_ns:  # stored at once, and answered late to test clients
+        if latency_ns:  # stored at once, acknowledged late to test clients
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
@@ -134,14 +134,14 @@ class Distributor:
         self._metrics.received(sender, together)
         if len(batches) == 1:
             return [await self._outcome(sender, together)]
-        faultless = self._faultless(sender, together)
-        if faultless is None:
+        valid = self._valid_batch(sender, together)
+        if valid is None:
             alone = [self._outcome(sender, batch) for batch in batches]
             return await asyncio.gather(*alone)
-        answer = await self._ingester.push(sender.tenant, faultless)
-        for discard in answer.discards:
+        response = await self._ingester.push(sender.tenant, valid)
+        for discard in response.discards:
             self._metrics.discarded(sender, discard)
-        return _outcomes_of(answer, faultless, batches)
+        return _outcomes_of(response, valid, batches)
 
     async def _outcome(self, sender: Sender, batch: EntryBatch) -> Exception | None:
         try:
@@ -211,12 +211,12 @@ class Distributor:
             enriched = await self._prepared(
                 tenant, work, work.enriched, verdict, limits
             )
-            answer = await self._ingester.push(tenant, enriched)
+            response = await self._ingester.push(tenant, enriched)
             stored += len(verdict.batch)
-            for discard in answer.discards:
+            for discard in response.discards:
                 self._metrics.discarded(sender, discard)
                 refused_there += discard.entries_count
-            rejected += answer.rejected.values()
+            rejected += response.rejected.values()
         error = _aggregated(rejected) if rejected else refused.error()
         if isinstance(error, RequestRejected):
             error.entries_refused = refused.entries_count + refused_there
@@ -224,7 +224,7 @@ class Distributor:
         if error is not None:
             raise error
 
-    def _faultless(self, sender: Sender, batch: EntryBatch) -> EntryBatch | None:
+    def _valid_batch(self, sender: Sender, batch: EntryBatch) -> EntryBatch | None:
         """Return the entries to store if all of them are valid, else None.
 
         If it returns None, nothing was counted or taken.
@@ -258,23 +258,23 @@ class Distributor:
 
 
 def _outcomes_of(
-    answer: PushAnswer, stored: EntryBatch, batches: Sequence[EntryBatch]
+    response: PushAnswer, stored: EntryBatch, batches: Sequence[EntryBatch]
 ) -> list[Exception | None]:
     """Return the outcome of each push of a batch that was joined from `batches`."""
-    if not answer.rejected:
+    if not response.rejected:
         return [None] * len(batches)
     push_of_row = np.repeat(np.arange(len(batches)), list(map(len, batches)))
     push_of = dict(zip(stored.stream.tolist(), push_of_row.tolist(), strict=True))
     outcomes: list[Exception | None] = [None] * len(batches)
     rejected: dict[int, dict[int, LokiError]] = {}
-    for position, error in answer.rejected.items():
+    for position, error in response.rejected.items():
         rejected.setdefault(push_of[position], {})[position] = error
     for push, errors in rejected.items():
         outcomes[push] = error = _aggregated(errors.values())
         if isinstance(error, RequestRejected):
             error.entries_refused = sum(
                 discard.entries_count
-                for discard in answer.discards
+                for discard in response.discards
                 if discard.stream in errors
             )
             error.entries_stored = len(batches[push]) - error.entries_refused
@@ -295,6 +295,6 @@ def _aggregated(rejected: Collection[LokiError]) -> LokiError:
     status = max(error.status for error in errors)
     for error in errors:
         found.say(str(error), status=status)
-    answer = found.error()
-    assert answer is not None
-    return answer
+    combined = found.error()
+    assert combined is not None
+    return combined

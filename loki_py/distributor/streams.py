@@ -23,9 +23,9 @@ EVERY_POLICY = "*"
 STREAMS_MAX = 100_000
 """Label sets in a generation of the cache; each set of limits has two generations."""
 GENERATION_S = 300
-"""An older generation takes no more label sets: streams may come and go all day."""
+"""An older generation accepts no more label sets: streams churn all day."""
 TABLES_MAX = 64
-"""Values of the limits for which label sets are remembered."""
+"""Distinct sets of limits for which label sets are cached."""
 
 _CHARACTER_BYTES_MAX = 4
 """Of UTF-8."""
@@ -40,7 +40,7 @@ class ResolvedStream:
     Attributes:
         source: the label set as it was pushed.
         labels: the label set as it is stored.
-        fault: (reason, text) why the stream is refused, or None.
+        fault: (reason, message) why the stream is refused, or None.
         missing: enforced labels that it does not have.
         policy: its ingestion policy, "" for none.
         level: the level that a label gives to its lines, or None.
@@ -61,8 +61,8 @@ class ResolvedStream:
 class StreamResolver:
     """Resolves the streams of pushes; a label set seen before costs a look-up.
 
-    Equal label sets of one `resolve` resolve to one identical label set. At
-    most TABLES_MAX times two generations are remembered.
+    Equal label sets of one `resolve` resolve to one identical label set. At most
+    TABLES_MAX times two generations are cached.
 
     Args:
         clock: returns seconds.
@@ -192,7 +192,7 @@ def is_own_stream(labels: LabelSet) -> bool:
 
 
 def _service_of(labels: Mapping[str, str], sources: Sequence[str]) -> str:
-    """Return the service name, taken from the first of `sources` that there is."""
+    """Return the service name, taken from the first of `sources` that exists."""
     for source in sources:
         if source in labels:
             return labels[source]
@@ -207,7 +207,7 @@ def level_of_labels(labels: Mapping[str, str], names: Sequence[str]) -> str | No
 
 
 def fault_of(labels: LabelSet, limits: Limits) -> tuple[str, str] | None:
-    """Return (reason, Loki's text) why the labels are refused, or None."""
+    """Return (reason, Loki's message) why the labels are refused, or None."""
     pairs = labels.pairs
     if not pairs:
         return (

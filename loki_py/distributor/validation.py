@@ -26,7 +26,7 @@ _INT64_MAX = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What validation made of a push.
+    """The result of validating a push.
 
     Attributes:
         batch: the accepted entries, under the label sets as they are stored; one
@@ -48,7 +48,7 @@ def validated(
     limits: Limits,
     now_ns: int,
 ) -> Verdict:
-    """Return the entries of a push that keep every rule, and the refusals."""
+    """Return the entries of a push that pass every rule, and the refusals."""
     check = _Check(batch, streams, limits)
     if len(batch):
         check.streams(tenant, now_ns=now_ns)
@@ -181,7 +181,7 @@ class _Check:
     def _refuse_entries(
         self, reason: str, mask: Mask, values: Rows, limit: int | str = ""
     ) -> None:
-        """Refuse the rows of `mask`; rows of one stream and value share a text."""
+        """Refuse the rows of `mask`; rows of one stream and value share a message."""
         if self.refused is not None:
             mask = mask & ~self.refused
         rows = np.flatnonzero(mask)

@@ -94,15 +94,15 @@ def test_one_failure_of_three_still_reaches_quorum():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     assert tracker.fail(a, DOWN) is Outcome.PENDING
-    assert tracker.answer(b, {}) is Outcome.PENDING
-    assert tracker.answer(c, {}) is Outcome.REACHED
+    assert tracker.ack(b, {}) is Outcome.PENDING
+    assert tracker.ack(c, {}) is Outcome.REACHED
 
 
 def test_quorum_does_not_wait_for_the_slowest():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
-    tracker.answer(a, {})
-    assert tracker.answer(b, {}) is Outcome.REACHED
+    tracker.ack(a, {})
+    assert tracker.ack(b, {}) is Outcome.REACHED
     assert tracker.fail(c, DOWN) is Outcome.REACHED
 
 
@@ -111,7 +111,7 @@ def test_two_failures_of_three_lose_the_push():
 
     tracker.fail(a, DOWN)
     assert tracker.fail(b, DOWN) is Outcome.LOST
-    assert tracker.answer(c, {}) is Outcome.LOST
+    assert tracker.ack(c, {}) is Outcome.LOST
     assert "i0: down, i1: down" in str(tracker.error())
 
 
@@ -119,28 +119,28 @@ def test_error_names_each_instance_once_and_says_who_is_not_there():
     """Of three replicas the ring has two; one of these was lost."""
     tracker, (a, _) = tracked(routed([0, 50], [0, 1], count=2))
 
-    assert tracker.fail(a, InstanceLost("i0", "no answer in time")) is Outcome.LOST
+    assert tracker.fail(a, InstanceLost("i0", "timed out")) is Outcome.LOST
     assert str(tracker.error()) == (
         "2 of 2 streams were not stored by a quorum of 3 replicas, 1 of which the "
-        "ring does not have: i0: no answer in time"
+        "ring does not have: i0: timed out"
     )
 
 
 def test_majority_that_refuses_makes_a_rejection():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
-    tracker.answer(a, {0: REFUSED})
+    tracker.ack(a, {0: REFUSED})
     assert tracker.fail(b, DOWN) is Outcome.PENDING
-    assert tracker.answer(c, {0: REFUSED}) is Outcome.REJECTED
+    assert tracker.ack(c, {0: REFUSED}) is Outcome.REJECTED
     assert tracker.refusals == {0: REFUSED}
 
 
 def test_refusal_by_a_minority_is_no_rejection():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
-    tracker.answer(a, {0: REFUSED})
-    tracker.answer(b, {})
-    assert tracker.answer(c, {}) is Outcome.REACHED
+    tracker.ack(a, {0: REFUSED})
+    tracker.ack(b, {})
+    assert tracker.ack(c, {}) is Outcome.REACHED
     assert not tracker.refusals
 
 
@@ -148,8 +148,8 @@ def test_neither_majority_is_ours_to_answer_for():
     """One stored, one refused, one down: the client should push again."""
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
-    tracker.answer(a, {})
-    tracker.answer(b, {0: REFUSED})
+    tracker.ack(a, {})
+    tracker.ack(b, {0: REFUSED})
     assert tracker.fail(c, DOWN) is Outcome.LOST
     assert isinstance(tracker.error(), QuorumNotReached)
 
@@ -166,8 +166,8 @@ def test_instance_that_refuses_the_whole_push_refuses_its_streams():
 def test_trouble_of_ours_in_an_answer_is_a_failure():
     tracker, (a, b, _) = tracked(routed([0], [0]))
 
-    tracker.answer(a, {0: DOWN})
-    assert tracker.answer(b, {0: DOWN}) is Outcome.LOST
+    tracker.ack(a, {0: DOWN})
+    assert tracker.ack(b, {0: DOWN}) is Outcome.LOST
 
 
 def test_each_stream_needs_its_own_quorum():
@@ -178,16 +178,16 @@ def test_each_stream_needs_its_own_quorum():
     assert set(by_id) == {"i0", "i1", "i2", "i3", "i4", "i5"}
 
     for name in ("i0", "i1", "i2", "i3"):
-        assert tracker.answer(by_id[name], {}) is Outcome.PENDING
-    assert tracker.answer(by_id["i4"], {}) is Outcome.REACHED
+        assert tracker.ack(by_id[name], {}) is Outcome.PENDING
+    assert tracker.ack(by_id["i4"], {}) is Outcome.REACHED
 
 
 def test_rejection_waits_until_the_other_streams_are_decided():
     tracker, (a, b, c) = tracked(routed([0, 0], [0, 1]))
 
-    tracker.answer(a, {0: REFUSED})
-    assert tracker.answer(b, {0: REFUSED, 1: DOWN}) is Outcome.PENDING
-    assert tracker.answer(c, {}) is Outcome.REJECTED
+    tracker.ack(a, {0: REFUSED})
+    assert tracker.ack(b, {0: REFUSED, 1: DOWN}) is Outcome.PENDING
+    assert tracker.ack(c, {}) is Outcome.REJECTED
     assert tracker.refusals == {0: REFUSED}
 
 
@@ -196,14 +196,14 @@ def test_streams_without_rows_need_no_answer():
     tracker, parts = tracked(routes, rf=1)
 
     assert len(parts) == 1
-    assert tracker.answer(parts[0], {}) is Outcome.REACHED
+    assert tracker.ack(parts[0], {}) is Outcome.REACHED
 
 
 def test_missing_replicas_count_in_the_quorum():
     tracker, (a, b) = tracked(routed([0], [0], count=2))
 
-    assert tracker.answer(a, {}) is Outcome.PENDING
-    assert tracker.answer(b, {}) is Outcome.REACHED
+    assert tracker.ack(a, {}) is Outcome.PENDING
+    assert tracker.ack(b, {}) is Outcome.REACHED
     tracker, (a, _) = tracked(routed([0], [0], count=2))
     assert tracker.fail(a, DOWN) is Outcome.LOST
 
@@ -231,9 +231,9 @@ def test_outcome_is_what_the_majority_did(answers):
     tracker, parts = tracked(routed([0], [0]))
     for part, kind in zip(parts, answers, strict=True):
         if kind == "a":
-            tracker.answer(part, {})
+            tracker.ack(part, {})
         elif kind == "r":
-            tracker.answer(part, {0: REFUSED})
+            tracker.ack(part, {0: REFUSED})
         else:
             tracker.fail(part, DOWN)
 
