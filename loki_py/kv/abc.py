@@ -8,7 +8,7 @@ from loki_py.errors import LokiError, Unavailable
 
 
 class KvUnavailable(Unavailable):
-    """The store did not answer in time.
+    """The store did not respond in time.
 
     If this was a write, it may have happened or not.
     """
@@ -65,8 +65,8 @@ class KvStore(Protocol):
 
     Revisions grow with every write, over all keys. A write is seen by every later
     `read`, from every process. Every method but `watch` ends within the store's call
-    timeout and raises KvUnavailable if the store does not answer. `watch` raises it if
-    the store stops answering.
+    timeout and raises KvUnavailable if the store does not respond. `watch` raises it if
+    the store stops responding.
 
     Used on one event loop.
     """

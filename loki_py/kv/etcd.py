@@ -1,8 +1,8 @@
 """The key-value store of a cluster in etcd.
 
-Every call has a deadline. If a server does not answer, the next one in the list is
+Every call has a deadline. If a server does not respond, the next one in the list is
 used; the channel reconnects by itself with growing pauses. Watches end with
-KvUnavailable if the server is gone, within about nine seconds if it no longer answers.
+KvUnavailable if the server is gone, within about nine seconds if it no longer responds.
 
 We use etcd's messages and stubs from aetcd, but not its client, which supports neither
 TLS nor deadlines on watches.
@@ -88,9 +88,9 @@ class EtcdKv:
     async def read(self, prefix: str) -> KvListing:
         """Read linearizably: earlier writes of all processes are included."""
         request = rpc.RangeRequest(**_range_of(prefix))
-        answer = await self._unary(rpc.KVStub, "Range", request)
-        entries = {kv.key.decode(): _entry_of(kv) for kv in answer.kvs}
-        return KvListing(answer.header.revision, entries)
+        response = await self._unary(rpc.KVStub, "Range", request)
+        entries = {kv.key.decode(): _entry_of(kv) for kv in response.kvs}
+        return KvListing(response.header.revision, entries)
 
     async def write(
         self,
@@ -108,20 +108,20 @@ class EtcdKv:
         for key, value in puts.items():
             put = rpc.PutRequest(key=key.encode(), value=value, lease=lease)
             request.success.add(request_put=put)
-        answer = await self._unary(rpc.KVStub, "Txn", request)
-        if not answer.succeeded:
+        response = await self._unary(rpc.KVStub, "Txn", request)
+        if not response.succeeded:
             raise RevisionConflict(f"one of {', '.join(expected)} has changed")
-        return int(answer.header.revision)
+        return int(response.header.revision)
 
     async def delete(self, key: str) -> bool:
         request = rpc.DeleteRangeRequest(key=key.encode())
-        answer = await self._unary(rpc.KVStub, "DeleteRange", request)
-        return bool(answer.deleted)
+        response = await self._unary(rpc.KVStub, "DeleteRange", request)
+        return bool(response.deleted)
 
     async def watch(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[KvChange], None]:
-        """Yield the changes of each answer of etcd."""
+        """Yield the changes of each response of etcd."""
         create = {**_range_of(prefix), "start_revision": after_revision + 1}
         call: Any = None
         try:
@@ -138,7 +138,7 @@ class EtcdKv:
         except TimeoutError:
             raise self._unavailable(f"no watch in {self._timeout_s:g} s") from None
         except KvUnavailable:
-            self._metadata = None  # a watch is not retried; the next one logs in anew
+            self._metadata = None  # not retried; the next watch logs in again
             raise
         finally:
             if call is not None:
@@ -147,8 +147,8 @@ class EtcdKv:
     async def grant(self, ttl_s: int) -> int:
         """Return a lease whose number etcd chose."""
         request = rpc.LeaseGrantRequest(TTL=ttl_s)
-        answer = await self._unary(rpc.LeaseStub, "LeaseGrant", request)
-        return int(answer.ID)
+        response = await self._unary(rpc.LeaseStub, "LeaseGrant", request)
+        return int(response.ID)
 
     async def keep_alive(self, lease: int) -> None:
         request = rpc.LeaseKeepAliveRequest(ID=lease)
@@ -162,10 +162,10 @@ class EtcdKv:
             finally:
                 stream.cancel()
 
-        answer = await self.call(call)
-        if answer is grpc.aio.EOF:
+        response = await self.call(call)
+        if response is grpc.aio.EOF:
             raise KvUnavailable(f"etcd at {self._endpoint} closed a keep-alive")
-        if answer.TTL <= 0:
+        if response.TTL <= 0:
             raise LeaseGone(f"lease {lease:x} is gone")
 
     async def close(self) -> None:
@@ -235,12 +235,12 @@ class EtcdKv:
         request = rpc.AuthenticateRequest(name=name, password=password)
         stub = rpc.AuthStub(channel)
         try:
-            answer = await stub.Authenticate(request, timeout=self._timeout_s)
+            response = await stub.Authenticate(request, timeout=self._timeout_s)
         except grpc.aio.AioRpcError as error:
             if _NO_AUTHENTICATION in (error.details() or ""):
                 return ()
             raise
-        return (("token", answer.token),)
+        return (("token", response.token),)
 
     async def _unary(self, stub: Any, name: str, request: Any) -> Any:
         async def call(channel: Any, metadata: Metadata) -> Any:
@@ -249,21 +249,21 @@ class EtcdKv:
 
         return await self.call(call)
 
-    def _changes_in(self, answer: Any) -> Sequence[KvChange]:
-        if answer is grpc.aio.EOF:
+    def _changes_in(self, response: Any) -> Sequence[KvChange]:
+        if response is grpc.aio.EOF:
             raise KvUnavailable(f"etcd at {self._endpoint} closed a watch")
-        if answer.compact_revision:
+        if response.compact_revision:
             raise RevisionCompacted(
-                f"revisions before {answer.compact_revision} are compacted"
+                f"revisions before {response.compact_revision} are compacted"
             )
-        if answer.canceled:
-            raise KvUnavailable(f"etcd cancelled a watch: {answer.cancel_reason}")
+        if response.canceled:
+            raise KvUnavailable(f"etcd cancelled a watch: {response.cancel_reason}")
         return [
             KvChange(
                 event.kv.key.decode(),
                 None if event.type == rpc.Event.DELETE else _entry_of(event.kv),
             )
-            for event in answer.events
+            for event in response.events
         ]
 
 

@@ -1,4 +1,4 @@
-"""Tell the other processes of a cluster that something of a tenant changed.
+"""Notify the other processes of a cluster that a tenant's state changed.
 
 Owns one task, which watches one key of the ring's store. A message that is lost only
 causes a delay, because listeners also poll.
@@ -39,12 +39,14 @@ class TenantNews(TaskService):
         self._all_changed = all_changed
 
     async def tell(self, tenant: str) -> None:
-        """Tell all processes, this one first, that something of the tenant changed."""
+        """Notify all processes, this one first, that the tenant's state changed."""
         self._changed(tenant)
         try:
             await self._kv.write({self._key: tenant.encode()})
         except KvUnavailable as error:
-            _log.warning("others notice a change late", key=self._key, error=str(error))
+            _log.warning(
+                "change notification not sent", key=self._key, error=str(error)
+            )
 
     async def _run(self) -> None:
         failures = 0
@@ -60,6 +62,8 @@ class TenantNews(TaskService):
                             if change.entry is not None:
                                 self._changed(change.entry.value.decode())
             except LokiError as error:
-                _log.info("news are interrupted", key=self._key, error=str(error))
+                _log.info(
+                    "change notifications interrupted", key=self._key, error=str(error)
+                )
             failures += 1
             await asyncio.sleep(backoff_s(failures))

@@ -27,7 +27,7 @@ SPREAD_ROWS_MIN = 4_000_000
 one costs more than it helps."""
 
 INLINE_RUNS_MAX = 4_096
-"""Up to so many fragments times streams are assigned on the event loop."""
+"""Up to this many fragments times streams are assigned on the event loop."""
 
 _FRACTIONS = 1 << 20
 _Ints = npt.NDArray[np.int64]

@@ -1,6 +1,6 @@
 """The local copies of all ingesters of a ring, for the compactor.
 
-Unlike a read, a removal needs every ingester that may hold data, not a quorum.
+Unlike a read, an eviction needs every ingester that may hold data, not a quorum.
 """
 
 import asyncio
@@ -48,12 +48,12 @@ class ReplicatedCopies:
     async def _all(
         self, tenant: str, call: Callable[[LocalCopies], Awaitable[bool]]
     ) -> bool:
-        """Return whether every ingester that may hold data answered True."""
+        """Return whether every ingester that may hold data returned True."""
         problems = []
         if self.ring.is_away or self.ring.reason_not_ready():
             problems.append("the ring of ingesters is not up to date")
 
-        async def answer_of(instance: InstanceDesc) -> bool:
+        async def result_of(instance: InstanceDesc) -> bool:
             try:
                 return await call(self.client_of(instance))
             except LokiError as error:
@@ -62,9 +62,9 @@ class ReplicatedCopies:
 
         members = self.ring.read_set()
         problems += [f"ingester {each.instance_id} is down" for each in members.missing]
-        answers = await asyncio.gather(*map(answer_of, members.asked))
+        results = await asyncio.gather(*map(result_of, members.asked))
         if problems:
             log.warning(
                 "ingesters keep local copies", tenant=tenant, reason="; ".join(problems)
             )
-        return all(answers) and not problems
+        return all(results) and not problems

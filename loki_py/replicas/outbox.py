@@ -28,7 +28,7 @@ STALLED_S = 5.0
 """How long these threads wait if no message can be sent, before they give up."""
 
 HEARTBEAT_S = 0.5
-"""After this long without a message, an empty one shows that work goes on."""
+"""After this long without a message, an empty one shows that work continues."""
 
 Take: TypeAlias = Callable[[Partial], None]
 

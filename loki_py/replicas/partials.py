@@ -33,7 +33,7 @@ from loki_py.wire.messages import (
     SamplesHeader,
     decode_message,
 )
-from loki_py.wire.payloads import decode_batch, encode_batch, pieces_of
+from loki_py.wire.payloads import decode_batch, encode_batch, split_batch
 
 Partial: TypeAlias = LogPartial | tuple[RangePartial, ...]
 PartialHeader: TypeAlias = RowsHeader | SamplesHeader
@@ -50,7 +50,7 @@ def encode_partial(partial: Partial) -> Iterator[tuple[PartialHeader, Sequence[A
     """Yield header and payload of each part of a partial result."""
     if isinstance(partial, LogPartial):
         kept = partial.matched
-        for rows in pieces_of(partial.rows):
+        for rows in split_batch(partial.rows):
             shape, batch = encode_batch(rows, rows.stream)
             yield RowsHeader(shape, len(batch), kept), [batch]
             kept = 0

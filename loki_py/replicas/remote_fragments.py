@@ -39,7 +39,7 @@ from loki_py.wire.messages import (
 from loki_py.wire.payloads import decode_batch, decode_selection
 
 MAP_S_MAX = 600.0
-"""The longest evaluation in another process, even if it keeps sending signs of life."""
+"""The longest evaluation in another process, even if it keeps sending heartbeats."""
 
 
 class Peer(Protocol):

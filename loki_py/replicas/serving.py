@@ -49,14 +49,14 @@ from loki_py.wire.messages import ScopeDesc, encode_message
 from loki_py.wire.payloads import (
     encode_batch,
     encode_selection,
-    pieces_of,
+    split_batch,
 )
 
 SESSIONS_MAX = 4_096
 IDLE_S_MAX = 120
 
 SCOPES_MAX = 4
-"""Scopes that a session keeps; a reader needs two."""
+"""Scopes that a session caches; a reader needs two."""
 
 READ_THREADS = 2
 """Threads that read for one tenant."""
@@ -146,7 +146,7 @@ class LeafRunner(Protocol):
         ...
 
     def close(self) -> None:
-        """Wait for the fragments at work."""
+        """Wait for the fragments being evaluated."""
         ...
 
 
@@ -218,7 +218,7 @@ class ReadCalls:
         def encoded() -> Iterator[bytes]:
             stats = ReadStats()
             batch = session.read(scoped, request.unit, request.columns.columns(), stats)
-            for part in pieces_of(batch):
+            for part in split_batch(batch):
                 shape, rows = encode_batch(part, part.stream)
                 yield encode_message(
                     wire.ReadResponse(shape, encode_counts(stats)), [rows]

@@ -54,7 +54,7 @@ class Suspects:
 T = TypeVar("T")
 
 SPARE_S = 0.05
-"""How long to wait before asking the ingesters that were not needed at first."""
+"""How long to wait before calling the ingesters that were not needed at first."""
 
 
 class ReadRing(Protocol):
@@ -102,7 +102,7 @@ class ReplicatedSource:
         if not covered:
             self._flushed.drop(tenant)
         elif not all_of:
-            # Ask all ingesters which packs they still hold, or we read those twice.
+            # Query all ingesters for the packs they hold, or we read those twice.
             self._flushed.put(tenant, True)
             return await self.select(tenant, scan)
         holding = [each for each in found if each.fragments]
@@ -177,7 +177,7 @@ class ReplicatedSource:
         """Return the responses of a complete read, by instance.
 
         Args:
-            all_of: whether to wait a moment for more responses than that.
+            all_of: whether to wait briefly for more responses than that.
 
         Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
         """
@@ -187,7 +187,7 @@ class ReplicatedSource:
         for left_out in (suspects, ()) if suspects else ((),):
             tracker = ReadTracker(read_set, self._replication_factor, self._zone_aware)
             for name in left_out:
-                tracker.fail(name, InstanceLost(name, "was lost a moment ago"))
+                tracker.fail(name, InstanceLost(name, "was lost recently"))
             if tracker.outcome is ReadOutcome.PENDING:
                 found = await self._collect(tracker, call, all_of=all_of)
                 if found is not None:
@@ -242,9 +242,9 @@ class ReplicatedSource:
     def _spare_of(
         self, asked: Sequence[InstanceDesc], tracker: ReadTracker
     ) -> list[InstanceDesc]:
-        """Return the instances to ask only if others fail or are slow.
+        """Return the instances to call only if others fail or are slow.
 
-        These are taken in turn: one instance, or one zone.
+        The choice rotates: one instance, or one zone.
         """
         domains = sorted(set(map(tracker.domain_of, asked)))
         self._rotation += 1

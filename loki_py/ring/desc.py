@@ -1,8 +1,8 @@
 """The instances of a ring, and their form in the key-value store.
 
-Format (version 1): one key an instance, `<ring>/instances/<instance id>`, its
-value JSON with the fields of `_Wire`. A reader ignores fields that it does not
-know and refuses versions that it does not know.
+Format (version 1): one key per instance, `<ring>/instances/<instance id>`, its value
+JSON with the fields of `_Wire`. A reader ignores fields that it does not know and
+refuses versions that it does not know.
 
 Invariants:
 - Two processes that hold the same entries build the same ring from them.
@@ -29,11 +29,11 @@ class InstanceState(Enum):
     PENDING = "PENDING"
     """Started, and reads its disk. May hold data if it already has tokens."""
     JOINING = "JOINING"
-    """Has its tokens and answers reads; takes no pushes yet."""
+    """Has its tokens and serves reads; accepts no pushes yet."""
     ACTIVE = "ACTIVE"
-    """Takes pushes and answers reads."""
+    """Accepts pushes and serves reads."""
     LEAVING = "LEAVING"
-    """Answers reads, and takes no pushes any more."""
+    """Serves reads, and accepts no more pushes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +44,7 @@ class InstanceDesc:
         address: `host:port` where other instances reach it.
         tokens: ascending, unique.
         registered_ns: when the instance first registered, by its own clock.
-        started_ns: when this process of it started; tells two processes with
-            one id apart.
+        started_ns: when this process started; distinguishes two processes with one id.
         heartbeat_ns: its last heartbeat, by its own clock.
         seen_ns: when we saw that, in contact time (`RingDesc`); not written.
     """
@@ -63,7 +62,7 @@ class InstanceDesc:
 
 @dataclass(frozen=True, slots=True)
 class RingDesc:
-    """A ring at one moment.
+    """A snapshot of a ring.
 
     Attributes:
         instances: by id.
@@ -82,7 +81,7 @@ class RingDesc:
         return age_ns <= heartbeat_ns_max
 
     def writable(self, *, heartbeat_ns_max: int) -> tuple[InstanceDesc, ...]:
-        """Return the instances that take pushes: ACTIVE and healthy, by id."""
+        """Return the instances that accept pushes: ACTIVE and healthy, by id."""
         return tuple(
             self.instances[name]
             for name in sorted(self.instances)

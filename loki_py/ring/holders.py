@@ -2,10 +2,10 @@
 
 The store deletes an instance's entry when its lease ends, but the instance still has
 its data. So each instance that may hold data has a second key, without a lease. It
-writes that key before it takes the first push. The key is removed when all its data is
-elsewhere, or when an operator forgets the instance. Readers count an instance with that
-key and without an entry as missing. Otherwise an instance that has been down for hours
-would silently be left out of answers.
+writes that key before it accepts the first push. The key is removed when all its data
+is elsewhere, or when an operator forgets the instance. Readers count an instance with
+that key and without an entry as missing. Otherwise an instance that has been down for
+hours would silently be left out of query results.
 
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
@@ -65,7 +65,7 @@ class DataRing(RingWatcher):
         return (*super().unhealthy(), *self._gone(self.ring.instances))
 
     def read_set(self) -> ReadSet:
-        """Return the instances that a query must ask now, and those missing."""
+        """Return the instances that a query must call now, and those missing."""
         found = super().read_set()
         known = (i.instance_id for i in (*found.asked, *found.missing))
         return ReadSet(found.asked, (*found.missing, *self._gone(known)))
@@ -75,12 +75,12 @@ class DataRing(RingWatcher):
         return super().reason_not_ready() or self._holders.reason_not_ready()
 
     async def claim(self, own: InstanceDesc) -> None:
-        """Note in the store that an instance may hold data."""
+        """Record in the store that an instance may hold data."""
         key = self._holders.settings.instance_key(own.instance_id)
         await self._kv.write({key: encode_instance(replace(own, tokens=()))})
 
     async def release(self, instance_id: str) -> None:
-        """Note in the store that all data of an instance is elsewhere too."""
+        """Record in the store that all data of an instance is elsewhere too."""
         await self._holders.forget(instance_id)
 
     async def forget(self, instance_id: str) -> None:

@@ -1,8 +1,8 @@
-"""Keep this process's entry in a ring: register, send heartbeats, leave.
+"""Maintain this process's entry in a ring: register, send heartbeats, leave.
 
 Owns one task, one lease and the tokens file. Start it early, `join` when pushes can be
-taken, `leave` when no more should come, and `stop` it last. If the store cannot be
-reached, the instance goes on serving, and registers again with its old tokens when the
+accepted, `leave` when no more should come, and `stop` it last. If the store cannot be
+reached, the instance keeps serving, and registers again with its old tokens when the
 store is back.
 """
 
@@ -61,7 +61,7 @@ def read_tokens(path: Path) -> tuple[int, ...]:
         return ()
     valid = all(0 <= token < TOKEN_END for token in found.tokens)
     if found.version != VERSION or not valid or len(found.tokens) > TOKENS_MAX:
-        _log.warning("tokens file is not of this program", path=str(path))
+        _log.warning("tokens file is invalid", path=str(path))
         return ()
     return tuple(sorted(set(found.tokens)))
 
@@ -81,7 +81,7 @@ def write_tokens(path: Path, tokens: Sequence[int]) -> None:
 
 
 CLAIMS_MAX = 1_000
-"""Tries to take tokens; each one fails only if another instance took some."""
+"""Attempts to claim tokens; one fails only if another instance claimed some."""
 
 
 class InstanceSuperseded(Unavailable):
@@ -106,12 +106,12 @@ class Lifecycler(TaskService):
         self._clock = clock
         self._tokens_path = tokens_path
         now_ns = clock.now_ns()
-        kept = read_tokens(tokens_path) if tokens_path else ()
+        saved = read_tokens(tokens_path) if tokens_path else ()
         self.desc = InstanceDesc(
             own.instance_id,
             own.address,
             InstanceState.PENDING,
-            tokens=kept[: own.tokens_count],
+            tokens=saved[: own.tokens_count],
             zone=own.zone,
             registered_ns=now_ns,
             started_ns=now_ns,
@@ -139,7 +139,7 @@ class Lifecycler(TaskService):
         self._want(InstanceState.ACTIVE)
 
     def leave(self) -> None:
-        """Become LEAVING: no more pushes, reads go on."""
+        """Become LEAVING: no more pushes, reads continue."""
         self._want(InstanceState.LEAVING)
 
     async def stop(self) -> None:
@@ -153,7 +153,7 @@ class Lifecycler(TaskService):
         try:
             await self._kv.delete(self._key)
         except KvUnavailable as error:
-            _log.warning("our entry is left to its lease", error=str(error))
+            _log.warning("our entry stays until its lease expires", error=str(error))
         self._revision = 0
 
     def reason_not_ready(self) -> str | None:
@@ -179,7 +179,7 @@ class Lifecycler(TaskService):
         try:
             await self._advance()
         except LeaseGone:
-            # The lease ended, or the store lost its data: register anew.
+            # The lease ended, or the store lost its data: register again.
             self._lease = 0
             await self._advance()
         self._trouble = ""
@@ -240,7 +240,7 @@ class Lifecycler(TaskService):
             await self._keep_tokens(desc)
             self._note_state(desc)
             return
-        raise KvUnavailable(f"lost {CLAIMS_MAX} tries to register in a row")
+        raise KvUnavailable(f"{CLAIMS_MAX} attempts to register conflicted")
 
     def _desc_among(
         self,
@@ -265,7 +265,7 @@ class Lifecycler(TaskService):
         tokens = claim_tokens(
             desc.instance_id,
             count=self._own.tokens_count,
-            kept=desc.tokens,
+            previous=desc.tokens,
             peers=peers_of(desc, others.values(), zone_aware=self.settings.zone_aware),
             taken=taken,
         )
@@ -328,7 +328,7 @@ class Lifecycler(TaskService):
                 self._note_trouble(str(error))
             except Exception as error:  # noqa: BLE001  # /ready reports it
                 failures += 1
-                _log.exception("heartbeat broke", ring=self.settings.name)
+                _log.exception("heartbeat failed", ring=self.settings.name)
                 self._note_trouble(repr(error))
             self._beaten.set()
             with contextlib.suppress(TimeoutError):
@@ -337,5 +337,5 @@ class Lifecycler(TaskService):
 
     def _note_trouble(self, why: str) -> None:
         if self._trouble in {"", "not registered yet"}:
-            _log.warning("ring is not reached", ring=self.settings.name, error=why)
+            _log.warning("ring is unreachable", ring=self.settings.name, error=why)
         self._trouble = why

@@ -5,8 +5,8 @@ wrapping at the end. Further replicas are the next different instances, in
 different zones if the ring is zone-aware. Instances that cannot take writes are not in
 the table, so the next ones take their place.
 
-Pure: a table is built from a `RingDesc` once and asked for a thousand tokens
-in one call.
+Pure: a table is built from a `RingDesc` once and looks up a thousand tokens in one
+call.
 
 Invariant: the same instances, tokens and zones give the same table, in every
 process.
@@ -80,7 +80,7 @@ def build_table(
 
 
 class TableCache:
-    """Keeps the last table while the instances in it stay the same processes."""
+    """Caches the last table while the instances in it stay the same processes."""
 
     def __init__(self, *, replication_factor: int, zone_aware: bool) -> None:
         self._replication_factor = replication_factor

@@ -1,8 +1,8 @@
-"""How many replicas must answer, and when their answers make a read whole.
+"""How many replicas must respond, and when their responses complete a read.
 
-A read is whole if so few answers are missing that every acknowledged entry is in the
-others. With zones, the zones of the missing instances are counted, because two replicas
-of an entry are never in the same zone.
+A read is complete if so few responses are missing that every acknowledged entry is in
+the others. With zones, the zones of the missing instances are counted, because two
+replicas of an entry are never in the same zone.
 """
 
 from collections.abc import Iterable, Mapping
@@ -30,18 +30,18 @@ def lost_domains_max(replication_factor: int) -> int:
 class ReadOutcome(Enum):
     PENDING = "pending"
     WHOLE = "whole"
-    """Every acknowledged entry is in the answers seen."""
+    """Every acknowledged entry is in the responses seen."""
     LOST = "lost"
     """So many instances are missing that acknowledged entries may be missing too."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadSet:
-    """The instances that a read asks, and those that it misses.
+    """The instances that a read calls, and those that are missing.
 
     Attributes:
-        asked: healthy instances that answer reads.
-        missing: instances that may hold entries and can not answer.
+        asked: healthy instances that serve reads.
+        missing: instances that may hold entries and cannot respond.
     """
 
     asked: tuple[InstanceDesc, ...]
@@ -49,9 +49,9 @@ class ReadSet:
 
 
 def read_set(ring: RingDesc, *, heartbeat_ns_max: int) -> ReadSet:
-    """Return the instances that a query must ask.
+    """Return the instances that a query must call.
 
-    An instance without tokens never took a push, so it is not missing.
+    An instance without tokens never accepted a push, so it is not missing.
     """
     asked: list[InstanceDesc] = []
     missing: list[InstanceDesc] = []
@@ -60,17 +60,17 @@ def read_set(ring: RingDesc, *, heartbeat_ns_max: int) -> ReadSet:
         if not instance.tokens:
             continue
         healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
-        can_answer = healthy and instance.state is not InstanceState.PENDING
-        (asked if can_answer else missing).append(instance)
+        can_serve = healthy and instance.state is not InstanceState.PENDING
+        (asked if can_serve else missing).append(instance)
     return ReadSet(tuple(asked), tuple(missing))
 
 
 @dataclass(slots=True)
 class ReadTracker:
-    """Decide one read from the answers seen so far.
+    """Decide one read from the responses seen so far.
 
-    `outcome` leaves PENDING at most once: more answers make a whole read no
-    less whole, and a lost one stays lost.
+    `outcome` leaves PENDING at most once: a complete read stays complete, and a lost
+    one stays lost.
     """
 
     instances: ReadSet
@@ -108,16 +108,16 @@ class ReadTracker:
         if not self.instances.asked and not self.instances.missing:
             return "empty ring"
         gone: Mapping[str, str] = {
-            **{i.instance_id: "not in reach" for i in self.instances.missing},
+            **{i.instance_id: "unreachable" for i in self.instances.missing},
             **{
                 name: str(error).removeprefix(f"ingester {name}: ")
                 for name, error in self.failed.items()
             },
         }
-        told = ", ".join(f"{name} ({why})" for name, why in sorted(gone.items()))
+        details = ", ".join(f"{name} ({why})" for name, why in sorted(gone.items()))
         kind = "zones" if self.zone_aware else "instances"
         return (
-            f"too many unhealthy instances in the ring: missing {told}; at most "
+            f"too many unhealthy instances in the ring: missing {details}; at most "
             f"{lost_domains_max(self.replication_factor)} {kind} may be missing"
         )
 

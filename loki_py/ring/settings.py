@@ -7,7 +7,7 @@ from loki_py.config.units import NS_PER_S
 from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 
 FORGET_TIMEOUTS = 2
-"""An instance is forgotten after so many heartbeat timeouts of silence."""
+"""An instance is forgotten after this many heartbeat timeouts of silence."""
 
 
 @dataclass(frozen=True, slots=True)

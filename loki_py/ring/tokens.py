@@ -1,10 +1,10 @@
 """Choose an instance's tokens so that load is spread evenly.
 
-Tokens drawn at random leave instances up to 30 % off the mean with 128 tokens.
-Here a new instance cuts pieces of equal size out of what its peers own, always
-from the peer that owns most, until it owns its even share. Which interval of
-that peer is cut is decided by a hash, because regular patterns repeat the same
-neighbours, and replicas lie on neighbours.
+Tokens drawn at random leave instances up to 30 % off the mean with 128 tokens. Here a
+new instance cuts ranges of equal size out of what its peers own, always from the peer
+that owns most, until it owns its even share. Which interval of that peer is cut is
+decided by a hash, because regular patterns repeat the same neighbours, and replicas are
+placed on neighbours.
 
 Pure and deterministic: equal arguments, equal tokens.
 """
@@ -28,8 +28,8 @@ def choose_tokens(
     """Return `count` new tokens for an instance, ascending.
 
     Args:
-        peers: the tokens of those with whom load is shared, without the
-            instance itself; with zones, those of its own zone.
+        peers: the tokens of the instances that share the load, without the instance
+            itself; with zones, those of its own zone.
         taken: further tokens that must not be chosen.
     """
     owners = {name: sorted(tokens) for name, tokens in peers.items() if tokens}
@@ -45,24 +45,24 @@ def choose_tokens(
     for left in range(count, 0, -1):
         richest = max(owned, key=lambda name: (owned[name], name))
         intervals = widths_of[richest]
-        piece = max(missing // left, 1)
-        end = _interval_to_cut(instance_id, intervals, piece)
-        piece = min(piece, intervals[end] - 1)
-        token = (end - intervals[end] + piece) % TOKEN_END
-        if piece < 1 or token in used:
-            token, piece = _free_token(instance_id, left, used), 0
+        share = max(missing // left, 1)
+        end = _interval_to_cut(instance_id, intervals, share)
+        share = min(share, intervals[end] - 1)
+        token = (end - intervals[end] + share) % TOKEN_END
+        if share < 1 or token in used:
+            token, share = _free_token(instance_id, left, used), 0
         used.add(token)
         chosen.append(token)
-        intervals[end] -= piece
-        owned[richest] -= piece
-        missing -= piece
+        intervals[end] -= share
+        owned[richest] -= share
+        missing -= share
     return tuple(sorted(chosen))
 
 
 def peers_of(
     instance: InstanceDesc, others: Iterable[InstanceDesc], *, zone_aware: bool
 ) -> dict[str, tuple[int, ...]]:
-    """Return the tokens of those with whom an instance shares load.
+    """Return the tokens of the peers that share an instance's load.
 
     With zones each zone holds one replica of everything, so load is shared
     inside a zone.
@@ -79,17 +79,17 @@ def claim_tokens(
     instance_id: str,
     *,
     count: int,
-    kept: Iterable[int],
+    previous: Iterable[int],
     peers: Mapping[str, Sequence[int]],
     taken: frozenset[int],
 ) -> tuple[int, ...]:
     """Return the tokens to join with: the old ones that are free, and new ones.
 
     Args:
-        kept: what the instance had before it went away, if anything.
+        previous: the tokens that the instance had before, if any.
         taken: every token of any other instance.
     """
-    old = sorted(set(kept) - taken)[:count]
+    old = sorted(set(previous) - taken)[:count]
     if len(old) == count:
         return tuple(old)
     shared = {**peers, instance_id: old}
@@ -123,9 +123,9 @@ def _intervals_of(owners: Mapping[str, Sequence[int]]) -> dict[str, dict[int, in
     return intervals
 
 
-def _interval_to_cut(instance_id: str, intervals: Mapping[int, int], piece: int) -> int:
+def _interval_to_cut(instance_id: str, intervals: Mapping[int, int], share: int) -> int:
     """Return the end of an interval that is wide enough, else of the widest."""
-    wide = [end for end, width in intervals.items() if width > piece]
+    wide = [end for end, width in intervals.items() if width > share]
     if not wide:
         return max(intervals, key=lambda end: (intervals[end], end))
     return min(wide, key=lambda end: (mmh3.hash(f"{instance_id}/{end}".encode()), end))

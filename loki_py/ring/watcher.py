@@ -54,7 +54,7 @@ class RingMirror:
         return ring.without_forgotten(forget_ns=self._settings.forget_ns)
 
     def heard(self, *, now_ns: int) -> None:
-        """Note that the store answered at this moment of a monotonic clock."""
+        """Record that the store responded at this monotonic time."""
         if self._heard_ns is not None and not self.is_away:
             silence_ns = max(now_ns - self._heard_ns, 0)
             counted_ns_max = self._settings.heartbeat_timeout_ns // 2
@@ -63,7 +63,7 @@ class RingMirror:
         self.is_away = False
 
     def away(self) -> None:
-        """Note that the store does not answer."""
+        """Record that the store does not respond."""
         self.is_away = True
 
     def load(self, entries: Mapping[str, KvEntry], *, now_ns: int) -> None:
@@ -160,7 +160,7 @@ class RingWatcher(TaskService):
         return self._tables.table_of(self.writable())
 
     def read_set(self) -> ReadSet:
-        """Return the instances that a query must ask now."""
+        """Return the instances that a query must call now."""
         timeout_ns = self.settings.heartbeat_timeout_ns
         return read_set(self.ring, heartbeat_ns_max=timeout_ns)
 
@@ -191,7 +191,7 @@ class RingWatcher(TaskService):
             try:
                 revision = await self.load()
                 if self._trouble:
-                    _log.info("ring is read", ring=self.settings.name)
+                    _log.info("ring loaded", ring=self.settings.name)
                 self._trouble, failures = "", 0
                 self._tried.set()
                 await self._follow(revision)
@@ -200,7 +200,7 @@ class RingWatcher(TaskService):
             except LokiError as error:
                 self._note_away(str(error))
             except Exception as error:  # noqa: BLE001  # /ready reports it
-                _log.exception("ring watch broke", ring=self.settings.name)
+                _log.exception("ring watch failed", ring=self.settings.name)
                 self._note_away(repr(error))
             self._tried.set()
             failures += 1
@@ -221,6 +221,6 @@ class RingWatcher(TaskService):
 
     def _note_away(self, why: str) -> None:
         if not self._mirror.is_away or self._trouble == "not read yet":
-            _log.warning("ring can not be read", ring=self.settings.name, error=why)
+            _log.warning("ring cannot be read", ring=self.settings.name, error=why)
         self._trouble = why
         self._mirror.away()

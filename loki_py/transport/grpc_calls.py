@@ -1,9 +1,9 @@
 """Calls to an instance in another process, and their failures.
 
-If the connection or the other process fails, `InstanceLost` is raised. Errors that
-the other process raised on purpose are raised here with the same class, text and
-status. A class that only a newer peer knows becomes the nearest one with the same
-meaning: the caller's fault if the status is below 500, otherwise ours.
+If the connection or the other process fails, `InstanceLost` is raised. Errors that the
+other process raised on purpose are raised here with the same class, message and status.
+A class that only a newer peer knows becomes the nearest one with the same meaning: the
+caller's fault if the status is below 500, otherwise ours.
 """
 
 import asyncio
@@ -20,12 +20,12 @@ from loki_py.transport import grpc_names as names
 from loki_py.wire.messages import Rejection
 
 TEXT_CHARS_MAX = 4_096
-"""Longer texts are cut, because they are sent in the trailers of a call."""
+"""Longer messages are truncated, because they are sent in a call's trailers."""
 
 _REJECTIONS = msgspec.json.Decoder(Rejection)
 _TEXTS = {
-    grpc.StatusCode.DEADLINE_EXCEEDED: "no answer in time",
-    grpc.StatusCode.UNAVAILABLE: "not reached",
+    grpc.StatusCode.DEADLINE_EXCEEDED: "timed out",
+    grpc.StatusCode.UNAVAILABLE: "unreachable",
 }
 
 _OURS = {
@@ -37,7 +37,7 @@ _OURS = {
 
 @contextmanager
 def failures_of(instance_id: str) -> Iterator[None]:
-    """Raise errors of a call, and of decoding its answer, as those of an instance.
+    """Raise errors of a call, and of decoding its response, as those of an instance.
 
     Raises: LokiError, as it was raised there; InstanceLost.
     """
@@ -68,10 +68,10 @@ def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
 
 
 def rejection_of(error: Exception, *, stream: int = -1) -> Rejection:
-    """Return what the peer gets to know about an error.
+    """Return the error as it is sent to the peer.
 
-    It gets the full text of a `LokiError`, also if its own bytes were damaged. Of any
-    other exception it only learns that there was one.
+    It gets the full message of a `LokiError`, also if its own bytes were damaged. Of
+    any other exception it only learns that there was one.
     """
     if not isinstance(error, LokiError):
         return Rejection("Unavailable", "internal error; see the log", 503, stream)
@@ -80,13 +80,13 @@ def rejection_of(error: Exception, *, stream: int = -1) -> Rejection:
     return Rejection(kind, str(error)[:TEXT_CHARS_MAX], status, stream)
 
 
-def error_of(told: Rejection) -> LokiError:
+def error_of(rejection: Rejection) -> LokiError:
     """Return the error that a peer sent."""
-    kind = _OURS.get(told.kind)
+    kind = _OURS.get(rejection.kind)
     if kind is None:
-        kind = RequestRejected if 400 <= told.status < 500 else Unavailable
+        kind = RequestRejected if 400 <= rejection.status < 500 else Unavailable
     if issubclass(kind, RequestRejected):
-        return kind(told.text, status=told.status or None)
+        return kind(rejection.text, status=rejection.status or None)
     if issubclass(kind, CorruptData):
-        return Unavailable(told.text)
-    return kind(told.text)
+        return Unavailable(rejection.text)
+    return kind(rejection.text)

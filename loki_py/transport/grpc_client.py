@@ -62,7 +62,7 @@ RELEASE_S = 0.2
 class PushEncoder:
     """Encodes a push once for all instances that get the same batch.
 
-    The last encoded message is kept until the next turn of the event loop.
+    The last encoded message is cached until the next iteration of the event loop.
     """
 
     def __init__(self) -> None:
@@ -126,18 +126,18 @@ class GrpcIngester:
 
     async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushAnswer:
         data, positions = self._encoder.encode(tenant, batch)
-        answer = await self._store(method, data, wire.PushResponse)
-        rejected = {positions[told.stream]: error_of(told) for told in answer.rejected}
+        response = await self._store(method, data, wire.PushResponse)
+        rejected = {positions[r.stream]: error_of(r) for r in response.rejected}
         discards = []
-        for told in answer.discards:
-            stream = -1 if told.stream < 0 else positions[told.stream]
-            discards.append(Discard(told.reason, told.entries, told.bytes, stream))
+        for each in response.discards:
+            stream = -1 if each.stream < 0 else positions[each.stream]
+            discards.append(Discard(each.reason, each.entries, each.bytes, stream))
         return PushAnswer(rejected, discards)
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         data, positions = encode_entries(wire.TransferRequest, batch, tenant=tenant)
-        answer = await self._store("Transfer", data, wire.TransferResponse)
-        return PushAnswer({positions[r.stream]: error_of(r) for r in answer.refused})
+        response = await self._store("Transfer", data, wire.TransferResponse)
+        return PushAnswer({positions[r.stream]: error_of(r) for r in response.refused})
 
     async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
         if len(data) > self._message_bytes_max:
@@ -146,41 +146,43 @@ class GrpcIngester:
                 f"{self._message_bytes_max}"
             )
         with failures_of(self.instance_id):
-            answer = await self._methods[method](data, timeout=self._deadline_s)
-            return decode_message(answer, kind)[0]
+            response = await self._methods[method](data, timeout=self._deadline_s)
+            return decode_message(response, kind)[0]
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
-        """Return what the instance holds; its units are read later, when needed."""
-        asked = wire.SelectRequest.of(tenant, scan, cells=self._compares)
+        """Return what the instance holds; its fragments are read on demand."""
+        request = wire.SelectRequest.of(tenant, scan, cells=self._compares)
         with failures_of(self.instance_id):
-            told, payload = await self._ask("Select", asked, wire.SelectResponse)
-            found = RemoteSelection(self, tenant, told, self._deadline_s + 1)
-            if told.session:
-                release = partial(self._forgotten, found.loop, told.session)
+            header, payload = await self._unary("Select", request, wire.SelectResponse)
+            found = RemoteSelection(self, tenant, header, self._deadline_s + 1)
+            if header.session:
+                release = partial(self._forgotten, found.loop, header.session)
                 weakref.finalize(found, release).atexit = False
             return found.decode(payload, self._labels)
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> Sequence[LabelSet]:
-        asked = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            _, payload = await self._ask("Series", asked, wire.SeriesResponse)
+            _, payload = await self._unary("Series", request, wire.SeriesResponse)
             return decode_labels(payload, self._labels)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
     ) -> HeldPatterns:
-        asked = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            told, payload = await self._ask("Patterns", asked, wire.PatternsResponse)
+            header, payload = await self._unary(
+                "Patterns", request, wire.PatternsResponse
+            )
             rows = await asyncio.to_thread(decode_patterns, payload)
-        return HeldPatterns(told.writer, rows, tuple(told.covered))
+        return HeldPatterns(header.writer, rows, tuple(header.covered))
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        asked = wire.TailRequest(tenant, tuple(matchers))
+        request = wire.TailRequest(tenant, tuple(matchers))
         with failures_of(self.instance_id):
-            call = self._methods["Tail"](encode_message(asked))
+            call = self._methods["Tail"](encode_message(request))
         return RemoteFollowing(self.instance_id, call, self._labels)
 
     async def flush(self) -> None:
@@ -204,9 +206,11 @@ class GrpcIngester:
         with failures_of(self.instance_id):
             return decode_message(data, wire.CopiesResponse)[0].are_gone
 
-    async def fetch(self, method: str, asked: Any, payload: bytes = b"") -> list[bytes]:
-        """Return all messages of an answer; each must come by the usual deadline."""
-        data = encode_message(asked, [payload])
+    async def fetch(
+        self, method: str, request: Any, payload: bytes = b""
+    ) -> list[bytes]:
+        """Return all messages of a response; each is due by the usual deadline."""
+        data = encode_message(request, [payload])
         timeout_s = LONG_CALLS_S_MAX.get(method, self._deadline_s)
         clock = asyncio.get_running_loop().time
         found: list[bytes] = []
@@ -220,17 +224,17 @@ class GrpcIngester:
                         found.append(message)
                         bound.reschedule(clock() + self._deadline_s)
             except TimeoutError:
-                raise InstanceLost(self.instance_id, "no answer in time") from None
+                raise InstanceLost(self.instance_id, "timed out") from None
         return found
 
-    async def _ask(
-        self, method: str, asked: Any, kind: type[Header]
+    async def _unary(
+        self, method: str, request: Any, kind: type[Header]
     ) -> tuple[Header, memoryview]:
-        call = self._methods[method](encode_message(asked), timeout=self._deadline_s)
+        call = self._methods[method](encode_message(request), timeout=self._deadline_s)
         return decode_message(await call, kind)
 
     def _forgotten(self, loop: asyncio.AbstractEventLoop, session: str) -> None:
-        """Release a session whose units are all garbage. Called on any thread."""
+        """Release a session whose fragments are all garbage. Called on any thread."""
         if not loop.is_closed():
             loop.call_soon_threadsafe(self._release_soon, session)
 
@@ -248,7 +252,7 @@ class GrpcIngester:
 
 @dataclass(frozen=True, slots=True)
 class RemoteFollowing:
-    """The answer to a `Tail` call; a `Following`."""
+    """The response to a `Tail` call; a `Following`."""
 
     _instance_id: str
     _call: Any
@@ -264,11 +268,11 @@ class RemoteFollowing:
             data = await self._call.read()
             if data is grpc.aio.EOF:
                 raise InstanceLost(self._instance_id, "the tail ended")
-            told, payload = decode_message(data, wire.TailUpdate)
-            batch = decode_entries(told, payload, self._labels)
+            header, payload = decode_message(data, wire.TailUpdate)
+            batch = decode_entries(header, payload, self._labels)
         batches = (batch,) if len(batch) else ()
-        if told.is_dropped:
-            return Arrivals((), batches, told.dropped)
+        if header.is_dropped:
+            return Arrivals((), batches, header.dropped)
         return Arrivals(batches)
 
     def close(self) -> None:

@@ -9,12 +9,12 @@ ERROR_KEY = "loki-py-error-bin"
 
 
 KEEPALIVE_MS = 10_000
-KEEPALIVE_ANSWER_MS_MAX = 5_000
+KEEPALIVE_TIMEOUT_MS = 5_000
 RECONNECT_MS_MIN = 100
 RECONNECT_MS_MAX = 2_000
 CONNECT_MS_MAX = 5_000
-"""How long connecting may take: a peer that just started is busy, and if an attempt is
-given up, every call fails until the next attempt."""
+"""How long connecting may take: a peer that just started is busy, and if an attempt
+times out, every call fails until the next attempt."""
 
 FRAME_BYTES_MAX = 4 << 20
 """HTTP/2's frame size; with the default of 16 KiB, framing costs more than the data."""
@@ -46,7 +46,7 @@ def client_options(message_bytes_max: int) -> Options:
     return [
         *_shared_options(message_bytes_max),
         ("grpc.keepalive_time_ms", KEEPALIVE_MS),
-        ("grpc.keepalive_timeout_ms", KEEPALIVE_ANSWER_MS_MAX),
+        ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
         ("grpc.http2.max_pings_without_data", 0),
         ("grpc.initial_reconnect_backoff_ms", RECONNECT_MS_MIN),
         # Named after pauses, but it also limits a single attempt to connect.

@@ -1,7 +1,7 @@
 """Let other processes call the components of this one, by gRPC.
 
-Owns a listening port. Start it after what answers the calls and stop it before: `stop`
-gives running calls some time to finish.
+Owns a listening port. Start it after the components that serve the calls, and stop it
+before them: `stop` gives running calls some time to finish.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ returns a message, or for `STREAMED` methods an asynchronous generator of messag
 
 
 class Calls(Protocol):
-    """The calls that one component answers."""
+    """The calls that one component serves."""
 
     def methods(self) -> Mapping[str, Method]: ...
 
@@ -43,7 +43,7 @@ class GrpcServer:
 
     Args:
         reason_not_ready: returns why the process does not serve, or None if it does;
-            the answer of the health service.
+            used by the health service.
         calls: of its components; more may be added until it starts.
     """
 
@@ -95,7 +95,7 @@ class GrpcServer:
             await asyncio.to_thread(calls.close)
 
     async def health(self, _data: bytes, _call: Any) -> bytes:
-        """Answer `grpc.health.v1.Health/Check`: serving or not."""
+        """Serve `grpc.health.v1.Health/Check`: serving or not."""
         return _UNHEALTHY if self._reason_not_ready() else _HEALTHY
 
     def _handlers(self) -> tuple[Any, ...]:
@@ -115,22 +115,22 @@ def _handler_of(name: str, method: Method) -> Any:
     """Return gRPC's handler for a method; it sends errors to the caller."""
 
     def called(data: bytes) -> Any:
-        asked, payload = decode_message(data, REQUESTS[name])
-        if hasattr(asked, "tenant"):
-            check_tenant(asked.tenant)
-        return method(asked, payload)
+        request, payload = decode_message(data, REQUESTS[name])
+        if hasattr(request, "tenant"):
+            check_tenant(request.tenant)
+        return method(request, payload)
 
     async def unary(data: bytes, call: Any) -> Any:
         try:
             return await called(data)
-        except Exception as error:  # noqa: BLE001  # every failure has an answer
+        except Exception as error:  # noqa: BLE001  # every failure is reported
             await _abort(call, error)
 
     async def streamed(data: bytes, call: Any) -> AsyncIterator[bytes]:
         try:
             async for message in called(data):
                 yield message
-        except Exception as error:  # noqa: BLE001  # every failure has an answer
+        except Exception as error:  # noqa: BLE001  # every failure is reported
             await _abort(call, error)
 
     if name in STREAMED:
@@ -142,7 +142,9 @@ async def _abort(call: Any, error: Exception) -> None:
     """End the call with the part of the error that the caller may see."""
     if not isinstance(error, LokiError):
         _log.exception("call failed")
-    told = rejection_of(error)
+    rejection = rejection_of(error)
     is_theirs = isinstance(error, RequestRejected | CorruptData)
     code = grpc.StatusCode.INVALID_ARGUMENT if is_theirs else grpc.StatusCode.ABORTED
-    await call.abort(code, told.text, ((names.ERROR_KEY, msgspec.json.encode(told)),))
+    await call.abort(
+        code, rejection.text, ((names.ERROR_KEY, msgspec.json.encode(rejection)),)
+    )

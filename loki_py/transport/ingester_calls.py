@@ -1,6 +1,6 @@
-"""The calls that an ingester answers for other processes.
+"""The calls that an ingester serves for other processes.
 
-When a push is answered, its accepted entries are on disk.
+When a push is acknowledged, its accepted entries are on disk.
 """
 
 import asyncio
@@ -67,25 +67,25 @@ class IngesterCalls(ReadCalls):
             "DropReplaced": self.drop_replaced,
         }
 
-    async def push(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
-        answer = await self._stored(asked, payload, self._ingester.push)
+    async def push(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        response = await self._stored(request, payload, self._ingester.push)
         discards = [
             wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
-            for d in answer.discards
+            for d in response.discards
         ]
-        return encode_message(wire.PushResponse(_rejections(answer), discards))
+        return encode_message(wire.PushResponse(_rejections(response), discards))
 
-    async def backfill(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
-        answer = await self._stored(asked, payload, self._ingester.backfill)
-        return encode_message(wire.PushResponse(_rejections(answer), []))
+    async def backfill(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        response = await self._stored(request, payload, self._ingester.backfill)
+        return encode_message(wire.PushResponse(_rejections(response), []))
 
-    async def transfer(self, asked: wire.PushRequest, payload: memoryview) -> bytes:
+    async def transfer(self, request: wire.PushRequest, payload: memoryview) -> bytes:
         """Store chunks of a leaving ingester."""
-        answer = await self._stored(asked, payload, self._ingester.take_over)
-        return encode_message(wire.TransferResponse(_rejections(answer)))
+        response = await self._stored(request, payload, self._ingester.take_over)
+        return encode_message(wire.TransferResponse(_rejections(response)))
 
     async def _stored(
-        self, asked: wire.PushRequest, data: memoryview, store: Store
+        self, request: wire.PushRequest, data: memoryview, store: Store
     ) -> PushAnswer:
         if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
             raise Overloaded(
@@ -94,32 +94,42 @@ class IngesterCalls(ReadCalls):
             )
         self._pushes_bytes += len(data)
         try:
-            return await store(asked.tenant, decode_entries(asked, data, self._labels))
+            return await store(
+                request.tenant, decode_entries(request, data, self._labels)
+            )
         finally:
             self._pushes_bytes -= len(data)
 
-    async def series(self, asked: wire.SeriesRequest, _: memoryview) -> bytes:
+    async def series(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         found = await self._ingester.series(
-            asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
+            request.tenant,
+            request.matchers,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
         )
         return encode_message(wire.SeriesResponse(len(found)), [encode_labels(found)])
 
-    async def patterns(self, asked: wire.SeriesRequest, _: memoryview) -> bytes:
+    async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         held = await self._ingester.patterns(
-            asked.tenant, asked.matchers, start_ns=asked.start_ns, end_ns=asked.end_ns
+            request.tenant,
+            request.matchers,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
         )
-        told = wire.PatternsResponse(held.writer, list(held.covered))
+        header = wire.PatternsResponse(held.writer, list(held.covered))
         rows = await asyncio.to_thread(encode_patterns, held.rows)
-        return encode_message(told, [rows])
+        return encode_message(header, [rows])
 
     async def tail(
-        self, asked: wire.TailRequest, _: memoryview
+        self, request: wire.TailRequest, _: memoryview
     ) -> AsyncIterator[bytes]:
         """Send new entries until the caller ends the call.
 
         A slow reader slows this down, and the ingester's bounded queue drops entries.
         """
-        with closing(self._ingester.tail(asked.tenant, asked.matchers)) as following:
+        with closing(
+            self._ingester.tail(request.tenant, request.matchers)
+        ) as following:
             await following.begun()
             yield _tailed(_NOTHING)
             while True:
@@ -131,7 +141,7 @@ class IngesterCalls(ReadCalls):
                 for batch in new.dropped:
                     yield _tailed(batch, is_dropped=True)
 
-    async def flush(self, _asked: wire.FlushRequest, _: memoryview) -> bytes:
+    async def flush(self, _request: wire.FlushRequest, _: memoryview) -> bytes:
         await self._ingester.flush()
         return encode_message(wire.Done())
 
@@ -142,7 +152,7 @@ class IngesterCalls(ReadCalls):
             end_ns=request.end_ns,
             token=request.token,
         )
-        # A flush that outlasts the deadline goes on, so that a later call succeeds.
+        # A flush that outlasts the deadline continues, so that a later call succeeds.
         return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
 
     async def drop_copies(
@@ -162,5 +172,5 @@ def _tailed(batch: EntryBatch, **fields: int) -> bytes:
     return encode_entries(wire.TailUpdate, batch, **fields)[0]
 
 
-def _rejections(answer: PushAnswer) -> list[wire.Rejection]:
-    return [rejection_of(error, stream=n) for n, error in answer.rejected.items()]
+def _rejections(response: PushAnswer) -> list[wire.Rejection]:
+    return [rejection_of(error, stream=n) for n, error in response.rejected.items()]

@@ -8,15 +8,15 @@ from loki_py.model.labels import LabelSet
 KEYS_MAX = 100_000
 """Keys of one generation; two generations are held."""
 GENERATION_S = 300
-"""An older generation takes no more keys: streams may come and go all day."""
+"""An older generation accepts no more keys: streams churn all day."""
 PAIRS_MAX = 20_000
-"""Label pairs that are remembered to be shared."""
+"""Label pairs that are cached so that label sets can share them."""
 KEY_BYTES_MAX = 4096
 """Longer spellings are parsed each time."""
 
 
 class LabelCache:
-    """A bounded cache; what was used lately survives, what was not is dropped.
+    """A bounded cache that retains recently used keys.
 
     At most twice KEYS_MAX keys of at most KEY_BYTES_MAX bytes are held.
 

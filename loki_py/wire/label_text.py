@@ -35,7 +35,7 @@ def parse_labels(text: str) -> LabelSet:
 
     A name that is given twice stays twice: the distributor refuses it.
 
-    Raises: ValidationFailed with Loki's text; BodyTooLarge.
+    Raises: ValidationFailed with Loki's message; BodyTooLarge.
     """
     check_labels_bytes(len(text))
     return LabelSet.of(_Parser(text).pairs())
@@ -44,7 +44,7 @@ def parse_labels(text: str) -> LabelSet:
 def labels_of_json(labels: dict[str, str]) -> LabelSet:
     """Return the label set of a JSON push's `stream` object.
 
-    Raises: ValidationFailed with Loki's text if a name is no label name.
+    Raises: ValidationFailed with Loki's message if a label name is invalid.
     """
     if not all(map(str.isidentifier, labels)) or not "".join(labels).isascii():
         # Loki prints the object and parses the text, so its errors count

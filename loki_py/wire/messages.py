@@ -1,4 +1,4 @@
-"""What components send each other: a version, a header, and columns behind it.
+"""What components send each other: a version, a header, and then columns.
 
 Format (version 1), integers little-endian:
 
@@ -37,7 +37,7 @@ Header = TypeVar("Header", bound=msgspec.Struct)
 
 
 class BatchShape(msgspec.Struct):
-    """How the columns behind a header are to be read.
+    """How the columns after a header are to be read.
 
     Attributes:
         rows: entries.
@@ -53,7 +53,7 @@ class BatchShape(msgspec.Struct):
 
 
 class PushRequest(msgspec.Struct):
-    """A push. Payload: the batch, then the label texts that its rows refer to."""
+    """A push. Payload: the batch, then the label strings that its rows refer to."""
 
     tenant: str
     batch_bytes: int
@@ -61,7 +61,7 @@ class PushRequest(msgspec.Struct):
 
 
 class Rejection(msgspec.Struct):
-    """An error: its class in `errors`, its text, its HTTP status."""
+    """An error: its class in `errors`, its message, its HTTP status."""
 
     kind: str
     text: str
@@ -70,7 +70,7 @@ class Rejection(msgspec.Struct):
 
 
 class Discarded(msgspec.Struct):
-    """A `Discard`; `stream` is a position among the label texts of the push."""
+    """A `Discard`; `stream` is a position among the label strings of the push."""
 
     reason: str
     entries: int
@@ -79,7 +79,7 @@ class Discarded(msgspec.Struct):
 
 
 class PushResponse(msgspec.Struct):
-    """What an ingester did with a push; nothing is behind it."""
+    """What an ingester did with a push; no payload."""
 
     rejected: list[Rejection] = []
     discards: list[Discarded] = []
@@ -118,7 +118,7 @@ class LeafDesc(msgspec.Struct):
 
 
 class SelectRequest(msgspec.Struct):
-    """A scan; `cells` asks for the cells of what is found, too."""
+    """A scan; with `cells`, the response includes range digests."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
@@ -141,7 +141,7 @@ class SelectRequest(msgspec.Struct):
 
 
 class FragmentDesc(msgspec.Struct):
-    """One readable unit of a selection.
+    """One fragment of a selection.
 
     Attributes:
         table: which of the selection's stream tables its rows refer to.
@@ -157,17 +157,17 @@ class FragmentDesc(msgspec.Struct):
 
 
 class SelectResponse(msgspec.Struct):
-    """A selection, to be read unit by unit while the session lasts.
+    """A selection, to be read fragment by fragment while the session lasts.
 
     Attributes:
         session: its name in later reads; "" if there is nothing to read.
         digests: how digests are computed, see `digests.KIND`.
-        tables: bytes of the label texts of each table.
+        tables: bytes of the label strings of each table.
         evaluates: which plans the peer can evaluate, see `PLANS`.
-        cells: how many there are; -1 if none are sent. They refer to table 0.
-        shift: 2^shift ns are a slice of the cells.
-        missing: what the ingester once held and cannot read any more, in words.
-        skipped: chunks that were passed over, by the names of `Skipped`.
+        cells: the number of range digests; -1 if none are sent. They refer to table 0.
+        shift: their time slices are 2^shift ns long.
+        missing: warnings about data that the ingester can no longer read.
+        skipped: chunks that were skipped, by the names of `Skipped`.
     """
 
     session: str
@@ -184,7 +184,7 @@ class SelectResponse(msgspec.Struct):
 
 
 class ScopeDesc(msgspec.Struct):
-    """A `Share` of a session's rows.
+    """A `Scope` of a session's rows.
 
     Its streams are the payload of the message: a bit for each label set of table 0,
     the first in the highest bit of the first byte.
@@ -194,7 +194,7 @@ class ScopeDesc(msgspec.Struct):
 
 
 class ReadRequest(msgspec.Struct):
-    """Ask for the rows of one unit of a session: those of `share`, or all."""
+    """Request the rows of one fragment of a session: those in `share`, or all."""
 
     tenant: str
     session: str
@@ -204,14 +204,14 @@ class ReadRequest(msgspec.Struct):
 
 
 class ReadResponse(msgspec.Struct):
-    """Some rows of a unit. Payload: a batch. Only the first message has `stats`."""
+    """Rows of a fragment. Payload: a batch. Only the first message has `stats`."""
 
     batch: BatchShape
     stats: dict[str, int] = {}
 
 
 class DigestsRequest(msgspec.Struct):
-    """Ask for the digests of a unit's entries, in the order of its rows."""
+    """Request the digests of a fragment's entries, in the order of its rows."""
 
     tenant: str
     session: str
@@ -226,7 +226,7 @@ class DigestsResponse(msgspec.Struct):
 
 
 class MapRequest(msgspec.Struct):
-    """Ask to evaluate a leaf over some units of a session."""
+    """Evaluate a leaf over some fragments of a session."""
 
     tenant: str
     session: str
@@ -236,7 +236,7 @@ class MapRequest(msgspec.Struct):
 
 
 class PacksRequest(msgspec.Struct):
-    """Ask to evaluate a leaf over some packs."""
+    """Evaluate a leaf over some packs."""
 
     tenant: str
     packs: list[str]
@@ -297,7 +297,7 @@ class ReleaseRequest(msgspec.Struct, omit_defaults=True):
 
 
 class SeriesRequest(msgspec.Struct):
-    """Ask for label sets."""
+    """Request label sets."""
 
     tenant: str
     matchers: tuple[Matcher, ...]
@@ -306,7 +306,7 @@ class SeriesRequest(msgspec.Struct):
 
 
 class SeriesResponse(msgspec.Struct):
-    """Label texts are behind it."""
+    """Payload: label strings."""
 
     streams: int
 
@@ -319,9 +319,9 @@ class TailRequest(msgspec.Struct):
 
 
 class TailUpdate(msgspec.Struct):
-    """New entries. Payload: the batch, then its label texts.
+    """New entries. Payload: the batch, then its label strings.
 
-    The first message of an answer has no rows: it says that following began.
+    The first message of a response has no rows: it signals that the tail has started.
 
     Attributes:
         dropped: how many entries there was no room for.
@@ -335,7 +335,7 @@ class TailUpdate(msgspec.Struct):
 
 
 class FlushRequest(msgspec.Struct):
-    """Ask to write everything held to object storage."""
+    """Write everything held to object storage."""
 
 
 class EvictRequest(msgspec.Struct):
@@ -368,18 +368,18 @@ class CopiesResponse(msgspec.Struct):
 
 
 class Done(msgspec.Struct):
-    """An answer without content."""
+    """A response without content."""
 
 
 def encode_message(header: msgspec.Struct, payload: Sequence[Any] = ()) -> bytes:
-    """Return the bytes of a message; the payload's pieces are copied once."""
-    told = _ENCODER.encode(header)
-    told += b" " * (-len(told) % 8)
-    return b"".join((_HEAD.pack(MAGIC, VERSION, len(told)), told, *payload))
+    """Return the bytes of a message; the payload's buffers are copied once."""
+    encoded = _ENCODER.encode(header)
+    encoded += b" " * (-len(encoded) % 8)
+    return b"".join((_HEAD.pack(MAGIC, VERSION, len(encoded)), encoded, *payload))
 
 
 def decode_message(data: bytes, kind: type[Header]) -> tuple[Header, memoryview]:
-    """Return the header and the payload behind it, which is not copied.
+    """Return the header and the payload, which is not copied.
 
     Raises: UnknownVersion if a newer program sent it; CorruptData.
     """
@@ -442,4 +442,4 @@ REQUESTS: Mapping[str, type[Any]] = {
 """The methods that processes call on each other, with the header of each request."""
 
 STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})
-"""The methods that answer with several messages."""
+"""The methods that respond with several messages."""

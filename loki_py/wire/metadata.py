@@ -17,8 +17,8 @@ def metadata_columns(
 ) -> tuple[Mapping[str, "pa.LargeStringArray"], "pa.MapArray | None"]:
     """Return a column of `count` rows per name, and a map column for the rest.
 
-    If a row has a name twice, the last value counts. The first
-    METADATA_COLUMNS_MAX names get a column each.
+    If a row has a name twice, the last value wins. The first METADATA_COLUMNS_MAX names
+    get a column each.
     """
     if not len(names):
         return {}, None

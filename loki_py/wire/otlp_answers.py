@@ -1,4 +1,4 @@
-"""Answers to OTLP exports, in protobuf: google.rpc.Status, partial success.
+"""Responses to OTLP exports, in protobuf: google.rpc.Status, partial success.
 
 Written by hand, because importing the message classes would slow down every start.
 

@@ -181,7 +181,7 @@ def _by_rules(
 
 
 def _decimal(numbers: Rows) -> Texts | None:
-    """Return numbers as texts, with null for 0; None if all are 0."""
+    """Return numbers as strings, with null for 0; None if all are 0."""
     if not numbers.any():
         return None
     return pa.array(numbers, mask=None if numbers.all() else numbers == 0).cast(_TEXT)

@@ -40,7 +40,7 @@ from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 OBJECTS_MAX = 2_000_000
-"""Objects in a body, braces in its texts included."""
+"""Objects in a body, braces in its strings included."""
 
 _TEXT = pa.large_string()
 _INTEGER = re.compile("-?[0-9]{1,20}")

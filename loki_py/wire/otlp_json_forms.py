@@ -2,7 +2,7 @@
 
 Exporters write names in lowerCamelCase and plain numbers, which msgspec decodes
 directly. Other bodies are read value by value, by the readers in the annotations of the
-same messages. That covers the names of the .proto files, numbers as texts or with
+same messages. That covers the names of the .proto files, numbers as strings or with
 exponents, names of enum values, base64 of both alphabets, and null.
 
 Unknown members are ignored, as OTLP demands. But we refuse a record, its body or an
@@ -27,7 +27,7 @@ from loki_py.wire.label_text import check_count
 Reader: TypeAlias = Callable[[Any], Any]
 
 OBJECTS_MAX = 1_000_000
-"""Objects in a body that is read value by value, braces in its texts included."""
+"""Objects in a body that is read value by value, braces in its strings included."""
 NUMBER_CHARS_MAX = 1_000
 """Longer numbers are refused."""
 SHOWN_CHARS_MAX = 40
@@ -45,7 +45,7 @@ _SEVERITIES = {
 }
 
 
-class _Misfit(Exception):
+class _InvalidValue(Exception):
     """A value does not fit its field. Each caller adds its part of the place."""
 
     place = ""
@@ -60,18 +60,18 @@ def _shown(value: Any) -> str:
 def _checked(value: Any, wanted: type, name: str) -> Any:
     if type(value) is not wanted:
         found = _TYPES.get(type(value), type(value).__name__)
-        raise _Misfit(f"Expected `{name}`, got `{found}`")
+        raise _InvalidValue(f"Expected `{name}`, got `{found}`")
     return value
 
 
 def _number_of(value: Any, wanted: str) -> int | Decimal:
-    """Return a number, which may be a text."""
+    """Return a number, which may be a string."""
     if type(value) is int or type(value) is Decimal:
         return value
     if len(_checked(value, str, wanted)) <= NUMBER_CHARS_MAX:  # noqa: SIM102
         if _NUMBER.fullmatch(value):
             return Decimal(value)
-    raise _Misfit(f"Expected `{wanted}`, got {_shown(value)!r}")
+    raise _InvalidValue(f"Expected `{wanted}`, got {_shown(value)!r}")
 
 
 def _integer(low: int, high: int, *, largest: int | None = None) -> Reader:
@@ -80,9 +80,11 @@ def _integer(low: int, high: int, *, largest: int | None = None) -> Reader:
     def read(value: Any) -> int:
         number = _number_of(value, "int")
         if not low <= number <= high:
-            raise _Misfit(f"Expected `int` from {low} to {high}, got {_shown(value)}")
+            raise _InvalidValue(
+                f"Expected `int` from {low} to {high}, got {_shown(value)}"
+            )
         if number != int(number):
-            raise _Misfit(f"Expected `int`, got {_shown(value)}")
+            raise _InvalidValue(f"Expected `int`, got {_shown(value)}")
         return int(number) if largest is None else min(int(number), largest)
 
     return read
@@ -100,7 +102,9 @@ def _double(value: Any) -> float:
         return _NOT_FINITE[value]
     number = float(Decimal(_number_of(value, "float")))
     if math.isinf(number):
-        raise _Misfit(f"Expected `float`, got {_shown(value)}, which is too large")
+        raise _InvalidValue(
+            f"Expected `float`, got {_shown(value)}, which is too large"
+        )
     return number
 
 
@@ -109,7 +113,7 @@ def _bytes(value: Any) -> bytes:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
     except ValueError:
-        raise _Misfit(f"Expected base64, got {_shown(value)!r}") from None
+        raise _InvalidValue(f"Expected base64, got {_shown(value)!r}") from None
 
 
 def _hex(digits_count: int) -> Reader:
@@ -117,7 +121,7 @@ def _hex(digits_count: int) -> Reader:
         digits: str = _checked(value, str, "str")
         if len(digits) in {0, digits_count} and _HEX_DIGITS.fullmatch(digits):
             return digits
-        raise _Misfit(
+        raise _InvalidValue(
             f"Expected {digits_count} hexadecimal digits, got {_shown(value)!r}"
         )
 
@@ -128,7 +132,7 @@ def _decimal(text: str) -> Decimal:
     try:
         return Decimal(text)
     except InvalidOperation:
-        raise _Misfit(f"Number out of range: {_shown(text)}") from None
+        raise _InvalidValue(f"Number out of range: {_shown(text)}") from None
 
 
 _int32 = _integer(-(2**31), 2**31 - 1)
@@ -221,7 +225,7 @@ _USUAL_NAMES = {
     )
     if name != usual
 }
-# In JSON, only a member's name has this form: within a text, quotes are escaped.
+# In JSON, only a member's name has this form: within a string, quotes are escaped.
 _ORIGINAL_NAME = re.compile(rb'(?<!\\)"(' + b"|".join(_USUAL_NAMES) + rb')"[ \t\r\n]*:')
 
 
@@ -242,9 +246,9 @@ def read_request(body: bytes) -> Request:
     check_count(body.count(b"{"), what="objects", count_max=OBJECTS_MAX)
     try:
         return cast("Request", _read_message(Request, _DECODER.decode(body)))
-    except _Misfit as misfit:
-        place = f" - at `${misfit.place}`" if misfit.place else ""
-        raise ValidationFailed(f"json: {misfit}{place}") from None
+    except _InvalidValue as error:
+        place = f" - at `${error.place}`" if error.place else ""
+        raise ValidationFailed(f"json: {error}{place}") from None
 
 
 def _read_message(kind: type, value: Any) -> Any:
@@ -254,13 +258,13 @@ def _read_message(kind: type, value: Any) -> Any:
             name, read = fields[given]
             try:
                 found[name] = read(member)
-            except _Misfit as misfit:
-                misfit.place = f".{given}{misfit.place}"
+            except _InvalidValue as error:
+                error.place = f".{given}{error.place}"
                 raise
     if value and kind in _HOLDING_LINES and fields.keys().isdisjoint(value):
         names = ", ".join(f"`{_shown(name)}`" for name in list(value)[:5])
         known = ", ".join(f"`{name}`" for name in sorted(fields) if "_" not in name)
-        raise _Misfit(f"Object contains only unknown fields, {names}; of {known}")
+        raise _InvalidValue(f"Object contains only unknown fields, {names}; of {known}")
     return kind(**found)
 
 
@@ -269,8 +273,8 @@ def _read_list(read: Reader, value: Any) -> list[Any]:
     for item in _checked(value, list, "array"):
         try:
             items.append(read(item))
-        except _Misfit as misfit:
-            misfit.place = f"[{len(items)}]{misfit.place}"
+        except _InvalidValue as error:
+            error.place = f"[{len(items)}]{error.place}"
             raise
     return items
 

@@ -49,7 +49,7 @@ BODY_BYTES_MAX = 600 << 20
 RESOURCES_CACHED_MAX = 10_000
 
 _ITEM_BYTES = (256, 256, 48, 16)
-"""The first try has room for each of COUNTS_MAX per so many bytes."""
+"""The first attempt reserves one of each of COUNTS_MAX per this many bytes."""
 _GROWTH_BYTES = 24
 """How much longer a number, or the ids of a record, can be as strings."""
 
@@ -65,9 +65,9 @@ _Spans: TypeAlias = npt.NDArray[np.uint32]
 
 
 def _with_bytes_for_texts(*classes: Any) -> Iterator[Any]:
-    """Yield copies of message classes in which all text fields are bytes.
+    """Yield copies of message classes in which all string fields are bytes.
 
-    The runtime would refuse a whole message for one text that is not UTF-8.
+    The runtime would refuse a whole message for one string that is not UTF-8.
     """
     pool = descriptor_pool.DescriptorPool()
     for kind in classes:

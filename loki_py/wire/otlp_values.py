@@ -1,4 +1,4 @@
-"""Turn OTLP attribute values into the texts that the collector's Go code makes.
+"""Turn OTLP attribute values into the strings that the collector's Go code makes.
 
 Values are Python's str, bool, int, float, bytes, list and dict, or None if not set.
 """

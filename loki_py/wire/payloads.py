@@ -41,8 +41,8 @@ from loki_py.wire.messages import (
     encode_message,
 )
 
-PIECE_BYTES = 2 << 20
-"""Line and metadata bytes of one message, about."""
+MESSAGE_BYTES = 2 << 20
+"""Approximate line and metadata bytes of one message."""
 
 _SCHEMAS_CACHED_MAX = 256
 _RUN_COLUMNS = {"min_ns": "i8", "max_ns": "i8", "stream": "u4"}
@@ -54,7 +54,7 @@ def encode_labels(streams: Sequence[LabelSet]) -> bytes:
 
 
 def decode_labels(payload: memoryview, cache: LabelCache) -> list[LabelSet]:
-    """Return the label sets of texts; those seen before are the same objects."""
+    """Return the label sets in a payload; those seen before are the same objects."""
     if not len(payload):
         return []
     try:
@@ -82,12 +82,12 @@ def encode_batch(
     return shape, pa.RecordBatch.from_arrays(columns, schema=schema).serialize()
 
 
-def pieces_of(batch: EntryBatch) -> Iterator[EntryBatch]:
-    """Yield the rows in pieces that fit into messages, at least one."""
+def split_batch(batch: EntryBatch) -> Iterator[EntryBatch]:
+    """Yield the rows in batches that fit into messages, at least one."""
     weight = batch.total_metadata_bytes() + 12 * len(batch)
     if batch.line is not None:
         weight += batch.total_line_bytes()
-    count = max(-(-weight // PIECE_BYTES), 1)
+    count = max(-(-weight // MESSAGE_BYTES), 1)
     edges = np.linspace(0, len(batch), count + 1).astype(int).tolist()
     for start, end in pairwise(edges):
         yield batch.slice(start, end)
@@ -197,7 +197,7 @@ def decode_selection(
     for fragment, own in zip(header.units, runs, strict=True):
         if fragment.table >= len(tables) or not fragment.runs:
             raise CorruptData(
-                f"unit of {fragment.runs} runs refers to table {fragment.table}"
+                f"fragment of {fragment.runs} runs refers to table {fragment.table}"
             )
         if highest >= len(tables[fragment.table]):
             _check_streams("run", own.stream, tables[fragment.table])
@@ -206,7 +206,7 @@ def decode_selection(
         digests = RangeDigests(
             header.shift, **_decode_columns(source, _DIGEST_COLUMNS, header.cells)
         )
-        _check_streams("cell", digests.stream, tables[0])
+        _check_streams("range digest", digests.stream, tables[0])
     if source.remaining:
         raise CorruptData(f"selection has {source.remaining} bytes too many")
     return tables, runs, digests

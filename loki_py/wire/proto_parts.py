@@ -9,7 +9,7 @@ def number_field(field: int, value: int) -> bytes:
 
 
 def bytes_field(field: int, value: bytes) -> bytes:
-    """Return a field with bytes, a text or a message."""
+    """Return a field with bytes, a string or a message."""
     return varint(field << 3 | _BYTES) + varint(len(value)) + value
 
 

@@ -28,7 +28,7 @@ class DecodedPush:
 
 
 class PushDecoder:
-    """Decodes push bodies; holds the cache of label texts seen before.
+    """Decodes push bodies; holds the cache of label strings seen before.
 
     Not thread-safe.
     """

@@ -42,7 +42,7 @@ def decode_batch(
         raise ValidationFailed(f"invalid batch: {error}") from None
     if times.null_count or texts[_LINE].null_count():
         raise ValidationFailed("some rows have no timestamp or no line")
-    # Dictionaries and views can repeat a long text, so count before it is copied.
+    # Dictionaries and views can repeat a long string, so count before it is copied.
     size_bytes = sum(
         int(each.str.len_bytes().cast(pl.Int64).sum())
         + (0 if name == _LINE else len(name) * each.count())

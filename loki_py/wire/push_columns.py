@@ -23,7 +23,7 @@ BODY_BYTES_MAX = 900 << 20
 """A kernel's memory of 4 GiB must hold four times the body, and the offsets."""
 
 _ITEM_BYTES = 32
-"""The first try has room for a stream, an entry and a field per so many bytes."""
+"""The first attempt reserves a stream, an entry and a field per this many bytes."""
 
 _MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
 _NO_TEXTS = pa.array([], pa.large_string())
@@ -90,7 +90,7 @@ def columns_of(
 
 
 def copied_texts(data: Bytes, offsets: Rows, count: int) -> "pa.LargeStringArray":
-    """Return copies of the first texts, with U+FFFD for what is not UTF-8."""
+    """Return copies of the first strings, with U+FFFD for what is not UTF-8."""
     if not count:
         return _NO_TEXTS
     data = data[: offsets[count]]

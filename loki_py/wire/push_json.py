@@ -33,7 +33,7 @@ from loki_py.wire.text import decode_json
 from loki_py.wire.timestamps import NotTimestamp, parse_timestamps
 
 BRACKETS_MAX = 2_000_000
-"""Arrays, and objects, in a body, those in its texts included.
+"""Arrays, and objects, in a body, those in its strings included.
 
 A body of nothing but tiny values would take thirty times its size in memory.
 No honest body under 100 MB has so many.
@@ -80,7 +80,7 @@ class _Legacy(msgspec.Struct):
 
 
 class JsonDecoder:
-    """Turns JSON bodies into batches; remembers the labels it has seen."""
+    """Turns JSON bodies into batches; caches the labels it has seen."""
 
     def __init__(self, cache: LabelCache) -> None:
         self._cache = cache
@@ -107,7 +107,8 @@ class JsonDecoder:
     def _decode(self, body: bytes) -> EntryBatch:
         columns = columns_of(body, "json")
         if columns is not None:
-            # Labels that are no object of texts are read with the rest of the body.
+            # Labels that are not an object of strings are read with the rest of the
+            # body.
             with suppress(msgspec.DecodeError):
                 return columns.batch(
                     self._cache.get_all(columns.labels, self._parsed_labels)
@@ -146,7 +147,7 @@ class JsonDecoder:
         try:
             labels = self._labels.decode(key or b"{}") or {}
         except msgspec.ValidationError:
-            # Loki takes the text of whatever stands for a value.
+            # Loki uses the raw text of any value.
             loose = self._loose_labels.decode(key)
             labels = {name: _text_of(value) for name, value in loose.items()}
         return labels_of_json(labels)

@@ -17,7 +17,7 @@ from loki_py.wire.text import valid_utf8_of
 
 
 class ProtoDecoder:
-    """Turns protobuf bodies into batches; remembers the labels it has seen."""
+    """Turns protobuf bodies into batches; caches the labels it has seen."""
 
     def __init__(self, cache: LabelCache) -> None:
         self._cache = cache

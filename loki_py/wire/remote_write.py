@@ -21,7 +21,7 @@ from loki_py.wire.proto_parts import bytes_field, varint
 _STALE = 0x7FF0000000000002.to_bytes(8, "little")
 """The value that ends a series."""
 
-_LABELS_KEPT = 16_384
+_LABELS_CACHED_MAX = 16_384
 _SERIES, _SAMPLE, _NUMBER, _TIME = b"\x0a", b"\x12", b"\x09", b"\x10"
 _F64 = struct.Struct("<d")
 
@@ -51,7 +51,7 @@ def decompressed(body: bytes) -> bytes:
     return bytes(cramjam.snappy.decompress_raw(body))
 
 
-@lru_cache(maxsize=_LABELS_KEPT)
+@lru_cache(maxsize=_LABELS_CACHED_MAX)
 def _encoded(labels: Labels) -> bytes:
     return b"".join(
         bytes_field(1, bytes_field(1, name.encode()) + bytes_field(2, value.encode()))

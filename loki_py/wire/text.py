@@ -69,7 +69,7 @@ def decode_json(body: bytes, decode: Callable[[bytes], T]) -> T:
 
 
 def texts_of(values: "Sequence[bytes] | pa.LargeBinaryArray") -> "pa.LargeStringArray":
-    """Return the bytes as texts, with U+FFFD for what is not UTF-8."""
+    """Return the bytes as strings, with U+FFFD for what is not UTF-8."""
     binary = pa.array(values, pa.large_binary())
     try:
         return binary.cast(pa.large_string())
@@ -79,7 +79,7 @@ def texts_of(values: "Sequence[bytes] | pa.LargeBinaryArray") -> "pa.LargeString
 
 
 def texts_of_spans(data: bytes, start: Rows, end: Rows) -> "pa.LargeStringArray":
-    """Return `data[start[i]:end[i]]` as texts.
+    """Return `data[start[i]:end[i]]` as strings.
 
     Spans must not overlap and must be in order.
     """
@@ -90,9 +90,9 @@ def texts_of_spans(data: bytes, start: Rows, end: Rows) -> "pa.LargeStringArray"
     edges = np.empty(2 * len(start), np.int64)
     edges[::2] = start
     edges[1::2] = end
-    pieces = pa.LargeBinaryArray.from_buffers(
+    spans = pa.LargeBinaryArray.from_buffers(
         pa.large_binary(),
         len(edges) - 1,
         [None, pa.py_buffer(edges), pa.py_buffer(data)],
     )
-    return texts_of(pieces.take(pa.array(np.arange(0, len(edges) - 1, 2))))
+    return texts_of(spans.take(pa.array(np.arange(0, len(edges) - 1, 2))))

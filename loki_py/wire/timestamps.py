@@ -1,4 +1,4 @@
-"""Parse columns of timestamp texts."""
+"""Parse columns of timestamp strings."""
 
 import re
 from collections.abc import Sequence
@@ -18,13 +18,13 @@ _INT64_MIN, _INT64_MAX = -(2**63), 2**63 - 1
 
 
 class NotTimestamp(ValueError):
-    """A text is not a timestamp; the decoder that read it says where it stood."""
+    """A string is not a timestamp; the decoder that read it adds the position."""
 
 
 def parse_timestamps(texts: Sequence[str]) -> Timestamps:
-    """Return the nanoseconds that decimal texts spell, int64.
+    """Return the nanoseconds that decimal strings spell, int64.
 
-    Raises: NotTimestamp with Loki's text if one is not an int64.
+    Raises: NotTimestamp with Loki's message if one is not an int64.
     """
     column = pa.array(texts, pa.string())
     # Arrow would read hexadecimal digits, too.
@@ -33,7 +33,7 @@ def parse_timestamps(texts: Sequence[str]) -> Timestamps:
         try:
             times: Timestamps = column.cast(pa.int64()).to_numpy()
         except pa.ArrowInvalid:
-            pass  # said below, in Loki's words
+            pass  # reported below, with Loki's message
         else:
             return times
     return np.fromiter(map(_parse_one, texts), np.int64, len(texts))

@@ -87,7 +87,7 @@ async def test_one_missing_in_the_ring_and_one_failing_are_two_lost():
     cluster = Cluster(missing=1)
     cluster.ingesters[0].error = DOWN
 
-    with pytest.raises(QuorumNotReached, match=r"ingester-2 \(not in reach\)"):
+    with pytest.raises(QuorumNotReached, match=r"ingester-2 \(unreachable\)"):
         await cluster.source.series("t", (), start_ns=0, end_ns=1)
 
 

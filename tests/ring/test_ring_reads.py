@@ -54,7 +54,7 @@ def test_read_without_two_is_lost_and_says_which():
     tracker = tracker_of(five()[:2], missing=five()[2:3])
 
     assert tracker.fail("i0", OSError("refused")) is ReadOutcome.LOST
-    assert "i0 (refused), i2 (not in reach)" in tracker.reason_lost()
+    assert "i0 (refused), i2 (unreachable)" in tracker.reason_lost()
     assert tracker.answer("i1") is ReadOutcome.LOST
 
 

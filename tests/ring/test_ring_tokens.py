@@ -153,7 +153,7 @@ def test_old_tokens_come_back():
     old = ten()[3].tokens
 
     assert claim_tokens(
-        "ingester-3", count=128, kept=old, peers={}, taken=frozenset()
+        "ingester-3", count=128, previous=old, peers={}, taken=frozenset()
     ) == tuple(old)
 
 
@@ -161,7 +161,9 @@ def test_old_tokens_that_others_took_are_replaced():
     old = ten()[3].tokens
     taken = frozenset(old[:10])
 
-    claimed = claim_tokens("x", count=128, kept=old, peers={"y": old[:10]}, taken=taken)
+    claimed = claim_tokens(
+        "x", count=128, previous=old, peers={"y": old[:10]}, taken=taken
+    )
 
     assert len(claimed) == 128
     assert set(old[10:]) <= set(claimed)

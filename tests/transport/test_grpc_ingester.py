@@ -288,7 +288,7 @@ async def test_ingester_that_hangs_is_given_up_at_the_deadline():
     ingester = FakeIngester()
     ingester.hangs = True
     async with served(ingester, client={"remote_timeout": 50_000_000}) as (client, _):
-        with pytest.raises(InstanceLost, match="no answer in time"):
+        with pytest.raises(InstanceLost, match="timed out"):
             await client.push("t", batch_of([(A, 1, "a")]))
 
 
@@ -296,7 +296,7 @@ async def test_instance_that_is_not_there_is_lost_at_once():
     pool = IngesterPool(IngesterClientConfig(), clock=SystemClock())
     await pool.start()
     gone = InstanceDesc("i-9", "127.0.0.1:1", InstanceState.ACTIVE)
-    with pytest.raises(InstanceLost, match="ingester i-9: not reached"):
+    with pytest.raises(InstanceLost, match="ingester i-9: unreachable"):
         await pool.client_of(gone).series("t", (), start_ns=0, end_ns=1)
     await pool.stop()
 
