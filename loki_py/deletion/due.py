@@ -34,7 +34,7 @@ class Due:
     def within(
         self, *, oldest_ns: int, newest_ns: int, applied: Collection[str]
     ) -> "Due | None":
-        """Return what can concern entries between two times, both included.
+        """Return the reasons that can apply to entries in an inclusive time range.
 
         Args:
             applied: ids of requests that are known to match none of them.
@@ -52,6 +52,6 @@ class Due:
         return None
 
     def removals(self) -> Removals:
-        """Return the rules that are applied to entries."""
+        """Return the tombstones to apply to entries."""
         requests = tuple(map(removal_of, self.requests))
         return Removals(requests, self.retention, self.now_ns)

@@ -21,7 +21,7 @@ REFRESH_NS = 30_000_000_000
 lost take so long to have an effect."""
 
 TENANTS_MAX = 10_000
-"""Tenants whose requests are kept in memory."""
+"""Tenants whose requests are cached."""
 
 DISABLED = "disabled"
 """The deletion mode in which requests have no effect."""
@@ -47,7 +47,7 @@ class _Known:
 
 
 class RemovalsInForce:
-    """Answers for all tenants; used on one event loop."""
+    """Serves all tenants; used on one event loop."""
 
     def __init__(self, store: DeleteStore, overrides: Overrides, clock: Clock) -> None:
         self._store = store

@@ -25,13 +25,13 @@ class RequestState(Enum):
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """Entries that a tenant asked to delete.
+    """A tenant's request to delete entries.
 
     Attributes:
         id: eight hexadecimal digits.
         query: a log query; what it returns is deleted.
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
-        created_ns: when it was asked.
+        created_ns: when it was made.
         by: "", or the size limit for which an earlier release made the request.
     """
 
@@ -77,10 +77,10 @@ def decode_request(data: bytes) -> DeleteRequest:
             raise UnknownVersion(f"request has version {version}; known is {VERSION}")
         request = decoder_of(DeleteRequest).decode(data)
         if envelope.crc not in {None, _crc_of(request)}:
-            raise CorruptData("no delete request: its checksum is wrong")
+            raise CorruptData("invalid delete request: its checksum is wrong")
         removal_of(request)
     except (msgspec.MsgspecError, UnicodeDecodeError, ValidationFailed) as error:
-        raise CorruptData(f"no delete request: {error}") from None
+        raise CorruptData(f"invalid delete request: {error}") from None
     return request
 
 

@@ -1,4 +1,4 @@
-"""How long a tenant's limits keep its entries. Pure."""
+"""How long a tenant's limits retain its entries. Pure."""
 
 from functools import partial
 

@@ -1,6 +1,6 @@
-"""Take, list and cancel the delete requests of tenants.
+"""Create, list and cancel the delete requests of tenants.
 
-Owns nothing. `tell` lets every process know that the requests of a tenant changed.
+Owns nothing. `notify` informs every process that a tenant's requests changed.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class Deletions:
     Attributes:
         cancel_ns: how long a request can be cancelled without force.
         interval_ns_max: the longest `max_interval`.
-        tell: called with a tenant whose requests changed.
+        notify: called with a tenant whose requests changed.
     """
 
     store: DeleteStore
@@ -42,7 +42,7 @@ class Deletions:
     clock: Clock
     cancel_ns: int
     interval_ns_max: int
-    tell: Callable[[str], Awaitable[None]]
+    notify: Callable[[str], Awaitable[None]]
 
     async def create(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int
@@ -58,7 +58,7 @@ class Deletions:
             end_ns=end_ns,
             now_ns=self.clock.now_ns(),
         )
-        await self.tell(tenant)
+        await self.notify(tenant)
         return request
 
     async def list(self, tenant: str) -> Sequence[ListedRequest]:
@@ -91,7 +91,7 @@ class Deletions:
         await asyncio.to_thread(
             self.store.mark, tenant, request_id, RequestState.CANCELLED
         )
-        await self.tell(tenant)
+        await self.notify(tenant)
 
     def _check_available(self, tenant: str) -> None:
         if self.overrides.limits_of(tenant).deletion_mode == DISABLED:

@@ -55,8 +55,8 @@ def _live_of(states: Mapping[str, set[RequestState]]) -> dict[str, RequestState]
 class DeleteStore:
     """The delete requests of all tenants.
 
-    Files never change, so those that were read are kept as long as their requests
-    are listed.
+    Files never change, so those that were read are cached as long as their requests are
+    listed.
     """
 
     def __init__(self, store: ObjectStore) -> None:
@@ -143,7 +143,7 @@ class DeleteStore:
         return None
 
     def mark(self, tenant: str, request_id: str, state: RequestState) -> None:
-        """Note that the request is cancelled or processed; unknown ids are fine."""
+        """Mark a request as cancelled or processed; unknown ids are ignored."""
         for key in self._live(tenant):
             if id_of(key) == request_id:
                 self._store.put(marker_of(key, state), b"")
@@ -167,5 +167,5 @@ class DeleteStore:
         except (CorruptData, ObjectNotFound) as error:
             raise DataUnreadable(
                 f"delete request {id_of(key)} cannot be read, so it is unknown what it "
-                f"deletes; cancel it to go on without it: {key}: {error}"
+                f"deletes; cancel it to continue without it: {key}: {error}"
             ) from error

@@ -1,4 +1,4 @@
-"""What every format of ours is made of.
+"""The building blocks of our formats.
 
 Reading order: `checksum`, `decbuf`, `framing`, `arrow_message`, `parquet_check`;
 `compression` for request bodies, `text` for files that people write.

@@ -1,4 +1,4 @@
-"""CRC-32C (Castagnoli) of anything with bytes in it."""
+"""CRC-32C (Castagnoli) of any buffer."""
 
 from collections.abc import Iterable
 from typing import Any, TypeAlias
@@ -7,14 +7,14 @@ import pyarrow as pa
 from crc32c import crc32c as _extended
 
 Buffer: TypeAlias = Any
-"""bytes, a pyarrow Buffer, or whatever else lends its bytes without a copy."""
+"""bytes, a pyarrow Buffer, or any other object with the buffer protocol."""
 
 
 def crc32c(buffer: Buffer, *, seed: int = 0) -> int:
     """Return the CRC-32C of the bytes that follow those whose CRC is `seed`."""
     if not isinstance(buffer, bytes | pa.Buffer):
-        # The C function takes read-only owners only; a pyarrow Buffer is one
-        # around anything, without a copy.
+        # The C function takes only read-only buffers; a pyarrow Buffer wraps any other
+        # without a copy.
         buffer = pa.py_buffer(buffer)
     crc: int = _extended(buffer, seed)
     return crc

@@ -20,7 +20,7 @@ SNAPPY_RATIO_MAX = 32
 """No snappy element makes more than 64 bytes from 3; beyond this, headers lie."""
 
 ZSTD_WINDOW_BYTES_MAX = 128 << 20
-"""The largest window that a zstd frame may ask for: that of compression level 22."""
+"""The largest window that a zstd frame may need: that of compression level 22."""
 
 _ZSTD_END = b"\xff" * 64
 _ZSTD_END_FRAME = bytes.fromhex("28b52ffd 2040 030200 ff")
@@ -32,7 +32,7 @@ def decompress(body: bytes, *, encoding: str, decoded_bytes_max: int) -> bytes:
 
     Raises:
         BodyTooLarge: more than `decoded_bytes_max` would come out.
-        ValidationFailed: the encoding is unknown, or the bytes are not of it.
+        ValidationFailed: the encoding is unknown, or the bytes do not match it.
     """
     decode = ENCODINGS.get(encoding)
     if decode is None:

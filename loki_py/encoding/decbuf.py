@@ -1,7 +1,7 @@
-"""Bounds-checked reading of numbers, texts and bytes from a buffer.
+"""Bounds-checked reading of numbers, strings and bytes from a buffer.
 
-Every reader of a format of ours goes through here; bytes from a disk or a wire
-are never sliced bare. Integers are little-endian, as Arrow's are.
+Every reader of a format of ours goes through here; bytes from a disk or a wire are
+never sliced directly. Integers are little-endian, as Arrow's are.
 """
 
 import struct
@@ -17,7 +17,7 @@ _U64 = struct.Struct("<Q")
 class Decbuf:
     """A position in a buffer that only moves forward and never past the end.
 
-    Each method raises TruncatedData if fewer bytes remain than it wants.
+    Each method raises TruncatedData if fewer bytes remain than it needs.
 
     Attributes:
         offset: bytes read so far.

@@ -17,8 +17,8 @@ knows not to trust its length.
 Pure: bytes in, bytes out. Shared by the WAL and by block files.
 
 Invariants:
-- Frames start at multiples of 8 from where the first one starts, so that Arrow
-  columns inside can be used where they lie.
+- Frames start at multiples of 8 from where the first one starts, so that Arrow columns
+  inside can be used in place.
 """
 
 import struct
@@ -102,8 +102,8 @@ def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> Frame:
 
     Raises:
         TruncatedData: the buffer ends inside the frame.
-        BadChecksum: header or payload changed; `iter_frames_or_damage` goes on
-            behind either.
+        BadChecksum: header or payload changed; `iter_frames_or_damage` continues after
+            either.
     """
     frame, payload_crc = frame_at(buffer, offset, seed=seed)
     start = offset + FRAME_HEADER_BYTES

@@ -1,7 +1,7 @@
 """Detect the encoding of text files, and decode them.
 
 A file that does not mark its encoding is UTF-8. Notepad marks UTF-8, PowerShell's `>`
-writes UTF-16. Code pages can not be told from each other, so nothing is guessed.
+writes UTF-16. Code pages cannot be distinguished, so nothing is guessed.
 
 Pure.
 """

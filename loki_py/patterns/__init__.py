@@ -1,6 +1,6 @@
-"""Patterns: what recent lines have in common, found while they come in.
+"""Patterns: what recent lines have in common, detected as they arrive.
 
 Reading order: `tokens`, `drain` and `table` find and count patterns, `service` feeds
-them with pushed lines, `store` keeps the counts, `querier` answers queries, `scrub`
+them with pushed lines, `store` stores the counts, `querier` serves queries, `scrub`
 removes the patterns of deleted lines.
 """

@@ -1,12 +1,12 @@
-"""Answer with patterns: those that ingesters count now, and those stored before.
+"""Query patterns: those that ingesters are counting, and those already stored.
 
 An ingester's counts are in several places, each line in one of them, so they are
 summed. Replicas count the same lines, so the highest of their counts is taken. If a
 stream was spread over more ingesters than it has replicas, none saw all its lines: then
-their sum divided by the replication factor is higher, and counts.
+their sum divided by the replication factor is higher, and is used.
 
-Ingesters are asked first and the store is listed after. What one stores in between is
-in both; the ingester names the files that its answer covers, and those are skipped.
+Ingesters are queried first and the store is listed after. What one stores in between is
+in both; the ingester names the files that its response covers, and those are skipped.
 """
 
 import asyncio
@@ -39,7 +39,7 @@ QUERIES_MAX = 4
 """Queries for patterns that run at once; others wait."""
 
 PATTERNS_MAX = 5_000
-"""Patterns in an answer; those with the fewest lines are left out."""
+"""Patterns in a result; those with the fewest lines are left out."""
 
 _KEY = ["stream", "level", "pattern", "time"]
 
@@ -71,7 +71,7 @@ class PatternAnswer:
 
 @dataclass(frozen=True, slots=True)
 class OneInstance:
-    """Lets a single process be asked like a cluster."""
+    """Gives a single process the interface of a cluster."""
 
     source: PatternSource
 
@@ -86,13 +86,13 @@ class OneInstance:
 
 @dataclass(frozen=True, slots=True)
 class PatternQuerier:
-    """Answers queries for patterns, of any tenant; `removals` may be turned off."""
+    """Serves pattern queries of all tenants; tombstones are optional."""
 
     sources: PatternSources
     store: PatternStore
     removals: RemovalsInForce | None = None
     replication_factor: float = math.inf
-    _turns: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
+    _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
 
     async def select(
         self,
@@ -107,7 +107,7 @@ class PatternQuerier:
 
         Raises: RequestRejected if the range is too large; Unavailable.
         """
-        async with self._turns.slot(tenant):
+        async with self._slots.slot(tenant):
             held = await self.sources.patterns(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
@@ -124,7 +124,7 @@ class PatternQuerier:
                 await self.removals.prepare(tenant)
                 removals = self.removals.of(tenant)
                 removals = removals.within(start_ns=start_ns, end_ns=end_ns)
-                parts = await asyncio.to_thread(_kept_parts, parts, removals)
+                parts = await asyncio.to_thread(_live_parts, parts, removals)
             found = await asyncio.to_thread(
                 merged_patterns,
                 parts,
@@ -134,7 +134,7 @@ class PatternQuerier:
             return PatternAnswer(found, missing)
 
 
-def _kept_parts(
+def _live_parts(
     parts: Sequence[tuple[str, PatternRows]], removals: Removals
 ) -> list[tuple[str, PatternRows]]:
     return [(writer, without_deleted(rows, removals)) for writer, rows in parts]
@@ -207,7 +207,8 @@ def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
     We have only the patterns, not the lines. So a filter hides a pattern if the fixed
-    text passes it. The doubtful ones go when the request is processed; see `scrub`.
+    text passes it. Doubtful ones are removed when the request is processed; see
+    `scrub`.
 
     Raises: CorruptData if the labels of a stream are invalid.
     """
@@ -219,7 +220,7 @@ def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
 
 
 def _deleted(rows: PatternRows, removal: Removal) -> npt.NDArray[np.bool_]:
-    """Return bool by row, whether its lines pass the removal's filter."""
+    """Return bool by row, whether its lines pass the tombstone's filter."""
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
     found: npt.NDArray[np.bool_] = times_ns < removal.end_ns
     found &= times_ns + SPAN_NS > removal.start_ns
@@ -247,6 +248,6 @@ def _deleted(rows: PatternRows, removal: Removal) -> npt.NDArray[np.bool_]:
 
 
 def _coded(rows: PatternRows, name: str) -> tuple[list[str], npt.NDArray[np.int32]]:
-    """Return the texts of a column, and which of them each row has."""
+    """Return the distinct strings of a column, and each row's index into them."""
     codes = rows[name].cast(pa.string()).combine_chunks().dictionary_encode()
     return codes.dictionary.to_pylist(), codes.indices.to_numpy()

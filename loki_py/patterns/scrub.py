@@ -80,7 +80,7 @@ class PatternScrubber:
             return
         unknown: list[str] = []
         days = self._days(tenant)
-        # Earlier releases left the texts of one write in the files of all its days.
+        # Earlier releases left the strings of one write in the files of all its days.
         writes = {
             _write_of(key)
             for start_ns, keys in days.items()
@@ -156,7 +156,7 @@ class PatternScrubber:
 
 
 def _of_day(removals: Removals, start_ns: int) -> Removals:
-    """Return the removals of one day; they change only when more of it is removed."""
+    """Return the tombstones of one day; they change only when more of it is removed."""
     end_ns, retention = start_ns + DAY_NS, removals.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]
     over = [each for each in periods_ns if each and end_ns + each <= removals.now_ns]

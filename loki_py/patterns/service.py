@@ -25,7 +25,7 @@ from loki_py.model.components import HeldPatterns
 from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import selected_rows
 from loki_py.patterns.store import PatternFile, PatternStore, UnstoredCounts, files_of
-from loki_py.patterns.table import KEPT_NS, SAMPLES_MAX, PatternTable
+from loki_py.patterns.table import RETAINED_NS, SAMPLES_MAX, PatternTable
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import end_task
@@ -207,7 +207,7 @@ class PatternService:
         try:
             left = await asyncio.to_thread(self._unstored.read)
         except (OSError, Unavailable) as error:
-            _log.error("what was counted before is not read", error=repr(error))
+            _log.error("cannot read counts from the local disk", error=repr(error))
         else:
             await self._on_thread(self._waiting.update, left)
         self._ticks = asyncio.create_task(self._tick_forever(), name="patterns")
@@ -251,9 +251,11 @@ class PatternService:
         while rows_count > ROWS_WAITING_MAX:
             key = next(iter(self._waiting))
             rows_count -= len(self._waiting.pop(key).rows)
-            _log.error("patterns are given up", key=key)
+            _log.error("unstored patterns dropped", key=key)
         if self._table.uncounted:
-            _log.warning("lines are in no pattern", lines=self._table.uncounted)
+            _log.warning(
+                "lines not counted in any pattern", lines=self._table.uncounted
+            )
             self._table.uncounted = 0
         return list(self._waiting.items())
 
@@ -295,7 +297,7 @@ class PatternService:
         now_ns = self._clock.monotonic_ns()
         if now_ns - self._forgot_ns > FORGET_EVERY_NS:
             self._forgot_ns = now_ns
-            self._table.forget(before_ns=now_ns - KEPT_NS)
+            self._table.forget(before_ns=now_ns - RETAINED_NS)
 
     def _count(
         self, tenant: str, sample: EntryBatch, skip: frozenset[int], weight: float
@@ -323,4 +325,4 @@ class PatternService:
     def _taken(self, task: "asyncio.Future[None]") -> None:
         self._pending -= 1
         if not task.cancelled() and task.exception() is not None:
-            _log.error("a sample was not looked at", error=repr(task.exception()))
+            _log.error("a sample was not processed", error=repr(task.exception()))

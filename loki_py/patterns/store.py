@@ -1,7 +1,7 @@
 """Patterns in the object store, and on the local disk until they are there.
 
-Blocking; called on worker threads. Files never change, so those that were read lately
-stay in memory, up to a limit. Damaged files are reported and never used.
+Blocking; called on worker threads. Files never change, so recently read ones are
+cached, up to a limit. Damaged files are reported and never used.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -54,7 +54,7 @@ class PatternFile:
 def encode_pattern_file(file: PatternFile) -> bytes:
     """Return the bytes of a file: docs/formats/patterns.md, version 1.
 
-    It is read whole, so one checksum serves.
+    It is read whole, so one checksum is enough.
     """
     values = {
         KEY_VERSION: str(FORMAT_VERSION),
@@ -109,7 +109,7 @@ FILES_READ_MAX = 20_000
 """The most files that one query may read."""
 
 CACHE_BYTES_MAX = 64 << 20
-"""Memory for files that were read lately."""
+"""Memory for cached files."""
 
 FILE_BYTES = 11 << 10
 """Memory that a file takes besides its rows."""
@@ -168,7 +168,7 @@ class PatternStore:
         """Return matching rows in [start, end) by writer, and errors of damaged files.
 
         Args:
-            skip: keys of files whose rows an ingester has answered with.
+            skip: keys of files whose rows an ingester has returned.
 
         Raises: LimitExceeded if the range is too large; Unavailable.
         """
@@ -186,7 +186,7 @@ class PatternStore:
         first, last = max(start_ns, 0) // DAY_NS, (end_ns - 1) // DAY_NS
         if last - first >= DAYS_READ_MAX:
             raise LimitExceeded(
-                f"patterns of {last - first + 1} days were asked for; limit is "
+                f"patterns of {last - first + 1} days were requested; limit is "
                 f"{DAYS_READ_MAX}",
                 status=400,
             )
@@ -217,7 +217,7 @@ class PatternStore:
             return f"{key}: {error}"
         if file.tenant != tenant:
             _log.error("a pattern file is another tenant's", key=key)
-            return f"{key}: is not of this tenant"
+            return f"{key}: belongs to another tenant"
         self._cache.put(key, file, file.rows.nbytes + FILE_BYTES)
         return file
 
@@ -254,7 +254,7 @@ class UnstoredCounts:
         return found
 
     def keep(self, files: Mapping[str, PatternFile]) -> None:
-        """Keep these files and delete all others.
+        """Write these files and delete all others.
 
         If we crash in between, some counts are there twice.
 

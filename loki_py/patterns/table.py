@@ -15,7 +15,7 @@ from loki_py.model.pattern_rows import SPAN_NS, PatternRows, RowsBuilder
 from loki_py.patterns.drain import Cluster, Drain
 from loki_py.patterns.tokens import tokens_of
 
-KEPT_NS = 3 * 3_600 * 1_000_000_000
+RETAINED_NS = 3 * 3_600 * 1_000_000_000
 """How long a pattern is remembered after its last line."""
 
 CLUSTERS_MAX = 100_000

@@ -1,8 +1,8 @@
 """The write-ahead log of one ingester: one thread, one fsync per group of appends.
 
-Owns the segment files of one folder and one writer thread. The event loop
-appends; the thread takes everything queued, writes it, syncs once, and tells
-the loop once per group.
+Owns the segment files of one folder and one writer thread. The event loop appends; the
+thread takes everything queued, writes it, syncs once, and notifies the loop once per
+group.
 
 Guarantees:
 - An append that returned is on disk, fsynced (with sync "always").
@@ -110,7 +110,7 @@ class SegmentWriter:
         """The number of the open segment, 0 if none is open."""
         return 0 if self._file is None else self._file.number
 
-    def is_resting(self) -> bool:
+    def is_backing_off(self) -> bool:
         """Return whether we are still backing off after a disk failure."""
         return bool(self.unavailable) and self._monotonic_ns() < self.retry_at_ns
 
@@ -121,7 +121,7 @@ class SegmentWriter:
 
         Raises: DurabilityFailed; the segment must not be written to again.
         """
-        if self.is_resting():
+        if self.is_backing_off():
             raise DurabilityFailed(self.unavailable)
         if self.number != header.number:
             self.close()
@@ -147,7 +147,7 @@ class SegmentWriter:
         due_ns = self._synced_ns + self._sync_interval_ns
         return max(0, due_ns - self._monotonic_ns()) / 1e9
 
-    def sync_behind(self) -> None:
+    def sync_acknowledged(self) -> None:
         """Sync what was acknowledged before it was synced.
 
         Raises: DurabilityFailed; the segment must not be written to again.
@@ -161,11 +161,11 @@ class SegmentWriter:
         self._unsynced = False
 
     def close(self) -> None:
-        """Close the file, synced as the setting asks.
+        """Close the file, synced as the setting requires.
 
         Raises: DurabilityFailed; it is closed nevertheless.
         """
-        self.sync_behind()
+        self.sync_acknowledged()
         if self._file is not None:
             self._file.close()
             self._file = None
@@ -225,7 +225,7 @@ class Log:
         self._stopping = False
 
     def start(self, *, segment_min: int = 1) -> None:
-        """Begin behind the segments that are there; call on the event loop.
+        """Start after the existing segments; call on the event loop.
 
         Makes the folder, writes nothing yet: a full disk does not prevent a
         start. Existing segments are never appended to.
@@ -262,12 +262,12 @@ class Log:
 
     @property
     def size_bytes(self) -> int:
-        """Bytes of all segment files that are there."""
+        """Bytes of all existing segment files."""
         with self._changed:
             return sum(self._bytes_by_segment.values())
 
     def segments(self) -> list[int]:
-        """Return the numbers of the segment files that are there, ascending."""
+        """Return the numbers of the existing segment files, ascending."""
         with self._changed:
             return sorted(self._bytes_by_segment)
 
@@ -276,7 +276,7 @@ class Log:
 
         Raises:
             Overloaded: too much waits for the disk already.
-            DurabilityFailed: the disk refused a moment ago; try later.
+            DurabilityFailed: a write has just failed; try later.
             NotReady: the log is stopping.
         """
         if self._queued_bytes >= self._settings.queue_bytes_max:
@@ -284,7 +284,7 @@ class Log:
                 f"{self._queued_bytes} bytes wait for the write-ahead log; "
                 f"limit is {self._settings.queue_bytes_max}"
             )
-        if self._writer.is_resting():
+        if self._writer.is_backing_off():
             raise DurabilityFailed(self.unavailable)
         if self._stopping:
             raise NotReady("the write-ahead log is stopping")
@@ -314,7 +314,7 @@ class Log:
         with self._changed:
             if segment != self._header.number:
                 done.set_exception(
-                    DurabilityFailed(f"segment {segment} was given up in between")
+                    DurabilityFailed(f"segment {segment} was abandoned meanwhile")
                 )
             elif self._stopping:
                 done.set_exception(NotReady("the write-ahead log is stopping"))
@@ -337,7 +337,7 @@ class Log:
         return before
 
     def delete_through(self, number: int) -> None:
-        """Delete the segments up to and with `number`, oldest first; durably.
+        """Delete the segments up to and including `number`, oldest first; durably.
 
         Blocking; called on a worker thread.
 
@@ -418,7 +418,7 @@ class Log:
             if close:
                 self._writer.close()
             elif self._writer.seconds_to_sync() == 0:
-                self._writer.sync_behind()
+                self._writer.sync_acknowledged()
         except DurabilityFailed as error:
             self._fail(number, [], error)
 

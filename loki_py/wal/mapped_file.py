@@ -1,8 +1,8 @@
 """Files mapped for reading: no descriptor stays open, and damage is an error.
 
-A process that touches a mapped page which the file has lost, because it was cut or
-because the disk can not read it, is killed by SIGBUS. `check` has the system look
-first. That leaves the moment between the check and the use.
+Touching a mapped page that was truncated away, or that the disk cannot read, kills the
+process with SIGBUS. `check` probes the pages first, which leaves only the window
+between the check and the use.
 """
 
 import ctypes
@@ -21,10 +21,10 @@ from loki_py.system import (
 )
 
 _VISITED_BYTES_MAX = 192 << 10
-"""Visiting the pages of so few bytes takes less time than asking what is cached."""
+"""Up to this many bytes, touching the pages is faster than calling mincore."""
 
 TRUSTED_S = 60
-"""So long bytes count as they were, unless the file was written to."""
+"""Checked bytes are trusted for this long, unless the file was written to."""
 
 _FAILED = ctypes.c_void_p(-1).value
 
@@ -73,13 +73,13 @@ class MappedFile:
         unmap.atexit = False  # threads may still read
 
     def buffer(self) -> "pa.Buffer":
-        """Return all bytes; not kept here, as a buffer keeps what it is made of."""
+        """Return all bytes; not cached, since the buffer holds a reference to us."""
         return pa.foreign_buffer(self._address, self.size_bytes, self)
 
     def check(self, offset: int, length: int) -> None:
         """Have the system read these bytes.
 
-        Raises: CorruptData where it can not.
+        Raises: CorruptData if it cannot.
         """
         start = offset & -mmap.PAGESIZE
         end = min(offset + length, self.size_bytes)
@@ -98,7 +98,7 @@ class MappedFile:
                 f"{self._path.name} was cut from {self.size_bytes} to {left} bytes"
             )
         raise CorruptData(
-            f"the disk can not read {self._path.name} between bytes {start} and "
+            f"the disk cannot read {self._path.name} between bytes {start} and "
             f"{start + length}"
         )
 
@@ -109,7 +109,7 @@ class MappedFile:
             self.check(offset, length)
 
     def state(self) -> tuple[int, ...]:
-        """Return what is equal while checksums need not be compared again."""
+        """Return a value that changes when checksums must be verified again."""
         period = int(time.monotonic() / TRUSTED_S)
         try:
             found = self._path.stat()
@@ -118,7 +118,7 @@ class MappedFile:
         return period, found.st_mtime_ns, found.st_size
 
     def _is_cached(self, start: int, length: int) -> bool:
-        """Tell whether the system has all these pages in memory.
+        """Return whether the system has all these pages in memory.
 
         This takes a thirtieth of the time of `madvise`, which visits each page. It
         can miss that the file was cut, so the last page is always visited.

@@ -11,10 +11,10 @@ Format of the payloads (docs/formats/wal.md, version 1), integers little-endian:
                Arrow record batch message, without its schema
 
 The columns of a series record are `ref` u32 and `labels` large_string, the canonical
-text. Old ones, which are only read, have texts: name, value, name, value, … in label
+text. Old ones, which are only read, have strings: name, value, name, value, … in label
 order. The columns of the entries are `ref` u32, `timestamp` i64 (ns), `line`
-large_string, one large_string `md:<name>` per name of the header, and
-`metadata_rest` map<large_string, large_string> if flag 1 is set.
+large_string, one large_string `md:<name>` per name of the header, and `metadata_rest`
+map<large_string, large_string> if flag 1 is set.
 
 A ref stands for a stream of the tenant within one segment: a series record
 comes before the first entry with its ref, in the same segment, so that every
@@ -67,7 +67,7 @@ class Record(NamedTuple):
 
     Attributes:
         kind: what the payload is.
-        payload: its bytes, in pieces for `os.writev`; never joined.
+        payload: its bytes, as buffers for `os.writev`; never joined.
     """
 
     kind: RecordKind
@@ -84,7 +84,7 @@ class SeriesRecord(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class EntriesRecord:
-    """Entries of one tenant; the columns lie in the bytes they were read from.
+    """Entries of one tenant; the columns point into the bytes they were read from.
 
     Attributes:
         ref: u32[n], which stream of the segment each row belongs to.

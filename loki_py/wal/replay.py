@@ -1,4 +1,4 @@
-"""Read a WAL folder back after a stop or a crash; set damage aside.
+"""Read a WAL folder back after a stop or a crash; quarantine damage.
 
 Does I/O: maps one segment at a time. Whether bytes are records is decided by
 `wal.segment`.
@@ -65,14 +65,14 @@ def replay(
 ) -> Iterator[tuple[int, SeriesRecord | EntriesRecord]]:
     """Yield (segment number, record) of segments from `segment_min` on, ascending.
 
-    Columns of a record lie in the mapped segment, which stays mapped as long as
-    one of them is in use, even after the file was deleted.
+    Columns of a record point into the mapped segment, which stays mapped as long as one
+    of them is in use, even after the file was deleted.
 
     Raises:
         UnknownVersion: a segment of another version, or a record of a kind that
             this version does not know. Nothing of it was changed.
         CorruptData: the disk cannot read a segment.
-        OSError: a file cannot be opened, or damage cannot be set aside.
+        OSError: a file cannot be opened, or damage cannot be quarantined.
     """
     for number in segment_numbers(folder):
         if number < segment_min:
@@ -91,7 +91,7 @@ def _replay_segment(
     copied = None
     for item in iter_records_or_damage(segment):
         if isinstance(item, Damaged):
-            _set_aside(path, segment, item, stats)
+            _quarantine(path, segment, item, stats)
             continue
         if copied is not None and item.payload.equals(copied):
             continue  # the other frame of a series record
@@ -103,7 +103,7 @@ def _replay_segment(
         except CorruptData as error:
             # The writer's checksum is right, so the writer was wrong.
             damage = Damaged(item.offset, item.end, str(error), torn=False)
-            _set_aside(path, segment, damage, stats)
+            _quarantine(path, segment, damage, stats)
             continue
         stats.records += 1
         yield record
@@ -117,7 +117,7 @@ def _mapped(path: Path) -> "pa.Buffer":
     return mapped.buffer()
 
 
-def _set_aside(
+def _quarantine(
     path: Path, segment: "pa.Buffer", damage: Damaged, stats: ReplayStats
 ) -> None:
     length = damage.end - damage.offset

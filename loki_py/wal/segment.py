@@ -6,11 +6,10 @@ Format (docs/formats/wal.md, version 1), integers little-endian:
     header  := magic:u8[8]  version:u32  seed:u32  number:u64
                ingester_bytes:u32  ingester:u8[96]  crc:u32
 
-`crc` is the CRC-32C of the 124 bytes before it. The header stands there twice,
-since without its `seed` no frame can be checked. Frames are those of
-`encoding.framing` with that seed; a frame's kind is a `RecordKind`. A series
-record is written as two equal frames, one behind the other: without it no entry
-of its streams can be placed.
+`crc` is the CRC-32C of the 124 bytes before it. The header is written twice, since
+without its `seed` no frame can be checked. Frames are those of `encoding.framing` with
+that seed; a frame's kind is a `RecordKind`. A series record is written as two equal
+frames, one after the other: without it no entry of its streams can be attributed.
 
 Pure: bytes in, bytes out. Files, fsync and rotation are the job of `wal.log`.
 
@@ -123,9 +122,9 @@ def encode_record(record: Record, header: SegmentHeader) -> list[Buffer]:
 
 
 def iter_records_or_damage(buffer: Buffer) -> Iterator[Frame | Damaged]:
-    """Yield the good frames of a segment and the spans that are none.
+    """Yield the good frames of a segment and the damaged spans.
 
-    `decode` tells what is in a frame.
+    `decode` returns the content of a frame.
 
     A segment that ends inside its header is one torn span: it never had a
     record. One whose header copies both changed is one damaged span.

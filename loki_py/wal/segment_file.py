@@ -1,4 +1,4 @@
-"""One segment file that is being written, and the folder it lies in.
+"""One segment file that is being written, and the folder it is in.
 
 Does I/O, blocking. Which records go where, and what happens to those that the
 disk refuses, is the job of `wal.log`.
@@ -43,7 +43,7 @@ class Disk:
 
 
 def segment_path(folder: Path, number: int) -> Path:
-    """Return where the segment of that number lies."""
+    """Return the path of the segment with that number."""
     return folder / f"{number:0{_NUMBER_DIGITS}d}{SEGMENT_SUFFIX}"
 
 
@@ -57,7 +57,7 @@ def segment_numbers(folder: Path) -> list[int]:
 def make_folder(folder: Path) -> None:
     """Make the folder with its parents, and make them and the names in it durable.
 
-    What exists is synced too: a process that was killed may have made it a moment ago.
+    What exists is synced too: a killed process may have just created it.
     """
     chain = [folder.absolute(), *folder.absolute().parents]
     changed = {path.parent for path in chain if not path.exists()}
@@ -136,19 +136,18 @@ class SegmentFile:
             drop_cached(self._descriptor, end)
 
     def keep(self) -> None:
-        """Take everything written so far as acknowledged."""
+        """Mark everything written so far as acknowledged."""
         self.bytes = self._written
 
     def close(self) -> None:
-        """Give the file back to the system; it stays where it is."""
+        """Close the descriptor; the file stays."""
         os.close(self._descriptor)
 
     def abandon(self) -> None:
-        """Cut the file to what was kept, and never touch it again.
+        """Truncate the file to its acknowledged length, and never touch it again.
 
-        Best effort on a disk that has just failed: what stays behind the cut
-        is a torn record, or one that was never acknowledged; replay accepts
-        both.
+        Best effort on a disk that has just failed: what remains beyond that length is a
+        torn record, or one that was never acknowledged; replay accepts both.
         """
         with contextlib.suppress(OSError):
             if self.bytes <= SEGMENT_HEADER_BYTES:

@@ -288,7 +288,7 @@ async def test_damaged_file_is_told_of_and_the_rest_is_answered():
 
 async def test_too_many_days_are_refused():
     patterns = Patterns()
-    with pytest.raises(RequestRejected, match="patterns of 1158 days were asked for"):
+    with pytest.raises(RequestRejected, match="patterns of 1158 days were requested"):
         await patterns.found(end_ns=100_000_000 * S)
     await patterns.stop()
 

@@ -143,7 +143,7 @@ async def test_append_for_a_segment_that_was_given_up_fails(bench):
     bench.disk.sync_error = None
     bench.clock.now_ns += RETRY_NS_MIN
 
-    with pytest.raises(DurabilityFailed, match="segment 1 was given up"):
+    with pytest.raises(DurabilityFailed, match="segment 1 was abandoned"):
         await bench.log.append([record_of("stale")], segment=stale)
 
 

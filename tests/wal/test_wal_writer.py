@@ -40,8 +40,8 @@ def test_interval_syncs_once_per_interval_and_only_what_is_new(tmp_path):
 
     bench.now_ns = 100
     assert bench.writer.seconds_to_sync() == 0
-    bench.writer.sync_behind()
-    bench.writer.sync_behind()
+    bench.writer.sync_acknowledged()
+    bench.writer.sync_acknowledged()
 
     assert bench.disk.syncs == opened + 1
     assert bench.writer.seconds_to_sync() is None
@@ -61,10 +61,10 @@ def test_interval_that_fails_gives_the_segment_up(tmp_path):
     bench.write()
     bench.disk.sync_error = OSError(errno.EIO, "Input/output error")
     with pytest.raises(DurabilityFailed, match=r"segment 1: .*Input/output"):
-        bench.writer.sync_behind()
+        bench.writer.sync_acknowledged()
 
     assert bench.writer.number == 0
-    assert bench.writer.is_resting()
+    assert bench.writer.is_backing_off()
 
 
 def test_never_syncs_the_header_only(tmp_path):
