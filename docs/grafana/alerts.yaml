@@ -28,8 +28,8 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }}: {{ $value }} requests failed for a reason that
-            nobody foresaw; its log has the traces.
+            {{ $labels.instance }}: {{ $value }} requests failed unexpectedly;
+            its log has the tracebacks.
 
       - alert: LokiPyRequestLatency
         expr: |
@@ -40,7 +40,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} {{ $labels.route }}: one request of a hundred takes
+            {{ $labels.instance }} {{ $labels.route }}: one request in a hundred takes
             more than {{ printf "%.1f" $value }} s.
 
       - alert: LokiPyEntriesDiscarded
@@ -57,7 +57,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} can not write to the object store; its disk fills.
+            {{ $labels.instance }} cannot write to the object store; its disk fills.
 
       - alert: LokiPyWalDamaged
         expr: increase(loki_ingester_wal_corruptions_total[1h]) > 0
@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} can not read its runtime configuration; the last
+            {{ $labels.instance }} cannot read its runtime configuration; the last
             good one is in force.
 
       - alert: LokiPyCertificatesNotReloaded
@@ -82,7 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.instance }} can not read its {{ $labels.what }} again.
+            {{ $labels.instance }} cannot reload its {{ $labels.what }}.
 
       - alert: LokiPyRulesFail
         expr: |
@@ -105,7 +105,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Evaluations of {{ $labels.rule_group }} of {{ $labels.user }} are left out,
+            Evaluations of {{ $labels.rule_group }} of {{ $labels.user }} are skipped,
             because earlier ones take longer than its interval.
 
       - alert: LokiPyAlertsNotSent
@@ -117,7 +117,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} can not tell {{ $labels.alertmanager }} of alerts.
+            {{ $labels.instance }} cannot send alerts to {{ $labels.alertmanager }}.
 
       - alert: LokiPySamplesRefused
         expr: |
@@ -153,7 +153,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $labels.instance }} doubts its clock or overrides, and removes nothing.
+            {{ $labels.instance }} distrusts its clock or overrides, and removes nothing.
 
       - alert: LokiPyObjectsSetAside
         expr: loki_compactor_set_aside_objects > 0
