@@ -132,10 +132,7 @@ class PackWriter:
         line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
         self._chunks.append(batch, line_bytes)
         self._rollups.append(batch, line_bytes, metadata_bytes)
-        if self._is_merged:
-            segments = self._segment_starts(batch, slices)
-        else:
-            segments = np.zeros(0, np.int64)  # full row groups cost less CPU
+        segments = self._segment_starts(batch, slices)
         if self._digests is not None:
             self._digests.append(pack_digests_of(batch))
         weights = line_bytes + metadata_bytes // METADATA_WEIGHT_RATIO
