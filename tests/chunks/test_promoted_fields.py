@@ -11,7 +11,7 @@ from fakes.sums import points_of
 from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks import promoted_fields
-from loki_py.chunks.pack_reader import is_promoted, row_read
+from loki_py.chunks.pack_reader import promoted_share, row_read
 from loki_py.errors import QueryInvalid
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
@@ -164,7 +164,7 @@ def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
 
     chosen = [each and (each.parser, *each.columns) for each in pack.footer.promoted]
     assert chosen == [("json", "http_status"), ("logfmt", "code"), None]
-    assert is_promoted(first, scan.fields)
-    assert not is_promoted(selection_of(pack), scan.fields)
+    assert promoted_share(first, scan.fields) == 1
+    assert 0 < promoted_share(selection_of(pack), scan.fields) <= 0.5
     assert pack.run(read).line.drop_null().to_pylist() == ["panic!"] * 20
     assert read.size_bytes < row_read(first, scan.columns).size_bytes / 10

@@ -18,6 +18,7 @@ from loki_py.logql.exec.frame import (
     metadata_sources,
 )
 from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.required_strings import required_strings
 from loki_py.logql.stages.captures import pattern, regexp
 from loki_py.logql.stages.drop_keep import (
     decolorize,
@@ -115,7 +116,6 @@ class Pipeline:
         self.is_empty = all(map(_only_drops_errors, stages))
         leading, rest = split_line_filters(stages)
         self._line_tests = [(literals_of([one]), test_of(one)) for one in leading]
-        literals, needles = literals_of(leading), required_values(rest)
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
         needs_all = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
@@ -142,7 +142,7 @@ class Pipeline:
             line=wants.line or bool(self._line_tests),
             metadata=self._metadata,
             in_place=True,
-            search=LiteralSearch(literals, needles) if literals or needles else None,
+            search=_search_of(leading, rest),
         )
 
     def run(self, batch: EntryBatch, table: StreamTable) -> Frame:
@@ -180,6 +180,13 @@ class Pipeline:
                 if self._reads_line or test is not tests[-1]:
                     lines = lines.filter(pl.Series(keep))
         return lines, rows
+
+
+def _search_of(
+    leading: Sequence[ast.LineFilter], rest: Sequence[ast.Stage]
+) -> LiteralSearch | None:
+    inexact = required_strings([each for each in leading if not literals_of([each])])
+    return LiteralSearch(literals_of(leading), required_values(rest), inexact) or None
 
 
 def split_line_filters(

@@ -1,4 +1,4 @@
-"""Search many lines at once for a string that a pipeline needs, with `search.c`."""
+"""Search many lines at once for the strings that a pipeline needs, with `search.c`."""
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -10,6 +10,7 @@ import pyarrow as pa
 from loki_py.kernels.sandbox import Output, run
 from loki_py.logql.exec.frame import metadata_sources
 from loki_py.logql.exec.stream_table import StreamTables
+from loki_py.logql.required_strings import Clause
 from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits, Span
@@ -20,6 +21,12 @@ LabelValues: TypeAlias = tuple[tuple[str, str], ...]
 
 NEEDLE_BYTES_MAX = 64
 """Only the end of a longer string is searched for, to bound the cost of a false hit."""
+
+CLAUSE_STRINGS_MAX, CLAUSE_BYTES_MIN = 3, 3
+"""More alternatives, or shorter ones, cost as much as the filter itself."""
+
+CASE_BIT = 0x20
+"""By which upper and lower case differ in ASCII."""
 
 SLICE_BYTES = 4 << 20
 """About so much is searched per call, so that its copy stays in the CPU's cache."""
@@ -33,32 +40,49 @@ class _Needle:
     """A `model.line_search.Needle`.
 
     Attributes:
-        label: whose value `text` is, if a parser is to find it. Then lines with a
+        strings: of which a line must contain one.
+        label: whose value the string is, if a parser is to find it. Then lines with a
             backslash or U+FFFD may pass too, since they may spell it differently.
+        found: see `Hits`.
+        case_bit: CASE_BIT if case is ignored, else 0.
     """
 
-    text: bytes
-    label: str
-    found: str
+    strings: Sequence[bytes]
+    label: str = ""
+    found: str = ""
+    case_bit: int = 0
     is_common: bool = False
 
     @classmethod
     def of(cls, label: str, text: str) -> "_Needle":
         is_exact = not label and len(text.encode()) <= NEEDLE_BYTES_MAX
-        return cls(text.encode()[-NEEDLE_BYTES_MAX:], label, text if is_exact else "")
+        return cls([text.encode()[-NEEDLE_BYTES_MAX:]], label, text if is_exact else "")
+
+    @classmethod
+    def of_clause(cls, clause: Clause) -> "_Needle":
+        ends = (text.encode()[-NEEDLE_BYTES_MAX:] for text in clause)
+        return cls(
+            [bytes(b | CASE_BIT for b in end) for end in ends], case_bit=CASE_BIT
+        )
+
+    @property
+    def size_bytes(self) -> int:
+        return min(map(len, self.strings))
 
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
         data = memoryview(buffer)
+        strings = b"".join(bytes([len(each)]) + each for each in self.strings)
         rows, views, searched = [], [], 0
         for group in _slices(spans):
             sizes = [(len(offsets) - 1, start) for start, offsets in group]
             count = sum(size for size, _ in sizes)
-            row, view, (found,) = run(
+            _, row, view, (found,) = run(
                 "find_lines",
                 [data[start + at.item(0) : start + at.item(-1)] for start, at in group],
                 [offsets for _, offsets in group],
                 *(np.array(sizes, np.int64), len(group), searched),
-                *(self.text, len(self.text), bool(self.label)),
+                *(strings, len(strings), self.case_bit, bool(self.label)),
+                Output(np.uint8, count),
                 *(Output(np.int64, count), Output(np.uint32, 4 * count)),
                 Output(np.uint32, 1),
             )
@@ -89,16 +113,33 @@ def _slices(spans: Sequence[Span]) -> Iterator[list[Span]]:
 class LiteralSearch:
     """A `model.line_search.LineSearch` for the longest needle that is not common.
 
+    It is false if it has no needle.
+
     Args:
         literals: strings that every passing line contains.
         labels: the values that its parsed labels have.
+        clauses: it has a string of each, in upper or lower case.
     """
 
-    def __init__(self, literals: Sequence[str], labels: LabelValues = ()) -> None:
+    def __init__(
+        self,
+        literals: Sequence[str],
+        labels: LabelValues = (),
+        clauses: Sequence[Clause] = (),
+    ) -> None:
         pairs = [*(("", text) for text in literals), *labels]
-        pairs.sort(key=lambda pair: -len(pair[1]))
-        self._needles = [_Needle.of(*pair) for pair in pairs]
+        needles = [_Needle.of(*pair) for pair in pairs]
+        needles += (
+            each
+            for each in map(_Needle.of_clause, clauses)
+            if len(each.strings) <= CLAUSE_STRINGS_MAX
+            and each.size_bytes >= CLAUSE_BYTES_MIN
+        )
+        self._needles = sorted(needles, key=lambda needle: -needle.size_bytes)
         self._tables = StreamTables()
+
+    def __bool__(self) -> bool:
+        return bool(self._needles)
 
     def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None

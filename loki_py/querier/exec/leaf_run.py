@@ -317,7 +317,10 @@ class LeafRun:
                 stats.units_read += len(task.fragment.members)
             elif not stats.units_repeated:
                 stats.units_read += 1
-            self.context.memory.set(started, started.fetch_bytes + batch.held_bytes)
+            # Views of a pack's lines refer to decoded buffers, not to a mapped file.
+            decoded_bytes = 0 if task.fragment.is_local else stats.block_bytes
+            rows_bytes = max(batch.held_bytes, decoded_bytes)
+            self.context.memory.set(started, started.fetch_bytes + rows_bytes)
             partials = self._mapped(batch)
         if self._is_over:  # and so some rows may not have been mapped
             return ()

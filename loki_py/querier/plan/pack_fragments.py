@@ -13,7 +13,8 @@ import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
 from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_reader import filter_read, row_read
+from loki_py.chunks.pack_reader import filter_read
+from loki_py.chunks.pack_scan import Scanned, scan_read
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.chunk_table import ChunkSelection
@@ -232,7 +233,7 @@ class RowGroups(Fragment):
         The filter's read includes the other columns if they add little to it.
         """
         if columns not in self._reads:
-            read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
+            read: PackRead[Any] = scan_read(self.rows, columns, fields=self.fields)
             if self._filter_read is not None:
                 both = sorted({*read.ranges, *self._filter_read.ranges})
                 whole = self._by_request(replace(self._filter_read, ranges=both))
@@ -245,20 +246,20 @@ class RowGroups(Fragment):
 
     def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
         stats.chunks_read += len(run_starts(self.rows.stream))
-        read = self.first_read(columns)
+        read: PackRead[Any] = self.first_read(columns)
+        decode: Callable[[], Scanned]
         if self._filter_read is None:
             decode = self.reader.fetch(self.ref, read, stats)
         else:
             decode = self._fetch_matching(read, columns, stats)
 
         def batch() -> EntryBatch:
-            found: EntryBatch = decode()
-            stats.block_rows += len(found)
-            stats.block_bytes += 0 if found.line is None else found.total_line_bytes()
+            found, rows, line_bytes = decode()
+            stats.block_rows += rows
+            stats.block_bytes += line_bytes
             stats.metadata_bytes += found.total_metadata_bytes()
-            if found.fields is None:
-                return columns.search.matching(found) if columns.search else found
-            stats.rows_promoted += found.line.null_count if found.line else len(found)
+            if found.fields is not None:
+                stats.rows_promoted += found.line.null_count if found.line else rows
             return found
 
         return batch
@@ -272,15 +273,15 @@ class RowGroups(Fragment):
 
     def _fetch_matching(
         self, first: PackRead[PackSelection], columns: Columns, stats: ReadStats
-    ) -> Callable[[], EntryBatch]:
+    ) -> Callable[[], Scanned]:
         """Apply the row filter, then fetch what the matching rows still lack."""
         with_bytes = PackRead(first.ranges, lambda got: (first.decode(got), got))
         matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)()
         stats.rows_filtered += self.rows_max - matching.rows_max
-        read = row_read(matching, columns, fields=self.fields)
+        read = scan_read(matching, columns, fields=self.fields)
         missing = [each for each in read.ranges if not _is_within(each, first.ranges)]
 
-        def decode(more: Fetched) -> EntryBatch:
+        def decode(more: Fetched) -> Scanned:
             return read.decode(_EitherFetched(first.ranges, fetched, more))
 
         return self.reader.fetch(

@@ -21,7 +21,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.chunks.bloom_filters import BloomQuery, bloom_read
-from loki_py.chunks.pack_reader import is_promoted
+from loki_py.chunks.pack_reader import promoted_share
 from loki_py.chunks.rollups import rollup_read
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.duplicates import DuplicateFilter
@@ -148,7 +148,7 @@ class Planner:
         rollups, groups = self._rolled_up(groups, stats)
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
-        reads_lines = whole.columns.line and not is_promoted(groups.rows, fields)
+        reads_lines = whole.columns.line and promoted_share(groups.rows, fields) <= 0.5
         parts = groups.split(TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES)
         return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
 

@@ -1,0 +1,158 @@
+"""The strings that line filters require of a line.
+
+Of regular expressions only what is certain is used; patterns with parts that are not
+known here give nothing.
+"""
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import TypeAlias
+
+from loki_py.logql import ast
+from loki_py.logql.patterns import parse_line_pattern
+
+ALTERNATIVES_MAX = 16
+"""More alternatives than this are not looked for."""
+
+Clause: TypeAlias = tuple[str, ...]
+"""Alternative strings."""
+
+_TOKEN = re.compile(
+    r"""
+    (?P<class>\[\^?\]?(?:\[:\^?[a-z]+:\]|\\.|[^\]\\])*\])
+  | (?P<text>\\[-.+*?()|\[\]{}^$\\/"'=,:;<>@!%&\#~`_\ ]|[^\\\[\](){}|*+?.^$])
+  | (?P<other>\\[dDwWsSbBAznrtfv]|[.^$])
+  | (?P<repeat>(?:[*+?]|\{\d+(?:,\d*)?\})\??)
+  | (?P<flags>\(\?[ims]+\))
+  | (?P<open>\((?:\?:|\?[ims]+:|\?P?<[A-Za-z_]\w*>|(?!\?)))
+  | (?P<close>\))
+  | (?P<or>\|)
+    """,
+    re.VERBOSE,
+)
+_ONCE_OR_MORE = re.compile(r"\+|\{0*[1-9]")
+_FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
+"""Letters that may be equal to others than those that differ in one bit."""
+
+
+def required_strings(stages: Sequence[ast.Stage]) -> tuple[Clause, ...]:
+    """Return clauses; a stored line that passes has a string of each, in any case."""
+    found: list[Clause] = []
+    for stage in stages:
+        if isinstance(stage, ast.LineFormat | ast.Decolorize | ast.UnpackParser):
+            break
+        if not isinstance(stage, ast.LineFilter):
+            continue
+        if stage.op.is_negative or any(term.is_ip for term in stage.terms):
+            continue
+        each = [_clauses_of(stage.op, term.value) for term in stage.terms]
+        found += each[0] if len(each) == 1 else _any_of(each)
+    return tuple(dict.fromkeys(found))
+
+
+def _clauses_of(op: ast.LineFilterOp, value: str) -> list[Clause]:
+    if op is ast.LineFilterOp.REGEXP:
+        return regexp_clauses(value)
+    if op is ast.LineFilterOp.PATTERN:
+        return [(part,) for part in parse_line_pattern(value) if isinstance(part, str)]
+    return [(value,)] if value else []
+
+
+def _any_of(each: Iterable[Sequence[Clause]]) -> list[Clause]:
+    """Return one clause for several alternatives: of each its most selective one."""
+    strings: list[str] = []
+    for clauses in each:
+        if not clauses:
+            return []
+        strings += max(clauses, key=lambda clause: min(map(len, clause)))
+    return [tuple(dict.fromkeys(strings))] if len(strings) <= ALTERNATIVES_MAX else []
+
+
+@dataclass(slots=True)
+class _Group:
+    """An open group of a pattern.
+
+    Attributes:
+        done: the clauses of the alternatives before the current one.
+        clauses: of the current alternative.
+        text: the characters that follow each other at its end.
+        last: the clauses of a group that has just ended; they count unless it may
+            be left out.
+    """
+
+    done: list[list[Clause]] = field(default_factory=list)
+    clauses: list[Clause] = field(default_factory=list)
+    text: str = ""
+    last: list[Clause] = field(default_factory=list)
+
+    def end_text(self) -> None:
+        self.clauses += self.last
+        if self.text:
+            self.clauses.append((self.text,))
+        self.text, self.last = "", []
+
+    def end_alternative(self) -> None:
+        self.end_text()
+        self.done.append(self.clauses)
+        self.clauses = []
+
+    def repeat(self, token: str) -> None:
+        """Handle a repetition of the last item, which may occur zero times."""
+        if _ONCE_OR_MORE.match(token) is None:
+            self.text, self.last = self.text[:-1], []
+        self.end_text()
+
+
+def regexp_clauses(pattern: str) -> list[Clause]:
+    """Return clauses; a match has a string of each, in upper or lower case."""
+    groups = [_Group()]
+    at = 0
+    while at < len(pattern):
+        token = _TOKEN.match(pattern, at)
+        if token is None or not _take(token, groups):
+            return []
+        at = token.end()
+    if len(groups) != 1:
+        return []
+    groups[0].end_alternative()
+    found = _joined(groups[0].done)
+    folds = re.search(r"\(\?[ms]*i", pattern) is not None
+    return _without_folded(found) if folds else found
+
+
+def _take(token: re.Match[str], groups: list[_Group]) -> bool:
+    """Handle the next token of a pattern; return whether it is valid there."""
+    text, group = token.group(), groups[-1]
+    match token.lastgroup:
+        case "text":
+            if group.last:
+                group.end_text()
+            group.text += text[-1]
+        case "repeat":
+            group.repeat(text)
+        case "open":
+            group.end_text()
+            groups.append(_Group())
+        case "close":
+            group.end_alternative()
+            groups.pop()
+            if groups:
+                groups[-1].last = _joined(group.done)
+        case "or":
+            group.end_alternative()
+        case _:
+            group.end_text()
+    return bool(groups)
+
+
+def _joined(alternatives: Sequence[list[Clause]]) -> list[Clause]:
+    return alternatives[0] if len(alternatives) == 1 else _any_of(alternatives)
+
+
+def _without_folded(clauses: Iterable[Clause]) -> list[Clause]:
+    """Return the longest substrings without letters of unusual case variants."""
+    return [
+        tuple(max(_FOLDED.split(text), key=len) for text in strings)
+        for strings in clauses
+    ]
