@@ -66,14 +66,14 @@ class DistinctRows:
         )
         return cls(batch, group)
 
-    def count(self, passed: Rows) -> int:
-        """Return how many rows these entries stand for."""
-        return int(np.bincount(self.group)[passed].sum())
+    def rows_of(self, passed: Rows) -> Rows:
+        """Return the rows that these entries stand for."""
+        return self.expanded(passed)[0]
 
-    def expanded(self, passed: Rows) -> tuple[Rows | slice, Rows]:
+    def expanded(self, passed: Rows) -> tuple[Rows, Rows]:
         """Return the rows of these entries, and the position of each one's entry."""
         if len(passed) == len(self.batch):
-            return slice(None), self.group
+            return np.arange(len(self.group)), self.group
         position = np.full(len(self.batch), -1)
         position[passed] = np.arange(len(passed))
         at = position[self.group]

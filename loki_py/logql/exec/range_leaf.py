@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import islice
-from typing import TypeAlias
+from itertools import islice, pairwise
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -39,7 +39,7 @@ from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.promoted import AskedFields, split_by_fields
 from loki_py.logql.template.bounds import Held
-from loki_py.model.batch import EntryBatch
+from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet, quote
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Floats, Labels
@@ -102,16 +102,32 @@ class RangePartial:
         block: what the summary takes.
         matched: entries that survived the pipeline.
         failure: an error to raise, where a sample has one.
-        made: the bytes of the labels, where templates made some of them.
-        failed_row: the row of the batch that `failure` is about.
     """
 
     labels: Sequence[Labels]
     block: Block
     matched: int
     failure: QueryInvalid | None = None
-    made: int = 0
-    failed_row: int = 0
+
+
+class _Samples(NamedTuple):
+    """What the pipeline makes of a batch.
+
+    Attributes:
+        block, ranks: the samples with their timestamps; see `Summary.block_of`.
+        rows, matched: the row of each sample, and the rows that survived the pipeline.
+        made: the bytes of the labels, where templates made some of them.
+        failure, failed_row: the error of the first sample that has one, and its row.
+    """
+
+    labels: Sequence[Labels]
+    block: Block
+    ranks: Floats
+    rows: Rows
+    matched: Rows
+    made: int
+    failure: QueryInvalid | None
+    failed_row: int
 
 
 class _LabelSets:
@@ -173,7 +189,7 @@ class RangeEvaluator:
 
     Attributes:
         fields: what suffices of lines; None where they are needed.
-        counts_times: whether the runs of a unit suffice, see `map_times`.
+        counts_times: whether the runs of a fragment suffice, see `map_times`.
         takes_rollups: whether `map_rollups` can do what `map` does.
         rollup_metadata: see `model.rollups.RollupQuery`.
     """
@@ -222,21 +238,50 @@ class RangeEvaluator:
 
     def map(self, batch: EntryBatch) -> tuple[RangePartial, ...]:
         """Return the samples of a batch, or only its first failure; thread-safe."""
+        return self.map_apart(batch, np.array([len(batch)]))[0]
+
+    def map_apart(
+        self, batch: EntryBatch, ends: Rows
+    ) -> list[tuple[RangePartial, ...]]:
+        """Return `map` of each part of a batch; after a failure, that for all parts.
+
+        Args:
+            ends: the row before which each part ends.
+        """
         size = _WIDE_ROWS_MAX if self._pipeline.extracts_all else max(len(batch), 1)
-        partials = []
+        by_part: list[list[RangePartial]] = [[] for _ in ends]
         held = Held(len(batch))
         for at in range(0, len(batch), size):
-            part = batch.slice(at, min(at + size, len(batch)))
+            some = batch.slice(at, min(at + size, len(batch)))
             failed = {}
-            for rows, alike in split_by_fields(part):
-                for start, partial in in_portions(alike, self._mapped):
-                    held.add(partial.made)
-                    partials.append(partial)
-                    if partial.failure is not None:
-                        failed[rows[start + partial.failed_row]] = partial
+            for rows, alike in split_by_fields(some):
+                for start, samples in in_portions(alike, self._samples_of):
+                    held.add(samples.made)
+                    own_ends = rows.searchsorted(ends - at) - start
+                    for part, partial in self._partials_of(samples, own_ends):
+                        by_part[part].append(partial)
+                        if partial.failure is not None:
+                            failed[rows[start + samples.failed_row]] = partial
             if failed:
-                return (failed[min(failed)],)
-        return tuple(partials)
+                return [(failed[min(failed)],)] * len(ends)
+        return [*map(tuple, by_part)]
+
+    def _partials_of(
+        self, samples: _Samples, ends: Rows
+    ) -> Iterator[tuple[int, RangePartial]]:
+        """Yield the number and the partial result of each part with a matching row."""
+        whole = samples.block
+        matched = np.diff(samples.matched.searchsorted(ends), prepend=0).tolist()
+        edges = pairwise([0, *samples.rows.searchsorted(ends).tolist()])
+        for part, own in enumerate(slice(*each) for each in edges):
+            if matched[part]:
+                fields = tuple(each[own] for each in whole.fields)
+                block = Block(whole.series[own], whole.when[own], fields)
+                block = self._summary.block_of(block, samples.ranks[own])
+                yield (
+                    part,
+                    RangePartial(samples.labels, block, matched[part], samples.failure),
+                )
 
     def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
         """Return the counts of runs, as `map` would; where `counts_times`."""
@@ -276,7 +321,7 @@ class RangeEvaluator:
         matched = int(fields[0].sum())
         return (RangePartial(labels, block, matched, pipeline_failure(frame)),)
 
-    def _mapped(self, batch: EntryBatch) -> RangePartial:
+    def _samples_of(self, batch: EntryBatch) -> _Samples:
         distinct = None
         if batch.fields is not None:
             has_gaps, times = self._windows.has_gaps, batch.timestamp_ns
@@ -285,7 +330,7 @@ class RangeEvaluator:
         evaluated = batch if distinct is None else distinct.batch
         frame = self._pipeline.run(evaluated, self._tables.of(batch.streams))
         values = self._samples(frame)
-        matched = len(frame) if distinct is None else distinct.count(frame.row)
+        matched = frame.row if distinct is None else distinct.rows_of(frame.row)
         if self._windows.has_gaps:
             inside = self._windows.bucket_of(frame.timestamp_ns) >= 0
             frame.filter(inside)
@@ -307,17 +352,16 @@ class RangeEvaluator:
         ranks = values
         if self._summary.ranks:
             ranks = frame.table.hashes(frame.stream).astype(np.float64)
-        samples = Block(series, frame.timestamp_ns, fields)
+        rows, block = frame.row, Block(series, frame.timestamp_ns, fields)
         if distinct is not None:
             rows, at = distinct.expanded(frame.row)
             fields, ranks = tuple(each[at] for each in fields), ranks[at]
-            samples = Block(series[at], batch.timestamp_ns[rows], fields)
-        block = self._summary.block_of(samples, ranks)
+            block = Block(series[at], batch.timestamp_ns[rows], fields)
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
-        return RangePartial(labels, block, matched, failure, made, failed_row)
+        return _Samples(labels, block, ranks, rows, matched, made, failure, failed_row)
 
     def add(self, partials: Sequence[RangePartial]) -> None:
-        """Take the partial results of a batch; one thread, in unit order.
+        """Take the partial results of a batch; one thread, in scan order.
 
         Raises: QueryInvalid where a sample in a window has an error.
         """

@@ -8,11 +8,9 @@ So dozens of requests are in flight while every core computes. If the leaf may s
 early, both windows start small and grow with each task that was not enough.
 """
 
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
-from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from loki_py.model.batch import EntryBatch
@@ -20,6 +18,7 @@ from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import FragmentGroup, PeerFragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.evaluation import Evaluation, StartedTask
 from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
@@ -37,7 +36,7 @@ ROWS_MARGIN = 2
 """It plans tasks for so many times the rows that it expects to need."""
 
 EVALUATING_PER_WORKER = 3
-"""Tasks per worker that are queued, running, or done and waiting for earlier ones."""
+"""Groups of tasks per worker that are queued, running, or done and waiting for earlier ones."""
 
 INLINE_ROWS_MAX = 8_192
 """The coordinator evaluates so few local rows itself: a handover would cost more."""
@@ -45,14 +44,9 @@ INLINE_ROWS_MAX = 8_192
 PEER_ROW_BYTES = 256
 """What a row from another process is assumed to take before it has arrived."""
 
-BATCH_NS = 25_000_000
-"""How long evaluating one batch should take: a query stops only between two."""
-
-BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
-BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
-"""The size of a batch before the speed is known; less if lines go one by one."""
-
-_Decode = Callable[[], EntryBatch]
+GROUP_ROWS_MAX = 32_768
+"""Small tasks are evaluated together up to so many rows, if the evaluator can. A batch
+has a fixed cost, and threads that have small ones mostly wait for the GIL."""
 
 
 class Threads(NamedTuple):
@@ -64,18 +58,22 @@ class Threads(NamedTuple):
     workers_count: int
 
 
-@dataclass(slots=True, eq=False)
-class _Started:
-    """A task in one of the windows.
+class _Fetching(NamedTuple):
+    """A task, and its fetch if it needs one."""
 
-    Attributes:
-        future: of its fetch (None without one), later of its partial results.
-    """
+    started: StartedTask
+    fetch: "Future[Any] | None"
 
-    task: ScanTask
-    fetch_bytes: int
-    future: "Future[Any] | None" = None
-    stats: ReadStats = field(default_factory=ReadStats)
+    @property
+    def is_done(self) -> bool:
+        return self.fetch is None or self.fetch.done()
+
+
+class _Evaluating(NamedTuple):
+    """Tasks that one thread evaluates; no future if that was the coordinator."""
+
+    group: Sequence[StartedTask]
+    future: "Future[None] | None"
 
     @property
     def is_done(self) -> bool:
@@ -107,14 +105,12 @@ class LeafRun:
         self._threads = threads
         self._add = add or leaf.evaluator.add
         self._queue = TaskQueue(leaf, context, threads.fetchers, self.stats)
-        self._fetching: deque[_Started] = deque()
-        self._evaluating: deque[_Started] = deque()
+        self._evaluation = Evaluation(leaf, context)
+        self._fetching: deque[_Fetching] = deque()
+        self._evaluating: deque[_Evaluating] = deque()
         self._fetching_bytes = 0
         self._rows_scanned = 0
-        self._is_over = False
         self._filters: Sequence[DuplicateFilter] = ()
-        by_line = leaf.evaluator.by_line
-        self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
 
     def scan(self, planners: Sequence[Planner], packs: Iterable[UnopenedPack]) -> None:
         """Run the tasks for what ingesters hold, and for some packs. Blocking.
@@ -153,12 +149,11 @@ class LeafRun:
     @property
     def _bound(self) -> int:
         """No task that is still to be added has a lower `LeafScan.bound_of`."""
-        started = self._evaluating or self._fetching
-        return (
-            self.leaf.bound_of(started[0].task.fragment)
-            if started
-            else self._queue.bound
-        )
+        if self._evaluating:
+            return self.leaf.bound_of(self._evaluating[0].group[0].task.fragment)
+        if self._fetching:
+            return self.leaf.bound_of(self._fetching[0].started.task.fragment)
+        return self._queue.bound
 
     @property
     def _rows_needed(self) -> int:
@@ -182,7 +177,7 @@ class LeafRun:
         can_evaluate = bool(fetching) and len(evaluating) < evaluating_max
         if evaluating and evaluating[0].is_done:
             self._add_first()
-        elif can_evaluate and fetching[0].is_done:
+        elif can_evaluate and fetching[0].is_done and self._next_group()[1]:
             self._start_evaluating()
         elif self._queue and len(fetching) < fetching_max and self._start_fetching():
             return
@@ -215,7 +210,7 @@ class LeafRun:
         if isinstance(task, UnsplitRows):
             return self._split_next(task, is_idle=is_idle)
         memory = self.context.memory
-        started = _Started(task, _fetch_bytes_of(task))
+        started = StartedTask(task, _fetch_bytes_of(task))
         ahead_bytes = self._fetching_bytes + started.fetch_bytes
         if is_idle:
             memory.set(started, started.fetch_bytes)
@@ -224,11 +219,12 @@ class LeafRun:
         ):
             return False
         self._queue.pop()
-        if task.access is Access.REMOTE or isinstance(task.fragment, PeerFragment):
-            started.future = self._threads.callers.submit(self._fetch, started)
+        fetch = None
+        if _is_of_peer(task):
+            fetch = self._threads.callers.submit(self._fetch, started)
         elif task.partial is None and not task.fragment.is_local:
-            started.future = self._threads.fetchers.submit(self._fetch, started)
-        self._fetching.append(started)
+            fetch = self._threads.fetchers.submit(self._fetch, started)
+        self._fetching.append(_Fetching(started, fetch))
         self._fetching_bytes = ahead_bytes
         return True
 
@@ -239,51 +235,62 @@ class LeafRun:
             self._queue.add_tasks(rows.split(self._rows_needed))
         return is_due
 
+    def _next_group(self) -> tuple[int, bool]:
+        """Return how many tasks to evaluate next, and whether no other could join."""
+        rows = 0
+        for count, (started, _) in enumerate(self._fetching):
+            rows += started.task.fragment.rows_max
+            is_apart = _is_of_peer(started.task) or not self._evaluation.joins_tasks
+            if is_apart or rows > GROUP_ROWS_MAX:
+                return max(count, 1), True
+        return len(self._fetching), False
+
     def _start_evaluating(self) -> None:
-        started = self._fetching[0]
-        fetched = started.future and self.context.result_of(started.future)
-        self._evaluating.append(self._fetching.popleft())
-        self._fetching_bytes -= started.fetch_bytes
-        task = started.task
-        is_alone = len(self._evaluating) == 1 and (
+        group = []
+        for _ in range(self._next_group()[0]):
+            started, fetch = self._fetching[0]
+            started.fetched = fetch and self.context.result_of(fetch)
+            self._fetching.popleft()
+            self._fetching_bytes -= started.fetch_bytes
+            group.append(started)
+        is_alone = not self._evaluating and (
             self._window_sizes()[1] == 1 or not (self._fetching or self._queue)
         )
-        is_small = task.fragment.is_local and task.fragment.rows_max <= INLINE_ROWS_MAX
-        if task.access in {Access.CACHED, Access.REMOTE} or is_alone or is_small:
-            started.future = Future()
-            started.future.set_result(self._evaluate(started, fetched))
+        future = None
+        if is_alone or _is_cheap([each.task for each in group]):
+            self._evaluation.run(group)
         else:
-            started.future = self._threads.workers.submit(
-                self._evaluate, started, fetched
-            )
+            future = self._threads.workers.submit(self._evaluation.run, group)
+        self._evaluating.append(_Evaluating(group, future))
 
     def _add_first(self) -> None:
-        started = self._evaluating[0]
-        assert started.future is not None
-        partials = self.context.result_of(started.future)
+        group, future = self._evaluating[0]
+        if future is not None:
+            self.context.result_of(future)
         self._evaluating.popleft()
-        self._rows_scanned += started.task.fragment.rows_max
-        self.add(started.task, partials, started.stats)
+        for started in group:
+            self._rows_scanned += started.task.fragment.rows_max
+            self.add(started.task, started.partials, started.stats)
+            self.context.memory.set(started, 0)
         if self._filters and self._left_count:
             # Free the hashes of entries that no later task can have.
             bound, newest_first = self._bound, self.leaf.scan.newest_first
             for each in self._filters:
                 each.forget(lambda low, high: (-low if newest_first else high) < bound)
-        self.context.memory.set(started, 0)
         hashes_bytes = sum(each.size_bytes for each in self._filters)
         self.context.memory.set(id(self), self.leaf.evaluator.held_bytes + hashes_bytes)
 
     def _stop(self) -> None:
-        self._is_over = True
+        self._evaluation.is_over = True
         self._queue.cancel()
-        for started in (*self._fetching, *self._evaluating):
-            if started.future is not None:
-                started.future.cancel()
+        for _, future in (*self._fetching, *self._evaluating):
+            if future is not None:
+                future.cancel()
         # An error's traceback would keep the fetched bytes alive.
         self._fetching.clear()
         self._evaluating.clear()
 
-    def _fetch(self, started: _Started) -> "_Decode | Sequence[Any]":
+    def _fetch(self, started: StartedTask) -> Callable[[], EntryBatch] | Sequence[Any]:
         """Do what waits for other machines; return partial results if REMOTE."""
         task, stats, fragment = started.task, started.stats, started.task.fragment
         if task.access is Access.REMOTE:
@@ -298,56 +305,16 @@ class LeafRun:
         )
         return decode
 
-    def _evaluate(self, started: _Started, fetched: Any) -> Sequence[Any]:
-        """Return the partial results of a task."""
-        task, stats, leaf = started.task, started.stats, self.leaf
-        if task.partial is not None:
-            return [task.partial()]
-        partials: Sequence[Any]
-        if task.access is Access.REMOTE:
-            partials = fetched
-        elif task.access is Access.TIMESTAMPS and (
-            (runs := task.fragment.read_timestamps(task.columns, stats)) is not None
-        ):
-            stats.units_timed += 1
-            partials = [leaf.evaluator.map_times(runs)]
-        else:
-            batch = (fetched or fetch_rows(task, leaf.scan.columns, stats))()
-            if isinstance(task.fragment, FragmentGroup):
-                stats.units_read += len(task.fragment.members)
-            elif not stats.units_repeated:
-                stats.units_read += 1
-            # Views of a pack's lines refer to decoded buffers, not to a mapped file.
-            decoded_bytes = 0 if task.fragment.is_local else stats.block_bytes
-            rows_bytes = max(batch.held_bytes, decoded_bytes)
-            self.context.memory.set(started, started.fetch_bytes + rows_bytes)
-            partials = self._mapped(batch)
-        if self._is_over:  # and so some rows may not have been mapped
-            return ()
-        self.context.memory.set(started, sum(map(leaf.evaluator.bytes_of, partials)))
-        if task.cache_key and leaf.cache:
-            leaf.cache.store(task, partials, stats)
-        return partials
 
-    def _mapped(self, batch: EntryBatch) -> list[Any]:
-        """Evaluate rows in batches that take about BATCH_NS."""
-        partials = []
-        start = 0
-        while start < len(batch) and not self._is_over:
-            end = start + self._batch_rows
-            if len(batch) - end < self._batch_rows // 2:
-                end = len(batch)
-            self.context.checkpoint()
-            began_ns = time.thread_time_ns()
-            partials.append(self.leaf.evaluator.map(batch.slice(start, end)))
-            rows = (end - start) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
-            # A batch has a fixed cost too, so a slow one shrinks the next only by half.
-            least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
-            self._batch_rows = max(least, min(rows, BATCH_ROWS_MAX))
-            start = end
-        # Of rows with equal timestamps the last comes first, as of tasks the newest.
-        is_reversed = self.leaf.stops_early and self.leaf.scan.newest_first
-        return partials[::-1] if is_reversed else partials
+def _is_of_peer(task: ScanTask) -> bool:
+    return task.access is Access.REMOTE or isinstance(task.fragment, PeerFragment)
+
+
+def _is_cheap(tasks: Sequence[ScanTask]) -> bool:
+    """Return whether handing the tasks to a worker would cost more than they do."""
+    read = [t.fragment for t in tasks if t.access not in {Access.CACHED, Access.REMOTE}]
+    rows = sum(fragment.rows_max for fragment in read)
+    return rows <= INLINE_ROWS_MAX and all(fragment.is_local for fragment in read)
 
 
 def _fetch_bytes_of(task: ScanTask) -> int:

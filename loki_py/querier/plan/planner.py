@@ -77,7 +77,7 @@ class LeafScan:
 
     Attributes:
         evaluator: a `logql.plan.Evaluator`. It may offer `counts_times` with
-            `map_times`, `takes_rollups` with `map_rollups`, and `map_runs`.
+            `map_times`, `takes_rollups` with `map_rollups`, `map_runs` and `map_apart`.
         stops_early: whether the newest (or oldest) rows may be enough.
         spec: from which other processes plan the same leaf; None if they cannot.
     """

@@ -1,0 +1,128 @@
+"""Turn fetched scan tasks into partial results; the work of a leaf's workers."""
+
+import time
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import Any
+
+import numpy as np
+
+from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.fragments import FragmentGroup
+from loki_py.model.scan import ReadStats
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.rows import fetch_rows
+from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.plan.tasks import Access, ScanTask
+
+BATCH_NS = 25_000_000
+"""How long evaluating one batch should take: a query stops only between two."""
+
+BATCH_ROWS_MIN, BATCH_ROWS_MAX = 512, 100_000
+BATCH_ROWS_FIRST, BATCH_ROWS_FIRST_BY_LINE = 65_536, 4_096
+"""The size of a batch before the speed is known; less if lines go one by one."""
+
+
+@dataclass(slots=True, eq=False)
+class StartedTask:
+    """A task from its fetch until its results are added.
+
+    Attributes:
+        fetched: what decodes its rows, or its partial results if it is REMOTE; None if
+            it needs no fetch, or was decoded.
+    """
+
+    task: ScanTask
+    fetch_bytes: int
+    fetched: Any = None
+    partials: list[Any] = field(default_factory=list)
+    stats: ReadStats = field(default_factory=ReadStats)
+
+
+class Evaluation:
+    """Evaluates the tasks of one leaf. For any thread.
+
+    Attributes:
+        joins_tasks: whether rows of several tasks can be evaluated as one batch.
+        is_over: set when no more results are wanted.
+    """
+
+    def __init__(self, leaf: LeafScan, context: QueryContext) -> None:
+        self._leaf, self._context = leaf, context
+        self.joins_tasks = hasattr(leaf.evaluator, "map_apart")
+        self.is_over = False
+        by_line = leaf.evaluator.by_line
+        self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
+
+    def run(self, group: Sequence[StartedTask]) -> None:
+        """Set the partial results of one task, or of several if `joins_tasks`."""
+        leaf = self._leaf
+        decoded = [(each, rows) for each in group if (rows := self._rows_of(each))]
+        for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
+            self._map(*zip(*alike, strict=True))
+        if self.is_over:  # and so some rows may not have been mapped
+            return
+        for each in group:
+            if each.task.partial is None:
+                size_bytes = sum(map(leaf.evaluator.bytes_of, each.partials))
+                self._context.memory.set(each, size_bytes)
+                if each.task.cache_key and leaf.cache:
+                    leaf.cache.store(each.task, each.partials, each.stats)
+
+    def _rows_of(self, started: StartedTask) -> EntryBatch | None:
+        """Return a task's rows; None if its partial results were set without them."""
+        task, stats, leaf = started.task, started.stats, self._leaf
+        fetched, started.fetched = started.fetched, None
+        self._context.checkpoint()
+        if task.partial is not None or task.access is Access.REMOTE:
+            started.partials += [task.partial()] if task.partial else fetched
+            return None
+        if task.access is Access.TIMESTAMPS and (
+            (runs := task.fragment.read_timestamps(task.columns, stats)) is not None
+        ):
+            stats.units_timed += 1
+            started.partials.append(leaf.evaluator.map_times(runs))
+            return None
+        batch: EntryBatch = (fetched or fetch_rows(task, leaf.scan.columns, stats))()
+        if isinstance(task.fragment, FragmentGroup):
+            stats.units_read += len(task.fragment.members)
+        elif not stats.units_repeated:
+            stats.units_read += 1
+        # Views of a pack's lines refer to decoded buffers, not to a mapped file.
+        decoded_bytes = 0 if task.fragment.is_local else stats.block_bytes
+        rows_bytes = max(batch.held_bytes, decoded_bytes)
+        self._context.memory.set(started, started.fetch_bytes + rows_bytes)
+        return batch
+
+    def _map(self, tasks: Sequence[StartedTask], batches: Sequence[EntryBatch]) -> None:
+        """Evaluate the rows of the tasks together, in batches of about BATCH_NS."""
+        leaf, rows = self._leaf, concat(batches)
+        ends = np.cumsum([*map(len, batches)])
+        start = 0
+        while start < len(rows) and not self.is_over:
+            end = start + self._batch_rows
+            if len(rows) - end < self._batch_rows // 2:
+                end = len(rows)
+            self._context.checkpoint()
+            began_ns, batch = time.thread_time_ns(), rows.slice(start, end)
+            if len(tasks) == 1:
+                partials = [leaf.evaluator.map(batch)]
+            else:
+                partials = leaf.evaluator.map_apart(batch, ends - start)
+            for started, partial in zip(tasks, partials, strict=True):
+                started.partials.append(partial)
+            fitting = len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)
+            # A batch has a fixed cost too, so a slow one shrinks the next only by half.
+            least = max(BATCH_ROWS_MIN, self._batch_rows // 2)
+            self._batch_rows = max(least, min(fitting, BATCH_ROWS_MAX))
+            start = end
+        if leaf.stops_early and leaf.scan.newest_first:
+            # Of rows with equal timestamps the last comes first, as of tasks the newest.
+            tasks[0].partials.reverse()
+
+
+def _layout_of(batch: EntryBatch) -> Hashable:
+    """Return what is equal for batches that can be joined without converting them."""
+    fields = None if batch.fields is None else frozenset(batch.fields)
+    return id(batch.streams), type(batch.line), fields, batch.found
