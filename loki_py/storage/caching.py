@@ -61,14 +61,15 @@ class CachingStore:
         self._keep_pages(key, 0, data)
         return data
 
-    def open_input(self, key: str) -> RangeInput:
+    def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
         """Return the object; it is opened in the store at the first miss."""
         check_key(key)
         lock, opened_once = threading.Lock(), cache(self._store.open_input)
 
         def opened() -> ObjectInput:
             with lock:
-                return opened_once(key)
+                # The first page of the tail begins before it.
+                return opened_once(key, tail_bytes and tail_bytes + PAGE_BYTES)
 
         size = self._cached_size(key)
         if size is None:

@@ -33,8 +33,8 @@ class DeferredStore:
     def get(self, key: str) -> bytes:
         return self.chosen().get(key)
 
-    def open_input(self, key: str) -> ObjectInput:
-        return self.chosen().open_input(key)
+    def open_input(self, key: str, tail_bytes: int = 0) -> ObjectInput:
+        return self.chosen().open_input(key, tail_bytes)
 
     def size(self, key: str) -> int:
         return self.chosen().size(key)

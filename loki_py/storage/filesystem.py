@@ -70,7 +70,7 @@ class FilesystemStore:
         with _finding(key):
             return path.read_bytes()
 
-    def open_input(self, key: str) -> RangeInput:
+    def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
         """Return the file for reading by ranges; no descriptor stays open.
 
         Nothing is mapped: others may write to the directory, and reading a mapped
@@ -78,7 +78,7 @@ class FilesystemStore:
         """
         size = self.size(key)
         fetch = partial(_read_range, self._root / key, key)
-        start = max(size - TAIL_BYTES, 0)
+        start = max(size - max(tail_bytes, TAIL_BYTES), 0)
         tail = start, fetch(start, size - start)
         return RangeInput(fetch, size=size, held=tail)
 

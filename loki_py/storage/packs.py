@@ -14,7 +14,7 @@ def open_pack(store: ObjectStore, ref: PackRef) -> Pack:
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
-    file = store.open_input(ref.key)
+    file = store.open_input(ref.key, ref.footer_bytes)
     object_bytes = int(file.size())
     if object_bytes != ref.object_bytes:
         raise TruncatedData(

@@ -47,7 +47,7 @@ PART_THREADS = 4
 """Parts of one object that are uploaded at once; their bytes are in memory."""
 
 TAIL_BYTES = 128 << 10
-"""Fetched when an object is opened: a pack's footer is at its end."""
+"""Fetched at least when an object is opened: a small pack's rollups end there too."""
 
 LIST_KEYS_MAX = 1_000
 """Keys in one answer; S3 gives no more."""
@@ -242,11 +242,11 @@ class S3Store:
         with _errors_of("S3.GetObject", key):
             return self._get(key)[0]
 
-    def open_input(self, key: str) -> RangeInput:
+    def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
         """Return the object for reading by ranges; its end is fetched."""
         check_key(key)
         with _errors_of("S3.GetObject", key):
-            size, tail = self._tail(key)
+            size, tail = self._tail(key, max(tail_bytes, TAIL_BYTES))
         held = size - len(tail), tail
         return RangeInput(partial(self._range, key), size=size, held=held)
 
@@ -319,10 +319,10 @@ class S3Store:
         # A server that knows no ranges sends everything.
         return data if "ContentRange" in answer else data[offset:end]
 
-    def _tail(self, key: str) -> tuple[int, bytes]:
+    def _tail(self, key: str, length: int) -> tuple[int, bytes]:
         """Return the size of the object, and its end."""
         try:
-            data, answer = self._get(key, Range=f"bytes=-{TAIL_BYTES}")
+            data, answer = self._get(key, Range=f"bytes=-{length}")
         except ClientError as error:
             if _code_of(error) != "InvalidRange":
                 raise
@@ -330,7 +330,7 @@ class S3Store:
             return _size_of(answer), data
         # The object is empty, or the server takes only ranges that the object has.
         size = self.size(key)
-        length = min(size, TAIL_BYTES)
+        length = min(size, length)
         return size, self._range(key, size - length, length) if size else b""
 
 
@@ -426,6 +426,8 @@ def new_client(config: S3Config) -> Any:
         connect_timeout=http.connect_ns_max / NS_PER_S,
         read_timeout=http.silence_ns_max / NS_PER_S,
         tcp_keepalive=True,
+        # Building the default takes an eighth of a request's CPU time.
+        user_agent="loki_py",
     )
     try:
         session = boto3.session.Session(

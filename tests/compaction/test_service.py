@@ -37,7 +37,7 @@ async def test_failure_of_one_tenant_is_counted_and_stops_no_other(
         world.store.put(name, b"{")
     size = world.store.open_input
 
-    def open_input(key):
+    def open_input(key, _tail_bytes=0):
         assert not (fault == "bug" and key == name), name
         return size(key)
 

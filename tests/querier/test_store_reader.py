@@ -384,7 +384,7 @@ async def test_footers_of_many_packs_are_fetched_at_once(bucket, reader, monkeyp
         bucket.flush(entries(5, start=start))
     at_once, opened = threading.Barrier(12, timeout=60), bucket.store.open_input
 
-    def open_input(key):
+    def open_input(key, _tail_bytes):
         at_once.wait()
         return opened(key)
 

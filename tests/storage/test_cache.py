@@ -138,7 +138,7 @@ class CountingStore(MemoryStore):
         self.reads.append(key)
         return super().get(key)
 
-    def open_input(self, key):
+    def open_input(self, key, tail_bytes=0):
         data = MemoryStore.get(self, key)
 
         def fetch(offset, length):

@@ -237,6 +237,15 @@ def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
             file.read_at(10, 0)
 
 
+def test_long_tail_comes_with_the_request_that_opens_an_object(rclone):
+    with through_proxy(rclone) as (store, _, _):
+        store.put("t/1", DATA)
+        file = store.open_input("t/1", len(DATA) - 1)
+        store.delete("t/1")
+
+        assert file.read_at(len(DATA) - 1, 1) == DATA[1:]
+
+
 def test_certificates_are_checked_unless_told_otherwise(request, tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     command = [

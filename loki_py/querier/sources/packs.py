@@ -40,7 +40,7 @@ FOOTER_IDLE_S_MAX = 900
 """Most packs are merged within minutes, and then their footers are of no use."""
 
 OPEN_PACK_BYTES = 128 << 10
-"""What an open object may hold besides its footer: the bytes at its end."""
+"""What an open object may hold besides the bytes of its footer."""
 
 
 INLINE_CHUNKS_MAX = 10_000
@@ -195,7 +195,8 @@ class StoreReader:
                 pack = open_pack(self._store, ref)
             stats.packs_fetched += 1
             stats.compressed_bytes += ref.footer_bytes
-            self._packs.put(ref.key, pack, pack.footer.memory_bytes + OPEN_PACK_BYTES)
+            tail_bytes = ref.footer_bytes + OPEN_PACK_BYTES
+            self._packs.put(ref.key, pack, pack.footer.memory_bytes + tail_bytes)
         return pack
 
     async def _selector(
