@@ -6,7 +6,7 @@ import numpy as np
 import polars as pl
 import pytest
 from fakes.templates import made_by
-from logql_exec.engine import batch
+from logql_exec.engine import ask, batch, lines
 
 from loki_py.logql.exec.frame import Frame
 from loki_py.logql.exec.stream_table import StreamTable
@@ -27,8 +27,22 @@ NAMES = ("a", "b", "level", "d", "j")
 
 def templates():
     text = (Path(__file__).parent.parent / "logql" / "templates.txt").read_text()
-    lines = [line for line in text.split("\n") if line and not line.startswith("#")]
-    return lines[::2]
+    found = [line for line in text.split("\n") if line and not line.startswith("#")]
+    return found[::2]
+
+
+@pytest.mark.parametrize("call", ["__line__", "__timestamp__ | unixEpoch"])
+def test_defined_template_sees_the_entry_too(call):
+    rows = batch([({"app": "x"}, 1, "one"), ({"app": "x"}, 2, "two")])
+    inline = "{{" + call + "}}"
+    defined = '{{define "t"}}' + inline + '{{end}}{{template "t"}}'
+
+    found, expected = (
+        lines(ask(f'{{app="x"}} | line_format `{each}`', rows))
+        for each in (defined, inline)
+    )
+
+    assert found == expected
 
 
 def frame_of_entries():

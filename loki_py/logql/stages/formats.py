@@ -39,6 +39,7 @@ from loki_py.logql.template.utf8 import size_of, valid
 
 TEMPLATE_ERROR = "TemplateFormatErr"
 LINE_FUNCTION, TIME_FUNCTION = "__line__", "__timestamp__"
+_ENTRY_FUNCTIONS = frozenset({LINE_FUNCTION, TIME_FUNCTION})
 _FILLINGS_MAX = 100
 
 
@@ -64,8 +65,11 @@ class Part:
             match node:
                 case nodes.Path(_, nodes.Variable(_, "."), (name, *_)):
                     names.add(name)
-                case nodes.Variable(_, "." | "$") | nodes.Call():
+                case nodes.Variable(_, "." | "$"):
                     reads_all = True
+                case nodes.Call():  # the template that it names may read anything
+                    reads_all = True
+                    functions |= _ENTRY_FUNCTIONS
                 case nodes.Function(_, name):
                     functions.add(name)
         return cls(body, None if reads_all else frozenset(names), frozenset(functions))
@@ -124,12 +128,14 @@ class Filling:
 
     Attributes:
         reads: the labels that it looks at; None if that is not known.
+        reads_entry: whether it looks at the line or the timestamp.
     """
 
     def __init__(self, source: str, *, name: str) -> None:
         self._tree = compile_template(source, name=name)
         self._whole = Part.of(*self._tree.body)
         self.reads = self._whole.names
+        self.reads_entry = bool(self._whole.functions & _ENTRY_FUNCTIONS)
         self._parts = [self._whole]
         parts = [Part.of(node) for node in self._tree.body]
         if len(parts) > 1 and all(part.is_apart for part in parts):
@@ -292,3 +298,12 @@ def label_reads(stage: ast.LabelFormat) -> Names:
         )
         names = union(names, read)
     return names
+
+
+def label_reads_entry(stage: ast.LabelFormat) -> bool:
+    """Return whether the labels that a stage sets depend on more than labels."""
+    return any(
+        _filling(one.template, name=LABEL).reads_entry
+        for one in stage.assignments
+        if not isinstance(one, ast.LabelRename)
+    )

@@ -31,6 +31,7 @@ from loki_py.logql.stages.drop_keep import reads as drop_keep_reads
 from loki_py.logql.stages.formats import (
     label_format,
     label_reads,
+    label_reads_entry,
     line_format,
     line_reads,
 )
@@ -56,14 +57,14 @@ class StageKind:
     Attributes:
         build: the stage's function, for what later stages want.
         labels: the label names that it reads.
-        line: whether it reads the line.
+        line: whether it reads the line or the timestamp.
         passes: the only labels that remain after it; None for all.
         drops: labels that it removes from every row.
     """
 
     build: Build
     labels: Callable[[Any], Names] = lambda _: frozenset()
-    line: bool = True
+    line: Callable[[Any], bool] = lambda _: True
     passes: Callable[[Any], Names] = lambda _: None
     drops: Callable[[Any], frozenset[str]] = lambda _: frozenset()
 
@@ -73,7 +74,11 @@ class StageKind:
         if labels is not None:
             labels -= self.drops(stage)
         labels = union(labels, self.labels(stage))
-        return replace(after, labels=labels, line=after.line or self.line)
+        return replace(after, labels=labels, line=after.line or self.line(stage))
+
+
+def _never(_: ast.Stage) -> bool:
+    return False
 
 
 STAGES: dict[type, StageKind] = {
@@ -83,11 +88,11 @@ STAGES: dict[type, StageKind] = {
     ast.RegexpParser: StageKind(regexp),
     ast.PatternParser: StageKind(pattern),
     ast.UnpackParser: StageKind(unpack),
-    ast.LabelFilterStage: StageKind(label_filter, label_filter_reads, line=False),
+    ast.LabelFilterStage: StageKind(label_filter, label_filter_reads, _never),
     ast.LineFormat: StageKind(line_format, line_reads),
-    ast.LabelFormat: StageKind(label_format, label_reads),
-    ast.Drop: StageKind(drop, drop_keep_reads, line=False, drops=dropped_errors),
-    ast.Keep: StageKind(keep, drop_keep_reads, line=False, passes=kept_names),
+    ast.LabelFormat: StageKind(label_format, label_reads, label_reads_entry),
+    ast.Drop: StageKind(drop, drop_keep_reads, _never, drops=dropped_errors),
+    ast.Keep: StageKind(keep, drop_keep_reads, _never, passes=kept_names),
     ast.Decolorize: StageKind(decolorize),
 }
 """Every stage of the language; adding one is a row here and a file beside."""
