@@ -1,4 +1,4 @@
-"""Read rows of a pack for a query: decode what rules rows out, then the rest. Pure."""
+"""Read rows of a pack for a query: search their lines, then decode the rest. Pure."""
 
 from dataclasses import replace
 from typing import NamedTuple
@@ -20,7 +20,7 @@ from loki_py.model.scan import Columns
 
 
 class Scanned(NamedTuple):
-    """The rows that may pass, and how many rows and line bytes were decoded for them."""
+    """The rows that may pass, and the rows and line bytes that were decoded."""
 
     batch: EntryBatch
     rows: int

@@ -423,3 +423,17 @@ def test_metadata_columns_are_not_read_where_they_are_null():
     assert [list(part.metadata_columns) for part in parts] == [["trace"], ["user"]]
     found = [rows_of(pack.run(row_read(part, Columns())))[0][3] for part in parts]
     assert found == [row[3] for row in rows]
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_row_groups_end_with_services_unless_those_are_tiny(is_merged):
+    sizes = {"a": 300, "b": 200, "c": 2, "d": 2}
+    rows = [
+        ({"service_name": name}, t, "x" * 1_000)
+        for name, count in sizes.items()
+        for t in range(count)
+    ]
+
+    pack = opened(written(batch_of(rows), is_merged=is_merged)[0])
+
+    assert pack.footer.row_groups["rows"].to_list() == [300, 200, 4]

@@ -2,8 +2,9 @@
 
 import random
 from collections import Counter
-from itertools import product
+from itertools import pairwise, product
 
+import numpy as np
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.packs import selection_of
@@ -13,6 +14,7 @@ from test_packs import opened, sorted_batch, written
 from loki_py.chunks import promoted_fields
 from loki_py.chunks.pack_reader import promoted_share, row_read
 from loki_py.errors import QueryInvalid
+from loki_py.logql.exec import range_leaf
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.logql.stages.promoted import parse_lines
@@ -72,6 +74,9 @@ QUERIES = [
     'quantile_over_time(0.6, {} | {} | unwrap status | __error__="" [7s]) by (level)',
     'sum by (a_status, nowhere) (count_over_time({} | {} | __error__="" [1m]))',
     'sum by (msg) (count_over_time({} | {} | drop __error__ | msg=~"1." [1m]))',
+    "sum by (a) (rate({} | {} | drop __error__ | label_format a=level [1m]))",
+    "sum by (a) (rate({} | {} | label_format a=`{{{{.level | upper}}}}` [1m]))",
+    "sum by (a) (rate({} | {} | label_format a=`{{{{__timestamp__}}}}` [1m]))",
     "sum by (__error_details__) (count_over_time({} | {} | drop __error__ [1m]))",
 ]
 
@@ -96,11 +101,15 @@ def rows_of(seed):
 
 
 def answer_of(plan, batches):
+    return result_of(plan, map(plan.leaves[0].evaluator.map, batches))
+
+
+def result_of(plan, partials):
     """Return the points, or the error that the query ends with."""
     [leaf] = plan.leaves
     try:
-        for batch in batches:
-            leaf.evaluator.add(leaf.evaluator.map(batch))
+        for partial in partials:
+            leaf.evaluator.add(partial)
     except QueryInvalid as error:
         return str(error)
     return points_of(plan.finish().data), leaf.evaluator.rows_matched
@@ -133,6 +142,43 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
 
         assert answer_of(plans[1], parsed) == answer_of(plans[0], lines), text
     assert min(promoted.values()) > len(QUERIES) // 2
+
+
+def test_parts_of_a_joined_batch_get_the_results_that_they_get_alone(monkeypatch):
+    """Each is cached on its own. A failure anywhere fails them all."""
+    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
+    monkeypatch.setattr(range_leaf, "_WIDE_ROWS_MAX", 500)
+    rows = sorted_batch(rows_of(2))
+    pack = opened(written(rows, parser=parse_lines, row_group_bytes=1 << 13)[0])
+    edges = [0, 7, 7, 640, len(rows)]
+    for query, parser in product(QUERIES, ("logfmt", "json")):
+        text = query.format(ALL, parser)
+        [leaf] = plan_for(text).leaves
+        scan = leaf.scan
+        batch = pack.run(row_read(selection_of(pack), scan.columns, fields=scan.fields))
+        whole = answer_of(plan_for(text), [batch])
+
+        apart = leaf.evaluator.map_apart(batch, np.array(edges[1:]))
+
+        for partial, span in zip(apart, pairwise(edges), strict=True):
+            alone = answer_of(plan_for(text), [batch.slice(*span)])
+            expected = whole if isinstance(whole, str) else alone
+            assert result_of(plan_for(text), [partial]) == expected, text
+
+
+@pytest.mark.parametrize(
+    ("label", "is_promoted"),
+    [
+        ("b", True),
+        ("`{{.b | upper}}`", True),
+        ("`{{__line__}}`", False),
+        ("`{{__timestamp__}}`", False),
+    ],
+)
+def test_label_format_needs_lines_only_if_it_reads_the_entry(label, is_promoted):
+    query = f"sum by (a) (rate({ALL} | json | label_format a={label} [1m]))"
+
+    assert (plan_for(query).leaves[0].scan.fields is not None) == is_promoted
 
 
 def test_each_service_has_its_own_fields_in_spite_of_odd_lines():

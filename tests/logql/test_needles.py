@@ -7,9 +7,9 @@ import pytest
 
 from loki_py.logql.literals import TextInvalid
 from loki_py.logql.needles import needles_of
-from loki_py.logql.required_strings import regexp_clauses
 from loki_py.logql.parser import parse
 from loki_py.logql.regexps import compile_regexp
+from loki_py.logql.required_strings import regexp_clauses
 
 
 @pytest.mark.parametrize(

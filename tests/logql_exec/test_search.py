@@ -47,6 +47,21 @@ def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_by
     assert len(value) <= len(lines)
 
 
+@settings(max_examples=200)
+@given(
+    st.lists(st.text("aAbB@`é", max_size=90), max_size=8),
+    st.lists(st.text("abB@é", min_size=3, max_size=4), min_size=1, max_size=3),
+)
+def test_lines_with_one_of_some_strings_are_found_in_any_case(lines, clause):
+    found = LiteralSearch([], (), [tuple(clause)]).matching(batch_of(lines))
+
+    def folded(text):
+        return bytes(byte | search.CASE_BIT for byte in text.encode())
+
+    expected = [x for x in lines if any(folded(each) in folded(x) for each in clause)]
+    assert (found.line.to_pylist(), found.found) == (expected, "")
+
+
 @pytest.mark.parametrize("has", [{"labels": (("level", "error"),)}, {"level": "error"}])
 def test_value_that_may_come_from_outside_the_line_is_not_searched_for(has):
     batch = batch_of(["a=1"], **has)
@@ -71,6 +86,13 @@ def test_tenant_of_a_federated_query_is_not_searched_for():
         ('label_format user="a{{print `nn`}}" | logfmt | user="ann"', False),
         ('line_format "user=a{{print `nn`}}" | logfmt | user="ann"', False),
         ('decolorize | logfmt | user="ann"', False),
+        ('logfmt |~ "(?i)USER=A|nowhere"', True),
+        ('logfmt |= "ann" or "nowhere"', True),
+        ('logfmt |> "<_>=ann"', True),
+        ('logfmt |~ "ann|n"', False),
+        ('logfmt |~ "ann|bob|cid|dan"', False),
+        ('logfmt !~ "bob"', False),
+        ('unpack |~ "ann"', False),
         ('unpack |= "ann"', False),
         ('logfmt | user="ann" or n=1', False),
     ],

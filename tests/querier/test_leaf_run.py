@@ -18,9 +18,10 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.scan import TIMES_ONLY, ReadStats, Scan
 from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.evaluation import BATCH_ROWS_FIRST_BY_LINE
 from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import (
-    BATCH_ROWS_FIRST_BY_LINE,
+    GROUP_ROWS_MAX,
     INLINE_ROWS_MAX,
     PEER_ROW_BYTES,
 )
@@ -127,6 +128,21 @@ def test_small_local_fragments_are_evaluated_together(run):
 
     assert (done.tasks_count, evaluator.mapped) == (2, 2)
     assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
+
+
+def test_small_tasks_are_one_batch_and_keep_their_own_results(run):
+    class Joining(Newest):
+        def map_apart(self, batch, ends):
+            self.mapped += 1
+            return np.split(batch.timestamp_ns, ends[:-1])
+
+    evaluator, rows = Joining(), GROUP_ROWS_MAX // 4
+    evaluator.by_line = False
+
+    done = run([at(n * rows, rows) for n in range(8)], evaluator, OLDEST)
+
+    assert (done.tasks_count, evaluator.mapped) == (8, 2)
+    assert evaluator.added == list(range(8 * rows))
 
 
 def test_large_fragments_are_evaluated_on_all_workers(run):

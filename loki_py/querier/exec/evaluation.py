@@ -118,7 +118,7 @@ class Evaluation:
             self._batch_rows = max(least, min(fitting, BATCH_ROWS_MAX))
             start = end
         if leaf.stops_early and leaf.scan.newest_first:
-            # Of rows with equal timestamps the last comes first, as of tasks the newest.
+            # Of rows with equal timestamps the last comes first.
             tasks[0].partials.reverse()
 
 

@@ -36,7 +36,7 @@ ROWS_MARGIN = 2
 """It plans tasks for so many times the rows that it expects to need."""
 
 EVALUATING_PER_WORKER = 3
-"""Groups of tasks per worker that are queued, running, or done and waiting for earlier ones."""
+"""Groups per worker that are queued, running, or done and waiting for earlier ones."""
 
 INLINE_ROWS_MAX = 8_192
 """The coordinator evaluates so few local rows itself: a handover would cost more."""
