@@ -99,7 +99,7 @@ class PackSelection:
         """The column of each metadata name that those row groups may have."""
         return self.footer.metadata_columns_in(self.row_groups.tolist())
 
-    @property
+    @cached_property
     def rows_max(self) -> int:
         return int(self.rows.sum())
 
