@@ -76,7 +76,7 @@ class PackWriter:
         writer: the instance that writes, for people who look into the file.
         metadata_names: every metadata name that will occur as a column.
         has_rest: whether any batch has `metadata_rest`.
-        is_merged: whether the compactor writes it. Then row groups end with segments.
+        is_merged: whether the compactor writes it.
         has_digests: whether to store range digests, by which replicas are compared.
         parser: finds fields to promote; None to promote nothing.
         row_group_bytes: where to cut; smaller in tests.
