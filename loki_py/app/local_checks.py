@@ -35,7 +35,7 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
         yield from _checked(path, _check_blocks)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
         if not path.with_suffix("").exists():
-            yield Finding(f"{path} was set aside as damaged", _SET_ASIDE)
+            yield Finding(f"{path} was quarantined as damaged", _SET_ASIDE)
 
 
 def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Finding]:

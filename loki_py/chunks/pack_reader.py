@@ -31,7 +31,7 @@ from loki_py.model.batch import (
     concat,
     null_mask_of,
 )
-from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.line_fields import WantedFields
 from loki_py.model.needles import RowFilter
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
@@ -98,7 +98,7 @@ def filter_read(
 
 
 def row_read(
-    selection: PackSelection, columns: Columns, *, fields: FieldsAsked | None = None
+    selection: PackSelection, columns: Columns, *, fields: WantedFields | None = None
 ) -> PackRead[EntryBatch]:
     """Return the read of the selected rows, in file order.
 
@@ -124,14 +124,14 @@ def row_read(
     return PackRead(rows.ranges, lambda fetched: rows.decode(fetched).batch(columns))
 
 
-def promoted_share(selection: PackSelection, fields: FieldsAsked | None) -> float:
+def promoted_share(selection: PackSelection, fields: WantedFields | None) -> float:
     """Return the share of the row groups in which `row_read` finds these fields."""
     layouts = _promoted_in(selection, fields)[1] if fields else []
     return sum(map(bool, layouts)) / max(len(layouts), 1)
 
 
 def _promoted_in(
-    selection: PackSelection, fields: FieldsAsked
+    selection: PackSelection, fields: WantedFields
 ) -> tuple[frozenset[str], list[PromotedColumns | None]]:
     """Return the needed fields, and by selected row group the layout that has them."""
     names = fields.needed_of(selection.streams, selection.stream)

@@ -14,7 +14,7 @@ from loki_py.chunks.pack_decoding import (
 from loki_py.chunks.pack_reader import promoted_share, row_read
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.model.batch import EntryBatch, offsets_of
-from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.line_fields import WantedFields
 from loki_py.model.line_search import SEARCHED_ROWS_MIN, Needle
 from loki_py.model.scan import Columns
 
@@ -33,7 +33,7 @@ class Scanned(NamedTuple):
 
 
 def scan_read(
-    selection: PackSelection, columns: Columns, *, fields: FieldsAsked | None = None
+    selection: PackSelection, columns: Columns, *, fields: WantedFields | None = None
 ) -> PackRead[Scanned]:
     """Return `row_read` without the rows that the search rules out."""
     whole = row_read(selection, columns, fields=fields)

@@ -25,7 +25,7 @@ class CompactorMetrics:
             "last_successful_run_timestamp_seconds",
             "When a round last reached all tenants.",
         )
-        self.held = gauge("deletion_held", "1 while a surprise suspends deletion.")
+        self.held = gauge("deletion_held", "1 while a safety check suspends deletion.")
         self.set_aside = gauge("set_aside_objects", "Objects that cannot be read.")
         self.failures = counter("failures_total", "Failed rounds, tenants and merges.")
         self.merges = counter("merges_total", "Merges published.")
@@ -128,7 +128,7 @@ class Report:
         log.warning("pack had no index file, and was indexed again", key=key)
 
     def set_aside(self, problem: str) -> None:
-        log.warning("pack is set aside", tenant=self.tenant, reason=problem)
+        log.warning("pack is quarantined", tenant=self.tenant, reason=problem)
 
     def undone(self, day: str, why: str) -> None:
         self._work(day).merges_undone += 1

@@ -159,7 +159,7 @@ class Rewriter:
             for step in sort.steps():
                 live = step
                 if self.removals.removals:
-                    live = step.filter(self.removals.kept(step))
+                    live = step.filter(self.removals.live(step))
                 self.removed += len(step) - len(live)
                 self.rows += len(live)
                 output.append(live, order.slices_of(live))

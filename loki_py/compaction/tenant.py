@@ -108,7 +108,7 @@ class Round:
     """How thorough a round is.
 
     Attributes:
-        is_manual: an operator started it: what was set aside is tried again, and
+        is_manual: an operator started it: what was quarantined is tried again, and
             entries that have expired since midnight go too. Otherwise each round would
             rewrite packs for the few entries that expired since the last.
         closed: treat all days as closed, including today.

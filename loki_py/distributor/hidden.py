@@ -157,7 +157,7 @@ def hidden_counts(
     counts = []
     for request, alone in causes:
         if alone and len(batch):
-            is_visible = alone.over(batch.streams).kept(batch)
+            is_visible = alone.over(batch.streams).live(batch)
             if count := len(batch) - int(np.count_nonzero(is_visible)):
                 counts.append((request, count))
                 batch = batch.filter(is_visible)

@@ -24,11 +24,11 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
 
-PIECES_MAX = 8
-"""Beyond, pieces are joined: a look-up costs some 20 µs a piece."""
+BATCHES_MAX = 8
+"""Beyond, batches are joined: a look-up costs some 20 µs a batch."""
 
 SPARE_MIN = 10_000
-"""So many series without a chunk are kept, or as many as there are with some."""
+"""So many series without a chunk are retained, or as many as there are with some."""
 
 _ORDER = ("pack", "row_first")
 _SCANNED_CHUNKS_MIN = 4_096
@@ -55,7 +55,7 @@ def totals_of(numbers: _Rows, starts: _Rows) -> _Rows:
     return totals
 
 
-class _Piece:
+class _ChunkBatch:
     """The chunks of some index files, sorted by pack and row; it never changes.
 
     Attributes:
@@ -86,7 +86,7 @@ class _Piece:
         return len(self.series)
 
     def totals(self, matchers: tuple[Matcher, ...], wanted: SeriesMask) -> _Rows:
-        """Return the totals of the wanted series by pack; they are kept."""
+        """Return the totals of the wanted series by pack; they are cached."""
         totals = self._totals.get(matchers)
         if totals is None:
             numbers, starts = self.numbers, self.starts
@@ -101,14 +101,16 @@ class _Piece:
             self._totals[matchers] = totals
         return totals
 
-    def without_packs(self, keys: Collection[str]) -> "_Piece | None":
+    def without_packs(self, keys: Collection[str]) -> "_ChunkBatch | None":
         """Drop the chunks of these packs; return None if none remain."""
         stays = [ref.key not in keys for ref in self.refs]
         if all(stays) or not any(stays):
             return self if stays[0] else None
-        kept = np.repeat(stays, np.diff(self.starts))
+        is_live = np.repeat(stays, np.diff(self.starts))
         packs = list(compress(self.packs, stays))
-        return _Piece(packs, self.series[kept], self.numbers.compress(kept, axis=1))
+        return _ChunkBatch(
+            packs, self.series[is_live], self.numbers.compress(is_live, axis=1)
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,7 @@ class _State:
     """Everything that a look-up needs; the numbers of series belong together."""
 
     series: SeriesTable
-    pieces: Sequence[_Piece]
+    batches: Sequence[_ChunkBatch]
 
 
 class ChunkSelection:
@@ -146,12 +148,12 @@ class ChunkSelection:
         self.packs: list[PackRef] = []
         self.series = np.zeros(len(state.series), np.bool_)
         self.outside_time = self.other_streams = self.held = 0
-        self._pieces: list[_Piece] = []
+        self._batches: list[_ChunkBatch] = []
         self._places: list[int] = []
         found = [np.zeros((len(CHUNK_NUMBERS), 0), np.int64)]
-        for piece in state.pieces:
-            totals = piece.totals(matchers, self._wanted)
-            found += self._add(piece, totals, skip)
+        for batch in state.batches:
+            totals = batch.totals(matchers, self._wanted)
+            found += self._add(batch, totals, skip)
         self.totals = np.concatenate(found, axis=1)
         self.series &= self._wanted
 
@@ -189,77 +191,79 @@ class ChunkSelection:
 
         The caller must not change them.
         """
-        piece, place = self._pieces[pack], self._places[pack]
-        rows = slice(*piece.starts[place : place + 2].tolist())
-        series, numbers = piece.series[rows], piece.numbers[:, rows]
+        batch, place = self._batches[pack], self._places[pack]
+        rows = slice(*batch.starts[place : place + 2].tolist())
+        series, numbers = batch.series[rows], batch.numbers[:, rows]
         if len(series) > self.totals[_CHUNKS, pack]:
-            hits = self._hits(piece, rows).nonzero()[0] + rows.start
-            series, numbers = piece.series.take(hits), piece.numbers.take(hits, axis=1)
+            hits = self._hits(batch, rows).nonzero()[0] + rows.start
+            series, numbers = batch.series.take(hits), batch.numbers.take(hits, axis=1)
         return self._position.take(series), numbers
 
-    def _hits(self, piece: _Piece, rows: slice) -> npt.NDArray[np.bool_]:
-        hit = self._wanted.take(piece.series[rows])
-        hit &= piece.numbers[_THROUGH, rows] >= self._start_ns
-        hit &= piece.numbers[_FROM, rows] < self._end_ns
+    def _hits(self, batch: _ChunkBatch, rows: slice) -> npt.NDArray[np.bool_]:
+        hit = self._wanted.take(batch.series[rows])
+        hit &= batch.numbers[_THROUGH, rows] >= self._start_ns
+        hit &= batch.numbers[_FROM, rows] < self._end_ns
         return hit
 
-    def _add(self, piece: _Piece, totals: _Rows, skip: Collection[str]) -> list[_Rows]:
-        """Take the packs of a piece; return their totals, if there are any."""
+    def _add(
+        self, batch: _ChunkBatch, totals: _Rows, skip: Collection[str]
+    ) -> list[_Rows]:
+        """Take the packs of a batch; return their totals, if there are any."""
         matched = int(totals[_CHUNKS].sum())
-        self.other_streams += len(piece) - matched
-        is_in_time = self._start_ns <= piece.min_ns and piece.max_ns < self._end_ns
-        if not matched or (is_in_time and all(ref.key in skip for ref in piece.refs)):
+        self.other_streams += len(batch) - matched
+        is_in_time = self._start_ns <= batch.min_ns and batch.max_ns < self._end_ns
+        if not matched or (is_in_time and all(ref.key in skip for ref in batch.refs)):
             self.held += matched
             return []
-        is_held = np.zeros(len(piece.refs), np.bool_)
+        is_held = np.zeros(len(batch.refs), np.bool_)
         if skip:
-            is_held[:] = [ref.key in skip for ref in piece.refs]
+            is_held[:] = [ref.key in skip for ref in batch.refs]
         is_inside = (totals[_FROM] >= self._start_ns) & (
             totals[_THROUGH] < self._end_ns
         )
         is_inside |= totals[_CHUNKS] == 0
         if not is_inside.all():
-            totals = self._cut_to_time(piece, totals.copy(), is_inside, is_held)
+            totals = self._cut_to_time(batch, totals.copy(), is_inside, is_held)
             self.outside_time += matched - int(totals[_CHUNKS].sum())
         self.held += int(totals[_CHUNKS] @ is_held)
         places = ((totals[_CHUNKS] > 0) & ~is_held).nonzero()[0]
         if not len(places):
             return []
-        self._note_series(piece, is_inside & ~is_held)
-        self._pieces += [piece] * len(places)
+        self._note_series(batch, is_inside & ~is_held)
+        self._batches += [batch] * len(places)
         self._places += (listed := places.tolist())
-        self.packs += map(piece.refs.__getitem__, listed)
+        self.packs += map(batch.refs.__getitem__, listed)
         return [totals.take(places, axis=1)]
 
     def _cut_to_time(
-        self, piece: _Piece, totals: _Rows, is_inside: _Mask, is_held: _Mask
+        self, batch: _ChunkBatch, totals: _Rows, is_inside: _Mask, is_held: _Mask
     ) -> _Rows:
         """Count again the packs that the time's ends go through; note their series."""
         meets = (totals[_THROUGH] >= self._start_ns) & (totals[_FROM] < self._end_ns)
         totals[_CHUNKS] *= meets
         for packs in _stretches(meets & ~is_inside):
-            starts = piece.starts[packs.start : packs.stop + 1]
+            starts = batch.starts[packs.start : packs.stop + 1]
             rows, first = slice(starts[0], starts[-1]), starts[:-1] - starts[0]
-            hit = self._hits(piece, rows)
+            hit = self._hits(batch, rows)
             totals[_CHUNKS, packs] = np.add.reduceat(hit, first)
-            sizes = piece.numbers[_ROWS:, rows] * hit
+            sizes = batch.numbers[_ROWS:, rows] * hit
             totals[_ROWS:, packs] = np.add.reduceat(sizes, first, axis=1)
             hit &= ~is_held[packs].repeat(np.diff(starts))
-            self.series[piece.series[rows][hit]] = True
+            self.series[batch.series[rows][hit]] = True
         return totals
 
-    def _note_series(self, piece: _Piece, is_whole: _Mask) -> None:
+    def _note_series(self, batch: _ChunkBatch, is_whole: _Mask) -> None:
         """Note the series of packs whose matching chunks are all selected."""
         if is_whole.all():
-            self.series[piece.all_series] = True
+            self.series[batch.all_series] = True
             return
-        # Streams mostly live long, so the first packs have all series of the piece.
-        step = max(2 * len(piece.all_series), _SCANNED_CHUNKS_MIN)
+        # Streams mostly live long, so the first packs have all series of the batch.
+        step = max(2 * len(batch.all_series), _SCANNED_CHUNKS_MIN)
         for packs in _stretches(is_whole):
-            series = piece.series[piece.starts[packs.start] : piece.starts[packs.stop]]
+            series = batch.series[batch.starts[packs.start] : batch.starts[packs.stop]]
             for start in range(0, len(series), step):
                 self.series[series[start : start + step]] = True
-                if self.series[piece.all_series].all():
+                if self.series[batch.all_series].all():
                     return
 
 
@@ -303,13 +307,13 @@ class ChunkTable:
                     del self._references[pack]
                     unused.add(pack)
         if unused:
-            left = (piece.without_packs(unused) for piece in self._state.pieces)
-            state = replace(self._state, pieces=tuple(filter(None, left)))
+            left = (batch.without_packs(unused) for batch in self._state.batches)
+            state = replace(self._state, batches=tuple(filter(None, left)))
             self._state = self._without_spare(state)
 
     def __len__(self) -> int:
         """How many chunks there are."""
-        return sum(map(len, self._state.pieces))
+        return sum(map(len, self._state.batches))
 
     @property
     def keys(self) -> frozenset[str]:
@@ -320,7 +324,7 @@ class ChunkTable:
     def nbytes(self) -> int:
         """The memory of all columns."""
         state = self._state
-        return state.series.nbytes + sum(piece.nbytes for piece in state.pieces)
+        return state.series.nbytes + sum(batch.nbytes for batch in state.batches)
 
     def select(
         self,
@@ -346,37 +350,39 @@ class ChunkTable:
         if not ((pack > 0) | ((pack == 0) & (row_first >= 0))).all():
             chunks = chunks.sort(_ORDER)
         counts = np.bincount(chunks["pack"].to_numpy()).tolist()
-        piece = _Piece(
+        batch = _ChunkBatch(
             [(file.packs[at], counts[at]) for at in new],
             series[chunks["series"].to_numpy()],
             np.stack([chunks[name].to_numpy() for name in CHUNK_NUMBERS]),
         )
-        return _State(table, _few((*state.pieces, piece)))
+        return _State(table, _few((*state.batches, batch)))
 
     @staticmethod
     def _without_spare(state: _State) -> _State:
         """Return the state without series that have no chunk, if they are many."""
         is_used = np.zeros(len(state.series), np.bool_)
-        for piece in state.pieces:
-            is_used[piece.all_series] = True
+        for batch in state.batches:
+            is_used[batch.all_series] = True
         if len(is_used) <= 2 * np.count_nonzero(is_used) + SPARE_MIN:
             return state
         number = np.cumsum(is_used, dtype=np.uint32) - np.uint32(1)
-        pieces = [_Piece(p.packs, number[p.series], p.numbers) for p in state.pieces]
-        return _State(state.series.only(is_used), pieces)
+        batches = [
+            _ChunkBatch(p.packs, number[p.series], p.numbers) for p in state.batches
+        ]
+        return _State(state.series.only(is_used), batches)
 
 
-def _few(pieces: Sequence[_Piece]) -> Sequence[_Piece]:
-    """Return the pieces; if they are too many, the smallest neighbours as one."""
-    if len(pieces) <= PIECES_MAX:
-        return pieces
-    count = PIECES_MAX // 2
-    ends = np.cumsum([0, *map(len, pieces)])
+def _few(batches: Sequence[_ChunkBatch]) -> Sequence[_ChunkBatch]:
+    """Return the batches; if they are too many, the smallest neighbours as one."""
+    if len(batches) <= BATCHES_MAX:
+        return batches
+    count = BATCHES_MAX // 2
+    ends = np.cumsum([0, *map(len, batches)])
     at = int(np.argmin(ends[count:] - ends[:-count]))
-    some = pieces[at : at + count]
-    joined = _Piece(
-        [pack for piece in some for pack in piece.packs],
-        np.concatenate([piece.series for piece in some]),
-        np.concatenate([piece.numbers for piece in some], axis=1),
+    some = batches[at : at + count]
+    joined = _ChunkBatch(
+        [pack for batch in some for pack in batch.packs],
+        np.concatenate([batch.series for batch in some]),
+        np.concatenate([batch.numbers for batch in some], axis=1),
     )
-    return (*pieces[:at], joined, *pieces[at + count :])
+    return (*batches[:at], joined, *batches[at + count :])

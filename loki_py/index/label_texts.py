@@ -48,13 +48,13 @@ def _pairs_of_plain(
     """Return names, positions and values of texts in which no quote is escaped."""
     parts = pc.split_pattern(texts, '"')
     counts = parts.value_lengths().to_numpy() // 2
-    pieces = parts.flatten()
-    # {a= 1 , b= 2 }: names before values, and one piece more at the end of each.
+    tokens = parts.flatten()
+    # {a= 1 , b= 2 }: names before values, and one token more at the end of each.
     text_of_pair = np.repeat(np.arange(len(texts)), counts)
     pair = np.arange(len(text_of_pair))
     name_at = pa.array(2 * pair + text_of_pair)
     value_at = pa.array(2 * pair + text_of_pair + 1)
-    encoded = pc.dictionary_encode(pieces.take(name_at))
+    encoded = pc.dictionary_encode(tokens.take(name_at))
     clean = pc.utf8_trim(encoded.dictionary, "{=, ")
     names = pa.DictionaryArray.from_arrays(encoded.indices, clean).cast(pa.string())
-    return names, text_of_pair.astype(np.uint32), pieces.take(value_at)
+    return names, text_of_pair.astype(np.uint32), tokens.take(value_at)

@@ -20,7 +20,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 
 SELECTIONS_MAX = 16
-"""Answers to `select` that are kept: people ask for the same streams again."""
+"""Cached results of `select`: people query the same streams again."""
 
 _VECTOR_VALUES_MIN = 64
 """For fewer values, a call per value is cheaper than a column."""

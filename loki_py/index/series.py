@@ -22,7 +22,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import MISSING, StreamList
 
-LABELS_KEPT_MAX = 20_000
+LABELS_CACHED_MAX = 20_000
 """Label sets that stay objects; they keep what was found out about them."""
 
 LABELS_INHERITED_MAX = 2_000
@@ -60,7 +60,7 @@ _NO_COLUMN = _Column(_NO_CODES, _NO_CODES, _NO_TEXTS)
 
 
 def _with_texts(known: pa.Array, texts: pa.Array) -> tuple[pa.Array, _Codes]:
-    """Return distinct texts and others behind them, and where the others stand."""
+    """Return distinct texts and others after them, and where the others stand."""
     found = pc.index_in(texts, value_set=known)
     is_new = found.is_null().to_numpy(zero_copy_only=False)
     places = found.fill_null(0).to_numpy().astype(np.uint32)
@@ -119,18 +119,18 @@ class SeriesTable:
 
     def labels(self, numbers: Sequence[int]) -> tuple[LabelSet, ...]:
         """Return the label sets; mostly the same object for a number each time."""
-        kept = self._labels
-        found = list(map(kept.get, numbers))
+        cached = self._labels
+        found = list(map(cached.get, numbers))
         if all(found):
             return tuple(found)  # type: ignore[arg-type]
         texts = self._texts.take(pa.array(numbers, pa.int64())).to_pylist()
-        if len(kept) + len(numbers) > LABELS_KEPT_MAX:
-            kept.clear()
-            if len(numbers) > LABELS_KEPT_MAX:
+        if len(cached) + len(numbers) > LABELS_CACHED_MAX:
+            cached.clear()
+            if len(numbers) > LABELS_CACHED_MAX:
                 return tuple(map(LabelSet.of_text, texts))
         return tuple(
             [
-                labels or kept.setdefault(number, LabelSet.of_text(text))
+                labels or cached.setdefault(number, LabelSet.of_text(text))
                 for number, labels, text in zip(numbers, found, texts, strict=True)
             ]
         )

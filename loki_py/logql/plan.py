@@ -1,7 +1,7 @@
 """Plans: what a query reads, how batches become partial results, what they sum to.
 
-Pure: whoever runs a plan reads the units of every leaf's scan (on threads, if
-it likes), maps each batch, adds the partial results in unit order, and asks
+Pure: whoever runs a plan reads the fragments of every leaf's scan (on threads, if
+it likes), maps each batch, adds the partial results in scan order, and asks
 for the result.
 """
 
@@ -64,17 +64,17 @@ class Evaluator(Protocol):
         ...
 
     def add(self, partial: Any) -> None:
-        """Take a partial result; one thread, in unit order.
+        """Take a partial result; one thread, in scan order.
 
         Raises: QueryInvalid where the query fails on what the batch holds.
         """
         ...
 
     def enough(self, bound_ns: int, /) -> bool:
-        """Return whether units beyond a time cannot change the result.
+        """Return whether fragments beyond a time cannot change the result.
 
         Args:
-            bound_ns: if the scan is newest first, the newest time of all units not
+            bound_ns: if the scan is newest first, the newest time of all fragments not
                 yet added; else the oldest.
         """
         ...
@@ -246,22 +246,22 @@ def _metric_plan(
     return MetricPlan(tuple(leaves), data)
 
 
-def run(plan: Plan, units_of: Callable[[Scan], Iterable[Fragment]]) -> Result:
-    """Run a plan unit by unit on the calling thread; the reference for executors."""
+def run(plan: Plan, fragments_of: Callable[[Scan], Iterable[Fragment]]) -> Result:
+    """Run a plan on the calling thread; the reference for executors."""
     stats = ReadStats()
     for leaf in plan.leaves:
-        units = list(units_of(leaf.scan))
-        for i, unit in enumerate(units):
+        fragments = list(fragments_of(leaf.scan))
+        for i, fragment in enumerate(fragments):
             if leaf.evaluator.enough(
-                _edge_ns(units[i:], newest_first=leaf.scan.newest_first)
+                _edge_ns(fragments[i:], newest_first=leaf.scan.newest_first)
             ):
                 break
-            batch = unit.read(leaf.scan.columns, stats)
+            batch = fragment.read(leaf.scan.columns, stats)
             leaf.evaluator.add(leaf.evaluator.map(batch))
     return plan.finish()
 
 
-def _edge_ns(units: list[Fragment], *, newest_first: bool) -> int:
+def _edge_ns(fragments: list[Fragment], *, newest_first: bool) -> int:
     if newest_first:
-        return max(unit.max_ns for unit in units)
-    return min(unit.min_ns for unit in units)
+        return max(fragment.max_ns for fragment in fragments)
+    return min(fragment.min_ns for fragment in fragments)

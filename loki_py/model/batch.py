@@ -302,8 +302,8 @@ def with_names_in_rest(batch: EntryBatch, *, keep: Sequence[str]) -> EntryBatch:
         pa.concat_arrays(names).take(index),
         pa.concat_arrays(values).take(index),
     ).cast(REST_TYPE)
-    kept = {n: v for n, v in batch.metadata.items() if n not in moved}
-    return replace(batch, metadata=kept, metadata_rest=rest)
+    columns = {n: v for n, v in batch.metadata.items() if n not in moved}
+    return replace(batch, metadata=columns, metadata_rest=rest)
 
 
 def _rest_pairs(

@@ -19,7 +19,7 @@ from loki_py.model.scan import NOTHING_SKIPPED, Scan, Skipped
 
 
 class InstanceLost(Unavailable):
-    """An instance did not answer, or broke off; other replicas may have its data."""
+    """An instance did not respond, or broke off; other replicas may have its data."""
 
     def __init__(self, instance_id: str, why: str) -> None:
         super().__init__(f"ingester {instance_id}: {why}")

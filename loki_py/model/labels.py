@@ -132,7 +132,7 @@ def pairs_of_canonical(text: str) -> tuple[tuple[str, str], ...]:
     """Return the pairs whose canonical text this is; not checked."""
     if "\\" in text:
         return tuple([(m[1], _unescaped(m[2])) for m in _PAIR.finditer(text)])
-    # {a= 1 , b= 2 }: names before values, and one piece more at the end.
+    # {a= 1 , b= 2 }: names before values, and one token more at the end.
     parts = text.split('"')
     names = [name[2:-1] for name in parts[2:-1:2]]
     return tuple(zip([parts[0][1:-1], *names], parts[1::2], strict=False))

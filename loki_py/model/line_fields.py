@@ -42,7 +42,7 @@ class LineParser(Protocol):
         ...
 
 
-class FieldsAsked(Protocol):
+class WantedFields(Protocol):
     """The fields that a query needs if it needs nothing else of lines."""
 
     @property

@@ -21,7 +21,7 @@ from loki_py.model.runs import StreamRuns
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 RowTest: TypeAlias = Callable[[EntryBatch], Mask]
-"""Tells which entries of a batch, with all its columns, pass a filter."""
+"""Returns which entries of a batch, with all its columns, pass a filter."""
 
 FIRST_NS = int(np.iinfo(np.int64).min)
 
@@ -35,7 +35,7 @@ class Removal:
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
         filter: what else they must pass, as text; "" if nothing. It stands for
             `passes` in comparisons.
-        passes: tells which entries pass it; None if all do.
+        passes: returns which entries pass it; None if all do.
         id: of the delete request.
     """
 
@@ -52,7 +52,7 @@ class Removal:
 
 @dataclass(frozen=True, slots=True)
 class StreamRetention:
-    """How long the entries of matching streams are kept.
+    """How long the entries of matching streams are retained.
 
     Attributes:
         priority: of several that match a stream, the one with the highest counts;
@@ -66,7 +66,7 @@ class StreamRetention:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How long a tenant's entries are kept.
+    """How long a tenant's entries are retained.
 
     Attributes:
         period_ns: for streams that none of `streams` matches; 0 means for ever.
@@ -77,7 +77,7 @@ class Retention:
     streams: tuple[StreamRetention, ...] = ()
 
     def period_ns_of(self, labels: LabelSet) -> int:
-        """Return how long entries of the stream are kept; 0 means for ever."""
+        """Return how long entries of the stream are retained; 0 means for ever."""
         matching = [rule for rule in self.streams if selects(rule.matchers, labels)]
         if not matching:
             return self.period_ns
@@ -87,12 +87,12 @@ class Retention:
 
     @property
     def shortest_ns(self) -> int:
-        """The shortest period of any stream; 0 if all are kept for ever."""
+        """The shortest period of any stream; 0 if all are retained for ever."""
         return min((period for period in self._periods_ns if period), default=0)
 
     @property
     def longest_ns(self) -> int:
-        """The longest period of any stream; 0 if some are kept for ever."""
+        """The longest period of any stream; 0 if some are retained for ever."""
         return max(self._periods_ns) if all(self._periods_ns) else 0
 
     @property
@@ -149,7 +149,7 @@ NO_REMOVALS = Removals()
 class StreamRemovals:
     """Removals for the streams that the `stream` columns of some entries index.
 
-    Each stream is matched once, when it is first asked about. Threads may ask at once.
+    Each stream is matched once, at its first use. For any thread.
     """
 
     def __init__(self, removals: Removals, streams: Sequence[LabelSet]) -> None:
@@ -192,7 +192,7 @@ class StreamRemovals:
         found: Mask = left_ns > runs.max_ns
         return found
 
-    def kept(self, batch: EntryBatch) -> Mask:
+    def live(self, batch: EntryBatch) -> Mask:
         """Return bool by row, whether the entry stays.
 
         Args:
@@ -201,17 +201,17 @@ class StreamRemovals:
         """
         stream, timestamp_ns = batch.stream, batch.timestamp_ns
         self._match(stream)
-        kept: Mask = timestamp_ns >= self._kept_from_ns[stream]
+        is_live: Mask = timestamp_ns >= self._kept_from_ns[stream]
         for request, matched in zip(self.removals.requests, self._matched, strict=True):
             hit = (timestamp_ns >= request.start_ns) & (timestamp_ns < request.end_ns)
-            rows = np.flatnonzero(hit & kept & matched[stream])
+            rows = np.flatnonzero(hit & is_live & matched[stream])
             if request.passes is not None and len(rows):
                 rows = rows[request.passes(batch.take(rows))]
-            kept[rows] = False
-        return kept
+            is_live[rows] = False
+        return is_live
 
     def _match(self, stream: StreamIndex) -> None:
-        """Match the rules with streams that were not asked about before."""
+        """Match the rules with streams that were not matched before."""
         now_ns, retention = self.removals.now_ns, self.removals.retention
         for position in np.unique(stream[~self._is_known[stream]]).tolist():
             labels = self._streams[position]

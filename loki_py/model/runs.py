@@ -76,7 +76,7 @@ class TimeRuns:
         numbers: by the source's number of a stream, its position in `streams`.
         stream: uint32[k], the source's number of each run's stream.
         rows: int64[k], how many rows each run has, possibly none.
-        timestamp_ns: of one run after the other, in pieces; ascending within a run.
+        timestamp_ns: run after run, in several arrays; ascending within a run.
     """
 
     streams: Sequence[LabelSet]

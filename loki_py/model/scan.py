@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 
-from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.line_fields import WantedFields
 from loki_py.model.line_search import LineSearch
 from loki_py.model.matchers import Matcher
 from loki_py.model.needles import Needles
@@ -68,7 +68,7 @@ class Scan:
     newest_first: bool = True
     literals: tuple[str, ...] = ()
     needles: Needles = field(default_factory=Needles)
-    fields: FieldsAsked | None = None
+    fields: WantedFields | None = None
     rows_wanted: int = 0
 
 

@@ -1,6 +1,6 @@
 """Label sets of many streams, with columns of their labels.
 
-Most questions need one label of all streams. To make a dict of each costs ten times as
+Most queries need one label of all streams. To make a dict of each costs ten times as
 much as a column, and memory.
 """
 

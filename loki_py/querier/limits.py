@@ -1,4 +1,4 @@
-"""Check queries against the limits of their tenant, with Loki's texts.
+"""Check queries against the limits of their tenant, with Loki's messages.
 
 A check that fails raises LimitBroken or another RequestRejected.
 Pure: the caller supplies the clock and the limits.
@@ -26,7 +26,7 @@ class QueryBlocked(RequestRejected):
 
 
 class LimitBroken(RequestRejected):
-    """A query asks for more than the tenant's limits allow; 400 as in Loki."""
+    """A query needs more than the tenant's limits allow; 400 as in Loki."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +60,10 @@ def check_query(
     most_ns = limits.query_range_ns_max
     for each in ranges:
         if most_ns and each.range_ns > most_ns:
-            asked, limit = map(print_prometheus_duration, (each.range_ns, most_ns))
-            raise LimitBroken(f"[interval] value exceeds limit: [{asked}] > [{limit}]")
+            requested, limit = map(print_prometheus_duration, (each.range_ns, most_ns))
+            raise LimitBroken(
+                f"[interval] value exceeds limit: [{requested}] > [{limit}]"
+            )
 
 
 def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:

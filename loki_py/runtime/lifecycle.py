@@ -118,8 +118,8 @@ class Lifecycle:
             return "Application is stopping"
         if not self.is_running:
             counts = Counter(state.value for state in self.states.values())
-            told = "".join(f"{name}: {count}\n" for name, count in counts.items())
-            return f"Some services are not Running:\n{told}"
+            listed = "".join(f"{name}: {count}\n" for name, count in counts.items())
+            return f"Some services are not Running:\n{listed}"
         for check in self.checks:
             if reason := check():
                 return reason

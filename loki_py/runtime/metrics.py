@@ -73,12 +73,12 @@ class RequestMetrics:
         new = Metrics(registry, "loki_")
         waiting = new.gauge(
             "inflight_requests",
-            "Requests that wait for their answer.",
+            "Requests that wait for their response.",
             "method",
             "route",
         )
         self.panics = new.counter(
-            "panic_total", "Requests that failed for a reason that nobody foresaw."
+            "panic_total", "Requests that failed for an unexpected reason."
         )
         self._durations_of = cache(durations.labels)
         self._waiting_of = cache(waiting.labels)
@@ -90,10 +90,10 @@ class RequestMetrics:
     def observe(
         self, *, method: str, route: str, status: int, duration_ns: int
     ) -> None:
-        """Count one answered request.
+        """Count one finished request.
 
         Args:
-            route: the name of the route, never the path as it was asked, so
+            route: the name of the route, never the path as it was requested, so
                 that the number of label sets stays bounded.
         """
         child = self._durations_of(method, route, status, "false")

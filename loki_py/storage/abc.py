@@ -39,7 +39,7 @@ class ObjectStore(Protocol):
     An interrupted `put` leaves nothing visible.
 
     All methods block, so call them on worker threads; several may run at once. They
-    raise Unavailable if the store cannot answer now. `get`, `open_input` and `size`
+    raise Unavailable if the store cannot respond now. `get`, `open_input` and `size`
     raise ObjectNotFound.
     """
 
@@ -79,7 +79,7 @@ def check_key(key: str) -> None:
     """Refuse a key that is too long, or has a part that is empty or starts with `.`.
 
     Raises: ValueError. Tenant names are percent-encoded before they get into a
-    key, so only a mistake of ours gets here.
+    key, so only a bug of ours gets here.
     """
     if len(key.encode()) > KEY_BYTES_MAX:
         raise ValueError(f"key is {len(key.encode())} bytes; limit is {KEY_BYTES_MAX}")

@@ -133,11 +133,11 @@ class CacheMetrics:
 
     def __init__(self, registry: CollectorRegistry) -> None:
         new = Metrics(registry, "loki_cache_")
-        asked = new.gauge(
-            "fetched_keys", "Parts of objects asked of the cache.", "name"
+        fetched = new.gauge(
+            "fetched_keys", "Parts of objects looked up in the cache.", "name"
         )
         hits = new.gauge("hits", "Parts of objects that the cache had.", "name")
-        self.fetched_keys, self.hits = asked.labels("chunks"), hits.labels("chunks")
+        self.fetched_keys, self.hits = fetched.labels("chunks"), hits.labels("chunks")
         self.corrupt = new.counter(
             "corrupt_chunks_total",
             "Values refused because they are not what was stored.",
@@ -151,10 +151,10 @@ class CacheMetrics:
         )
         self.dropped_writes = new.counter(
             "dropped_background_writes_total",
-            "Values not stored: the queue was full, memcached did not answer, "
+            "Values not stored: the queue was full, memcached did not respond, "
             "or they are larger than it takes.",
         )
         self.breaker_open = new.gauge(
             "breaker_open",
-            "1 while memcached is not asked because it failed repeatedly.",
+            "1 while memcached is not used because it failed repeatedly.",
         )

@@ -95,8 +95,8 @@ class _Server:
     def name(self) -> str:
         return "{}:{}".format(*self.address)
 
-    def ask(self, request: Request, sent_bytes: int) -> Any:
-        """Return the answer. Raises whatever the client raises."""
+    def send(self, request: Request, sent_bytes: int) -> Any:
+        """Return the response. Raises whatever the client raises."""
         timeout_s = self.timeout_s + sent_bytes / WRITTEN_BYTES_PER_S_MIN
         try:
             return self._ask(self._idle.pop(), request, timeout_s)
@@ -112,12 +112,12 @@ class _Server:
         if client.sock is not None:
             client.sock.settimeout(timeout_s)
         try:
-            answer = request(client)
+            response = request(client)
         except BaseException:
             client.close()
             raise
         self._idle.append(client)
-        return answer
+        return response
 
     def close(self) -> None:
         with contextlib.suppress(IndexError):
@@ -212,7 +212,7 @@ class MemcachedCache:
             silent.add(server)
             # It is not the server's fault if the call still waits for a thread.
             if call not in done and not call.cancel():
-                self._failed(server, "no answer in time")
+                self._failed(server, "no response in time")
         return found
 
     def _put(self, values: Mapping[str, bytes]) -> None:
@@ -245,11 +245,11 @@ class MemcachedCache:
     def _ask(
         self, method: str, server: _Server, request: Request, sent_bytes: int = 0
     ) -> Any:
-        """Return a server's answer, None if the request failed."""
+        """Return a server's response, None if the request failed."""
         start_s = time.monotonic()
-        answer, status = None, "500"
+        response, status = None, "500"
         try:
-            answer, status = server.ask(request, sent_bytes), "200"
+            response, status = server.send(request, sent_bytes), "200"
         except MemcacheServerError as error:
             # The server is alive, but a value is too large for it, for example.
             self._complain(server, str(error))
@@ -257,7 +257,7 @@ class MemcachedCache:
             self._failed(server, f"{type(error).__name__}: {error}")
         seconds = self._metrics.memcached_seconds.labels(f"Memcache.{method}", status)
         seconds.observe(time.monotonic() - start_s)
-        return answer
+        return response
 
     def _failed(self, server: _Server, reason: str) -> None:
         server.breaker.failed(now_ns=self._clock.monotonic_ns())
@@ -266,7 +266,7 @@ class MemcachedCache:
 
     def _complain(self, server: _Server, reason: str) -> None:
         if self._complaints.take(self._clock.monotonic_ns()) is not None:
-            log.warning("memcached does not answer", server=server.name, reason=reason)
+            log.warning("memcached does not respond", server=server.name, reason=reason)
 
     def _spread(
         self, names: Iterable[str], *, may_block: bool = False
@@ -329,5 +329,5 @@ def _port_of(service: str) -> int:
 
 
 def _all_of(host: str, port: int) -> list[Address]:
-    answers = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    return sorted({(str(answer[4][0]), port) for answer in answers})
+    responses = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    return sorted({(str(response[4][0]), port) for response in responses})

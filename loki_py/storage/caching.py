@@ -34,7 +34,7 @@ _SIZE_NAME = "size"
 class CachingStore:
     """An `ObjectStore` that reads from a cache what the cache has.
 
-    Answers are those of the store behind, with one difference: bytes of an
+    Results are those of the store, with one difference: bytes of an
     object that another process deleted may still be read for a while.
     """
 

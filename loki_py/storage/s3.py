@@ -4,8 +4,8 @@ boto3 does the work: it signs requests, sends them again and uploads large objec
 parts. `_Retries` tells it when to try again. Importing this module imports
 boto3, which costs time and memory: only what uses S3 does it. Does I/O.
 
-What was put is visible to every verb at once. A put whose answer got lost is put again,
-which is harmless because keys are unique.
+What was put is visible to every verb at once. A put whose response got lost is put
+again, which is harmless because keys are unique.
 """
 
 import base64
@@ -50,13 +50,13 @@ TAIL_BYTES = 128 << 10
 """Fetched at least when an object is opened: a small pack's rollups end there too."""
 
 LIST_KEYS_MAX = 1_000
-"""Keys in one answer; S3 gives no more."""
+"""Keys in one response; S3 gives no more."""
 
 RETRIES_LEFT_MAX = 100
 """Retries that all requests together may use before one succeeds.
 
-Each retry takes one, each answered request gives back what it took and one more. So an
-error now and then is always tried again, and a store that is down gets few requests.
+Each retry takes one, each successful request gives back what it took and one more. So
+an error now and then is always tried again, and a store that is down gets few requests.
 """
 
 CHECKSUM_NAME = "crc32c"
@@ -92,7 +92,7 @@ class S3Metrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.request_seconds = Histogram(
             "loki_s3_request_duration_seconds",
-            "Time until S3 answered a request, or did not.",
+            "Time until S3 responded to a request, or failed to.",
             ("operation", "status_code"),
             buckets=_SECONDS,
             registry=registry,
@@ -141,7 +141,7 @@ class S3Store:
         self.answered_at_start = False
 
     def start(self) -> None:
-        """Make the client; ask once whether the bucket is there.
+        """Make the client; check once whether the bucket is there.
 
         If the bucket is only unreachable or busy, we log that and go on, because the
         local disk can be written and read without the bucket.
@@ -162,17 +162,17 @@ class S3Store:
             raise
         except Unavailable as error:
             self._retries.is_silent = not _code_of(error.__cause__)
-            log.warning("bucket does not answer", error=str(error))
+            log.warning("bucket does not respond", error=str(error))
         events.register("request-created.s3", self._retries.note_sent)
         events.register("needs-retry.s3", self._retries.note_answer)
 
     @property
     def is_silent(self) -> bool:
-        """Whether the request that ended last got no answer."""
+        """Whether the request that ended last got no response."""
         return self._retries.is_silent
 
     def give_up_if_silent(self) -> None:
-        """From now on, once a request gets no answer, fail all others at once."""
+        """From now on, once a request gets no response, fail all others at once."""
         self._retries.gives_up = True
 
     def close(self) -> None:
@@ -216,7 +216,7 @@ class S3Store:
                     file, **self._place(key), ExtraArgs=extra, Config=self._transfer
                 )
             except ClientError as error:
-                # The parts may be an object already, and only the answer was lost.
+                # The parts may be an object already, and only the response was lost.
                 if _code_of(error) != "NoSuchUpload" or not self._has(key, size):
                     raise
 
@@ -237,7 +237,7 @@ class S3Store:
         self._metrics.bytes.labels(f"S3.{model.name}").inc(len(data))
 
     def get(self, key: str) -> bytes:
-        """Return the object; its checksum is checked if the server kept it."""
+        """Return the object; its checksum is checked if the server stored it."""
         check_key(key)
         with _errors_of("S3.GetObject", key):
             return self._get(key)[0]
@@ -290,17 +290,17 @@ class S3Store:
         return {"Bucket": self._config.bucket, "Key": self._prefix + key}
 
     def _get(self, key: str, **wanted: str) -> tuple[bytes, Mapping[str, Any]]:
-        """Return the bytes of one answer, all of them, and the answer.
+        """Return the bytes of one response, all of them, and the response.
 
-        boto3 does not ask again if the answer ends too early.
+        boto3 does not retry if the response ends too early.
         """
         for tries in itertools.count(1):
-            answer = self._client.get_object(**self._place(key), **wanted)
+            response = self._client.get_object(**self._place(key), **wanted)
             try:
-                with answer["Body"] as body:
+                with response["Body"] as body:
                     data: bytes = body.read()
-                if len(data) == _size_of(answer):
-                    _check(data, answer.get("Metadata", {}).get(CHECKSUM_NAME))
+                if len(data) == _size_of(response):
+                    _check(data, response.get("Metadata", {}).get(CHECKSUM_NAME))
             except _NO_ANSWER as error:
                 pause_s = self._retries.pause_s("S3.GetObject", tries)
                 if pause_s is None:
@@ -310,24 +310,24 @@ class S3Store:
             else:
                 break
         self._metrics.bytes.labels("S3.GetObject").inc(len(data))
-        return data, answer
+        return data, response
 
     def _range(self, key: str, offset: int, length: int) -> bytes:
         end = offset + length
         with _errors_of("S3.GetObject", key):
-            data, answer = self._get(key, Range=f"bytes={offset}-{end - 1}")
+            data, response = self._get(key, Range=f"bytes={offset}-{end - 1}")
         # A server that knows no ranges sends everything.
-        return data if "ContentRange" in answer else data[offset:end]
+        return data if "ContentRange" in response else data[offset:end]
 
     def _tail(self, key: str, length: int) -> tuple[int, bytes]:
         """Return the size of the object, and its end."""
         try:
-            data, answer = self._get(key, Range=f"bytes=-{length}")
+            data, response = self._get(key, Range=f"bytes=-{length}")
         except ClientError as error:
             if _code_of(error) != "InvalidRange":
                 raise
         else:
-            return _size_of(answer), data
+            return _size_of(response), data
         # The object is empty, or the server takes only ranges that the object has.
         size = self.size(key)
         length = min(size, length)
@@ -351,7 +351,7 @@ class _Retries:
     def note_sent(self, request: Any, **_: object) -> None:
         """See `request-created` among botocore's events."""
         if self.is_silent and self.gives_up:
-            raise ConnectionError("not sent: no answers, and the process is stopping")
+            raise ConnectionError("not sent: no responses, and the process is stopping")
         request.context["sent_ns"] = time.monotonic_ns()
 
     def note_answer(
@@ -365,12 +365,12 @@ class _Retries:
     ) -> float | None:
         """Return after how many seconds to try again, None for never.
 
-        See `needs-retry` among botocore's events: each answer is one, good or not.
+        See `needs-retry` among botocore's events: each response is one, good or not.
         """
         name = "List" if operation.name == "ListObjectsV2" else operation.name
-        answer = {} if response is None else response[1]
-        status = answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
-        code = answer.get("Error", {}).get("Code")
+        response = {} if response is None else response[1]
+        status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+        code = response.get("Error", {}).get("Code")
         self.is_silent = not status
         is_good = 0 < status < 300
         self._metrics.request_seconds.labels(
@@ -488,10 +488,10 @@ def _errors_of(operation: str, key: str) -> Iterator[None]:
 def _text_of(error: Exception) -> str:
     if not isinstance(error, ClientError):
         return "; ".join([*str(error).split("\n"), *getattr(error, "__notes__", ())])
-    told = error.response.get("ResponseMetadata", {})
+    metadata = error.response.get("ResponseMetadata", {})
     message = error.response.get("Error", {}).get("Message") or "no message"
-    tries = told.get("RetryAttempts", 0) + 1
-    status = told.get("HTTPStatusCode", "no status")
+    tries = metadata.get("RetryAttempts", 0) + 1
+    status = metadata.get("HTTPStatusCode", "no status")
     return f"{status} {_code_of(error)}: {message}; tried {tries} times"
 
 
@@ -513,16 +513,16 @@ def _refuses_checksum(error: BaseException | None) -> bool:
     return is_invalid and "checksum" in str(error).lower()
 
 
-def _size_of(answer: Mapping[str, Any]) -> int:
-    """Return the size of the object of which the answer has a range, or all."""
-    ranged = str(answer.get("ContentRange", ""))
+def _size_of(response: Mapping[str, Any]) -> int:
+    """Return the size of the object of which the response has a range, or all."""
+    ranged = str(response.get("ContentRange", ""))
     total = ranged.rpartition("/")[2]
-    return int(total) if total.isdecimal() else int(answer["ContentLength"])
+    return int(total) if total.isdecimal() else int(response["ContentLength"])
 
 
 def _check(data: bytes, checksum: str | None) -> None:
     if checksum is not None and checksum != f"{crc32c(data):08x}":
-        # Retried like a truncated answer, because the next one may be right.
+        # Retried like a truncated response, because the next one may be right.
         raise TruncatedData(f"object has CRC-32C {crc32c(data):08x}, not {checksum}")
 
 

@@ -176,7 +176,7 @@ def test_file_added_twice_counts_once():
 
 
 def test_pieces_are_joined_before_they_are_many(monkeypatch):
-    monkeypatch.setattr(chunk_table, "PIECES_MAX", 4)
+    monkeypatch.setattr(chunk_table, "BATCHES_MAX", 4)
     files = [file_of([pack_of(f"p{i}", [(A, i, i), (B, i, i)])]) for i in range(20)]
     table = table_of(*files)
 

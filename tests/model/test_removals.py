@@ -51,7 +51,7 @@ def test_a_deletion_takes_its_streams_and_its_time():
     removals = Removals((Removal(equal("app", "api"), 10, 20),))
     batch = batch_of((0, 9, ""), (0, 10, ""), (0, 19, ""), (0, 20, ""), (1, 15, ""))
 
-    kept = removals.over(STREAMS).kept(batch)
+    kept = removals.over(STREAMS).live(batch)
 
     assert kept.tolist() == [True, False, False, True, True]
 
@@ -61,7 +61,7 @@ def test_a_filter_decides_by_line():
     removal = Removal(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
     batch = batch_of((0, 12, "my secret"), (0, 13, "open"), (1, 12, "a secret"))
 
-    kept = Removals((removal,)).over(STREAMS).kept(batch)
+    kept = Removals((removal,)).over(STREAMS).live(batch)
 
     assert kept.tolist() == [False, True, True]
 
@@ -86,7 +86,7 @@ def test_an_entry_expires_when_it_is_older_than_its_period():
     retention = Retention(0, (StreamRetention(equal("env", "dev"), 30),))
     batch = batch_of((0, 1, ""), (1, 69, ""), (1, 70, ""), (2, 69, ""))
 
-    kept = Removals((), retention, now_ns=100).over(STREAMS).kept(batch)
+    kept = Removals((), retention, now_ns=100).over(STREAMS).live(batch)
 
     assert kept.tolist() == [True, False, True, False]
 

@@ -105,7 +105,7 @@ async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
     monkeypatch.setattr(reader_module, "INDEX_FILES_SPARE_MAX", DAYS // 2)
     await reader.select("t", scan(start=-DAYS * DAY_S))
     assert len(reader.index._tenants.get("t").table.keys) == DAYS
-    reader.index._clock.advance(reader_module.INDEX_ASKED_NS + 1)
+    reader.index._clock.advance(reader_module.INDEX_IN_USE_NS + 1)
 
     await reader.select("t", scan())
     found = await reader.select("t", scan())

@@ -126,7 +126,7 @@ export async function follow(list, bar, query, signal) {
       );
       if (signal.aborted) return;
       refusals = failure ? 0 : refusals + 1;
-      if (failure) warn(`The store does not answer: ${failure}`);
+      if (failure) warn(`The store does not respond: ${failure}`);
       else if (refusals > 1) warn(reason || REFUSED);
       setTimeout(open, AGAIN_MS);
     };

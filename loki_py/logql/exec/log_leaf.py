@@ -120,7 +120,7 @@ class LogEvaluator:
         )
 
     def add(self, partial: LogPartial) -> None:
-        """Take a partial result; one thread, in unit order."""
+        """Take a partial result; one thread, in scan order."""
         self.rows_matched += partial.matched
         if len(partial.rows) == 0:
             return
@@ -154,19 +154,19 @@ class LogEvaluator:
         """Return what a partial result takes in memory."""
         return partial.rows.held_bytes
 
-    def enough(self, next_unit_edge_ns: int) -> bool:
-        """Return whether no unread unit can contribute.
+    def enough(self, bound_ns: int) -> bool:
+        """Return whether no unread fragment can contribute.
 
         Args:
-            next_unit_edge_ns: the newest time of all unread units, or the oldest
+            bound_ns: the newest time of all unread fragments, or the oldest
                 where the query runs forward.
         """
         if self._held_rows < self.limit:
             return False
         if self._forward:
-            final = (b.timestamp_ns < next_unit_edge_ns for b in self._held)
+            final = (b.timestamp_ns < bound_ns for b in self._held)
         else:
-            final = (b.timestamp_ns > next_unit_edge_ns for b in self._held)
+            final = (b.timestamp_ns > bound_ns for b in self._held)
         return sum(int(np.count_nonzero(mask)) for mask in final) >= self.limit
 
     def collected(self) -> list[LogPartial]:
@@ -187,7 +187,7 @@ class LogEvaluator:
     def finish(self) -> Streams:
         if self._held_rows > self.limit:
             self._cut_back()
-        # Arrival decides between equal times, and the newest unit was read first.
+        # Arrival decides between equal times, and the newest fragment was read first.
         held = self._held if self._forward else self._held[::-1]
         if not held:
             none = _NO_ROWS.timestamp_ns
@@ -315,7 +315,7 @@ class LogEvaluator:
 
 
 def filtering(stages: Sequence[ast.Stage]) -> Pipeline:
-    """Return the pipeline that tells which lines survive the stages."""
+    """Return the pipeline that decides which lines survive the stages."""
     hints = hints_of(stages, grouping=None)
     wants = Wants(labels=frozenset(), line=False, hints=hints)
     return Pipeline(_filtering_stages(stages), wants)

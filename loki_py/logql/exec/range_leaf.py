@@ -37,7 +37,7 @@ from loki_py.logql.exec.summaries import Block, hash_field, summary_of
 from loki_py.logql.exec.table import SlicedTable, Table, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
-from loki_py.logql.stages.promoted import AskedFields, split_by_fields
+from loki_py.logql.stages.promoted import QueryFields, split_by_fields
 from loki_py.logql.template.bounds import Held
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet, quote
@@ -220,7 +220,7 @@ class RangeEvaluator:
         self.fields = None
         promoted, is_ordered = pipeline.promoted, aggregation.function in _ORDERED
         if promoted is not None and not (promoted.needs_all and is_ordered):
-            self.fields = AskedFields(promoted, self._tables)
+            self.fields = QueryFields(promoted, self._tables)
         self._label_sets = _LabelSets()
         self._label_bytes = 0
         by_labels = grouping is not None and not grouping.without

@@ -33,15 +33,15 @@ def keep(stage: ast.Keep, wants: Wants) -> Apply:  # noqa: ARG001
     targets = [(target.name, _matching(target)) for target in stage.targets]
 
     def apply(frame: Frame) -> None:
-        kept: dict[str, Mask] = {}
+        retained: dict[str, Mask] = {}
         for name, matching in targets:
             where = matching(frame)
-            kept[name] = kept[name] | where if name in kept else where
+            retained[name] = retained[name] | where if name in retained else where
         frame.sparse = [
-            cells.without({*cells.names} - {*kept}) for cells in frame.sparse
+            cells.without({*cells.names} - {*retained}) for cells in frame.sparse
         ]
         for name in frame.names():
-            frame.remove(name, ~kept[name] if name in kept else None)
+            frame.remove(name, ~retained[name] if name in retained else None)
 
     return apply
 

@@ -113,8 +113,8 @@ class PromotedFields:
 
 
 @dataclass(frozen=True, slots=True)
-class AskedFields:
-    """What a query needs of lines; see `model.line_fields.FieldsAsked`."""
+class QueryFields:
+    """What a query needs of lines; see `model.line_fields.WantedFields`."""
 
     stage: PromotedFields
     tables: StreamTables

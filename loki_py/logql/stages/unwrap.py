@@ -56,9 +56,9 @@ def unwrapped(unwrap: Unwrap) -> tuple[Callable[[Frame], Floats], frozenset[str]
             frame.set_error(converted.bad, SAMPLE_ERROR, converted.details)
             values = np.where(converted.bad, 0.0, values)
         for test in filters:
-            kept = test(frame, np.ones(len(frame), dtype=np.bool_))
-            frame.filter(kept)
-            values = values[kept]
+            passed = test(frame, np.ones(len(frame), dtype=np.bool_))
+            frame.filter(passed)
+            values = values[passed]
         return values
 
     return samples, reads

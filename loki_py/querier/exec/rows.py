@@ -30,7 +30,7 @@ def fetch_rows(
         if duplicates and decode:
             batch = duplicates.unique(batch, fragment.origin, stats)
         if task.tombstones:
-            batch = batch.filter(task.tombstones.kept(batch))
+            batch = batch.filter(task.tombstones.live(batch))
         if task.columns != columns:
             batch = projected(batch, columns)
         return (

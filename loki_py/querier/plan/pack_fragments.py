@@ -22,7 +22,7 @@ from loki_py.index.files import PackRef
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.fragments import Fragment, cache_key_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_fields import FieldsAsked
+from loki_py.model.line_fields import WantedFields
 from loki_py.model.needles import RowFilter
 from loki_py.model.pack_digests import PackDigests
 from loki_py.model.runs import StreamRuns, run_starts
@@ -167,7 +167,7 @@ class RowGroups(Fragment):
     ref: PackRef
     rows: PackSelection
     row_filter: RowFilter | None = None
-    fields: FieldsAsked | None = None
+    fields: WantedFields | None = None
     split_from: PackSelection | None = None
     _reads: dict[Columns, PackRead[Any]] = field(default_factory=dict, init=False)
 

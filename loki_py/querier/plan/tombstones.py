@@ -70,7 +70,7 @@ def live_streams(found: TenantFragments) -> set[LabelSet]:
     for fragment, matched in doubtful:
         for part in _parts_with_other_streams(fragment, live, stats):
             batch = part.read(tombstones.columns_for(TIMES_ONLY), stats)
-            live |= _labels_of(batch.streams, batch.stream[matched.kept(batch)])
+            live |= _labels_of(batch.streams, batch.stream[matched.live(batch)])
     return live
 
 

@@ -38,7 +38,7 @@ class Selected:
         missing: descriptions of data that could not be read.
         gone: descriptions of data that is lost for good. Responses report it as a
             warning, because refusing every query forever would help nobody.
-        ingesters_count: how many ingesters answered.
+        ingesters_count: how many ingesters responded.
         skipped: chunks that sources hold and no fragment has.
     """
 
@@ -56,10 +56,10 @@ class Selected:
 class Sources:
     """Where entries are: some ingesters and one store.
 
-    The index is searched after the ingesters have answered. So entries that are flushed
-    in the meantime are found in both places, and dropped as duplicates, instead of in
-    neither. The index files are listed while the ingesters answer: a listing that is a
-    moment older misses only what ingesters still hold.
+    The index is searched after the ingesters have responded. So entries that are
+    flushed in the meantime are found in both places, and dropped as duplicates, instead
+    of in neither. The index files are listed while the ingesters respond: a listing
+    that is a moment older misses only what ingesters still hold.
 
     Attributes:
         ingesters: one, or one that stands for all of a ring.

@@ -45,14 +45,14 @@ INDEX_FILES_SPARE_MAX = 1_000
 """Unused old index files in a tenant's table; if there are more, the table is built
 again without them."""
 
-INDEX_ASKED_NS = 3_600_000_000_000
+INDEX_IN_USE_NS = 3_600_000_000_000
 """How long the start of a query counts as in use."""
 
 INDEX_BYTES_MAX = 512 * 1024 * 1024
 """Memory for chunk tables; beyond it, the least recently used are dropped."""
 
 TENANTS_MAX = 10_000
-"""Tenants whose chunk tables are kept, however small they are."""
+"""Tenants whose chunk tables are cached, however small they are."""
 
 LARGE_FILE_CHUNKS = 10_000
 """After decoding a file with more chunks, its memory is returned to the system."""
@@ -131,7 +131,7 @@ class TenantIndex:
 
     def note_listed(self, first_day: int, now_ns: int) -> None:
         self.listed_ns[first_day] = now_ns
-        oldest_ns = now_ns - INDEX_ASKED_NS
+        oldest_ns = now_ns - INDEX_IN_USE_NS
         self.listed_ns = {d: t for d, t in self.listed_ns.items() if t >= oldest_ns}
 
 
