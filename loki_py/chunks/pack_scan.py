@@ -60,12 +60,11 @@ def _searched(
     """Search the lines; decode metadata only in the row groups with a hit."""
     plain = Columns(metadata=frozenset())
     decoded = decoded_read(selection, column_names_of(selection, plain)).decode(fetched)
-    scanned = Scanned.of(batch := decoded.batch(plain))
-    rows, lines = np.arange(len(batch)), batch.line
+    batch = decoded.batch(plain)
+    scanned, rows, lines = Scanned.of(batch), np.arange(len(batch)), batch.line
     assert lines is not None
-    if len(rows) and (
-        hits := needle.hits_in(lines.buffers()[2], [(0, offsets_of(lines))])
-    ):
+    spans = [(0, offsets_of(lines))]
+    if scanned.line_bytes and (hits := needle.hits_in(lines.buffers()[2], spans)):
         rows, batch = hits.rows, replace(batch.take(hits.rows), found=hits.found)
     if len(rows) and metadata_names_of(selection, columns):
         matching, wanted = decoded.selection_of(rows), replace(columns, line=False)

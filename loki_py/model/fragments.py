@@ -74,6 +74,11 @@ class Fragment(ABC):
         return None
 
     @property
+    def line_bytes_max(self) -> int:
+        """The lines that reading it decodes or copies; 0 if that is not known."""
+        return 0 if self.run_bytes is None else int(self.run_bytes.sum())
+
+    @property
     def cache_key(self) -> str:
         """Names the rows, whatever the scan's time range; "" if they may change."""
         return ""
@@ -188,6 +193,10 @@ class FragmentGroup(Fragment):
     @property
     def rows_max(self) -> int:
         return sum(member.rows_max for member in self.members)
+
+    @property
+    def line_bytes_max(self) -> int:
+        return sum(member.line_bytes_max for member in self.members)
 
     @property
     def min_ns(self) -> int:

@@ -73,3 +73,13 @@ def test_transient_lines_are_views(pack):
 
         assert is_viewed(found.line) == (each is pack)
         assert rows_of(found) == rows_of(each.run(row_read(selection, Columns())))
+
+
+def test_pack_of_empty_lines_is_searched_without_harm():
+    rows = [({"app": "a"}, n, "", {"id": str(n)}) for n in range(3)]
+    pack = opened(written(sorted_batch(rows))[0])
+    columns = Columns(search=LiteralSearch(["x"]))
+
+    found = pack.run(scan_read(selection_of(pack), columns)).batch
+
+    assert [row[:4] for row in rows_of(found)] == rows

@@ -21,6 +21,7 @@ from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import BATCH_ROWS_FIRST_BY_LINE
 from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
 from loki_py.querier.exec.leaf_run import (
+    GROUP_BYTES_MAX,
     GROUP_ROWS_MAX,
     INLINE_ROWS_MAX,
     PEER_ROW_BYTES,
@@ -130,7 +131,12 @@ def test_small_local_fragments_are_evaluated_together(run):
     assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
 
 
-def test_small_tasks_are_one_batch_and_keep_their_own_results(run):
+@pytest.mark.parametrize(("line_bytes", "batches"), [(1, 2), (GROUP_BYTES_MAX // 2, 4)])
+def test_small_tasks_are_one_batch_and_keep_their_own_results(run, line_bytes, batches):
+    class Sized(Recorded):
+        line_bytes_max = line_bytes
+        is_local = False
+
     class Joining(Newest):
         def map_apart(self, batch, ends):
             self.mapped += 1
@@ -138,10 +144,11 @@ def test_small_tasks_are_one_batch_and_keep_their_own_results(run):
 
     evaluator, rows = Joining(), GROUP_ROWS_MAX // 4
     evaluator.by_line = False
+    scan = replace(LINES, newest_first=False)
 
-    done = run([at(n * rows, rows) for n in range(8)], evaluator, OLDEST)
+    done = run([at(n * rows, rows, Sized) for n in range(8)], evaluator, scan)
 
-    assert (done.tasks_count, evaluator.mapped) == (8, 2)
+    assert (done.tasks_count, evaluator.mapped) == (8, batches)
     assert evaluator.added == list(range(8 * rows))
 
 

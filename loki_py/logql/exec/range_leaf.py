@@ -270,7 +270,7 @@ class RangeEvaluator:
         self, samples: _Samples, ends: Rows
     ) -> Iterator[tuple[int, RangePartial]]:
         """Yield the number and the partial result of each part with a matching row."""
-        whole = samples.block
+        labels, whole = samples.labels, samples.block
         matched = np.diff(samples.matched.searchsorted(ends), prepend=0).tolist()
         edges = pairwise([0, *samples.rows.searchsorted(ends).tolist()])
         for part, own in enumerate(slice(*each) for each in edges):
@@ -278,10 +278,7 @@ class RangeEvaluator:
                 fields = tuple(each[own] for each in whole.fields)
                 block = Block(whole.series[own], whole.when[own], fields)
                 block = self._summary.block_of(block, samples.ranks[own])
-                yield (
-                    part,
-                    RangePartial(samples.labels, block, matched[part], samples.failure),
-                )
+                yield part, RangePartial(labels, block, matched[part], samples.failure)
 
     def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
         """Return the counts of runs, as `map` would; where `counts_times`."""

@@ -8,9 +8,11 @@ So dozens of requests are in flight while every core computes. If the leaf may s
 early, both windows start small and grow with each task that was not enough.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 from loki_py.model.batch import EntryBatch
@@ -44,9 +46,9 @@ INLINE_ROWS_MAX = 8_192
 PEER_ROW_BYTES = 256
 """What a row from another process is assumed to take before it has arrived."""
 
-GROUP_ROWS_MAX = 32_768
-"""Small tasks are evaluated together up to so many rows, if the evaluator can. A batch
-has a fixed cost, and threads that have small ones mostly wait for the GIL."""
+GROUP_ROWS_MAX, GROUP_BYTES_MAX = 32_768, 8 << 20
+"""Small tasks are evaluated together up to this size, if the evaluator can. A batch has
+a fixed cost, and threads that have small ones mostly wait for the GIL."""
 
 
 class Threads(NamedTuple):
@@ -59,10 +61,11 @@ class Threads(NamedTuple):
 
 
 class _Fetching(NamedTuple):
-    """A task, and its fetch if it needs one."""
+    """A task, its fetch if it needs one, and its size as a share of a group's."""
 
     started: StartedTask
     fetch: "Future[Any] | None"
+    share: float
 
     @property
     def is_done(self) -> bool:
@@ -224,7 +227,8 @@ class LeafRun:
             fetch = self._threads.callers.submit(self._fetch, started)
         elif task.partial is None and not task.fragment.is_local:
             fetch = self._threads.fetchers.submit(self._fetch, started)
-        self._fetching.append(_Fetching(started, fetch))
+        share = _share_of(started) if self._evaluation.joins_tasks else math.inf
+        self._fetching.append(_Fetching(started, fetch, share))
         self._fetching_bytes = ahead_bytes
         return True
 
@@ -237,18 +241,15 @@ class LeafRun:
 
     def _next_group(self) -> tuple[int, bool]:
         """Return how many tasks to evaluate next, and whether no other could join."""
-        rows = 0
-        for count, (started, _) in enumerate(self._fetching):
-            rows += started.task.fragment.rows_max
-            is_apart = _is_of_peer(started.task) or not self._evaluation.joins_tasks
-            if is_apart or rows > GROUP_ROWS_MAX:
+        for count, total in enumerate(accumulate(f.share for f in self._fetching)):
+            if total > 1:
                 return max(count, 1), True
         return len(self._fetching), False
 
     def _start_evaluating(self) -> None:
         group = []
         for _ in range(self._next_group()[0]):
-            started, fetch = self._fetching[0]
+            started, fetch, _ = self._fetching[0]
             started.fetched = fetch and self.context.result_of(fetch)
             self._fetching.popleft()
             self._fetching_bytes -= started.fetch_bytes
@@ -283,7 +284,7 @@ class LeafRun:
     def _stop(self) -> None:
         self._evaluation.is_over = True
         self._queue.cancel()
-        for _, future in (*self._fetching, *self._evaluating):
+        for _, future, *_ in (*self._fetching, *self._evaluating):
             if future is not None:
                 future.cancel()
         # An error's traceback would keep the fetched bytes alive.
@@ -308,6 +309,16 @@ class LeafRun:
 
 def _is_of_peer(task: ScanTask) -> bool:
     return task.access is Access.REMOTE or isinstance(task.fragment, PeerFragment)
+
+
+def _share_of(started: StartedTask) -> float:
+    """Return how much of a group a task fills; a peer's tasks stay apart."""
+    task = started.task
+    if _is_of_peer(task):
+        return math.inf
+    line_bytes = task.fragment.line_bytes_max if task.access is Access.LINES else 0
+    size_share = (line_bytes + started.fetch_bytes) / GROUP_BYTES_MAX
+    return max(size_share, task.fragment.rows_max / GROUP_ROWS_MAX)
 
 
 def _is_cheap(tasks: Sequence[ScanTask]) -> bool:

@@ -189,6 +189,10 @@ class RowGroups(Fragment):
     def rows_max(self) -> int:
         return self.rows.rows_max
 
+    @property
+    def line_bytes_max(self) -> int:
+        return self.rows.line_bytes_max
+
     @cached_property
     def min_ns(self) -> int:
         return self.rows.min_ns
