@@ -368,9 +368,9 @@ class _Retries:
         See `needs-retry` among botocore's events: each response is one, good or not.
         """
         name = "List" if operation.name == "ListObjectsV2" else operation.name
-        response = {} if response is None else response[1]
-        status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
-        code = response.get("Error", {}).get("Code")
+        parsed = {} if response is None else response[1]
+        status = parsed.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
+        code = parsed.get("Error", {}).get("Code")
         self.is_silent = not status
         is_good = 0 < status < 300
         self._metrics.request_seconds.labels(

@@ -175,12 +175,12 @@ def test_file_added_twice_counts_once():
     assert len(table.select([], **ALL_TIME)) == 1
 
 
-def test_pieces_are_joined_before_they_are_many(monkeypatch):
+def test_batches_are_joined_before_they_are_many(monkeypatch):
     monkeypatch.setattr(chunk_table, "BATCHES_MAX", 4)
     files = [file_of([pack_of(f"p{i}", [(A, i, i), (B, i, i)])]) for i in range(20)]
     table = table_of(*files)
 
-    assert len(table._state.pieces) <= 4
+    assert len(table._state.batches) <= 4
     assert len(table.select([APP_A], **ALL_TIME)) == 20
     table.remove(["index/7"])
     assert len(table.select([APP_A], **ALL_TIME)) == 19
@@ -212,7 +212,7 @@ def test_streams_and_packs_that_are_gone_leave_nothing_behind(monkeypatch):
     assert [ref.key for ref in last.packs] == ["p27", "p28", "p29"]
     assert {labels.get("pod") for labels in last.streams} == {"", "p27", "p28", "p29"}
     assert len(held.series) <= 10
-    assert sum(len(piece.packs) for piece in held.pieces) <= 10
+    assert sum(len(batch.packs) for batch in held.batches) <= 10
 
 
 def test_many_streams_are_columns_until_somebody_looks_at_one(monkeypatch):

@@ -284,9 +284,9 @@ class LeafRun:
     def _stop(self) -> None:
         self._evaluation.is_over = True
         self._queue.cancel()
-        for _, future, *_ in (*self._fetching, *self._evaluating):
-            if future is not None:
-                future.cancel()
+        fetches = (each.fetch for each in self._fetching)
+        for future in filter(None, (*fetches, *(e.future for e in self._evaluating))):
+            future.cancel()
         # An error's traceback would keep the fetched bytes alive.
         self._fetching.clear()
         self._evaluating.clear()
