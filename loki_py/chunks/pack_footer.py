@@ -4,7 +4,7 @@ Differences between the format's versions end here, as far as possible. Pure.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, reduce
 from operator import or_
@@ -23,6 +23,7 @@ from loki_py.chunks.tables import table_of_text
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, PARQUET_MAGIC
 from loki_py.errors import TruncatedData, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.model.line_fields import WantedFields
 from loki_py.model.pack_digests import PackDigests, decode_pack_digests
 
 COLUMN_CHUNK_BYTES = 1_000
@@ -69,16 +70,21 @@ class PromotedColumns:
         parser: the parser that finds them.
         columns: the column of each field.
         others: all other fields that it may find in these lines; None if unknown.
+        foreign: the fields that the other parser may find in them; None if unknown.
         unparsed: the column with the lines that the fields do not describe, if any.
     """
 
     parser: str
     columns: Mapping[str, str]
     others: frozenset[str] | None = None
+    foreign: frozenset[str] | None = None
     unparsed: str | None = None
 
-    def cover(self, names: Iterable[str]) -> bool:
+    def serves(self, query: WantedFields, names: Collection[str]) -> bool:
         """Return whether each of the fields has a column, or is in no line."""
+        is_alone = self.foreign is not None and self.foreign.isdisjoint(names)
+        if self.parser not in query.parsers or (query.runs_both and not is_alone):
+            return False
         return all(
             name in self.columns or not (self.others is None or name in self.others)
             for name in names
@@ -160,7 +166,8 @@ class PackFooter:
             PromotedColumns(
                 each["parser"],
                 dict(zip(each["fields"], FIELD_COLUMNS, strict=False)),
-                None if each["others"] is None else frozenset(each["others"]),
+                _set_of(each["others"]),
+                _set_of(each.get("foreign")),
                 UNPARSED,
             )
             for each in fields["layouts"]
@@ -245,6 +252,10 @@ class PackFooter:
                 start = column.dictionary_page_offset or column.data_page_offset
                 found.append((start, column.total_compressed_size))
         return found
+
+
+def _set_of(names: Iterable[str] | None) -> frozenset[str] | None:
+    return None if names is None else frozenset(names)
 
 
 def _version_of(values: Mapping[str, str]) -> int:

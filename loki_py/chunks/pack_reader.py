@@ -8,14 +8,12 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import TypeAlias, TypeVar
 
-import numpy as np
 import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import (
     Fetched,
     PackRead,
     SparseFile,
-    coalesce,
 )
 from loki_py.chunks.pack_decoding import (
     column_names_of,
@@ -29,7 +27,6 @@ from loki_py.errors import BadMagic
 from loki_py.model.batch import (
     EntryBatch,
     concat,
-    null_mask_of,
 )
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.needles import RowFilter
@@ -114,11 +111,7 @@ def row_read(
     if fields is not None:
         needed, layouts = _promoted_in(selection, fields)
         if any(layouts):
-            read = _promoted_read(selection, columns, needed, layouts)
-            if fields.needs_all:
-                lines = row_read(selection, Columns(metadata=frozenset()))
-                return _with_needed_lines(read, lines)
-            return read
+            return _promoted_read(selection, columns, needed, layouts)
     names = column_names_of(selection, columns)
     rows = decoded_read(selection, names, as_views=columns.is_transient)
     return PackRead(rows.ranges, lambda fetched: rows.decode(fetched).batch(columns))
@@ -137,8 +130,7 @@ def _promoted_in(
     names = fields.needed_of(selection.streams, selection.stream)
     stored = map(selection.footer.promoted.__getitem__, selection.row_groups.tolist())
     return names, [
-        each if each and each.parser == fields.parser and each.cover(names) else None
-        for each in stored
+        each if each and each.serves(fields, names) else None for each in stored
     ]
 
 
@@ -177,25 +169,3 @@ def _promoted_read(
         return concat(batches)
 
     return PackRead([each for read, _, _ in parts for each in read.ranges], decode)
-
-
-def _with_needed_lines(
-    fields: PackRead[EntryBatch], lines: PackRead[EntryBatch]
-) -> PackRead[EntryBatch]:
-    """Give the rows that lack a field their lines, which are decoded only for that."""
-
-    def decode(fetched: Fetched) -> EntryBatch:
-        batch = fields.decode(fetched)
-        assert batch.fields is not None
-        lacks = np.zeros(len(batch), np.bool_)
-        for values in batch.fields.values():
-            lacks |= null_mask_of(values)
-        has_line = ~null_mask_of(batch.line)
-        if has_line[lacks].all():
-            return batch
-        rows = pa.array(np.arange(len(batch)), mask=~(lacks | has_line))
-        line = lines.decode(fetched).line
-        assert line is not None
-        return replace(batch, line=line.take(rows))
-
-    return PackRead(coalesce([*fields.ranges, *lines.ranges], gap_bytes_max=0), decode)

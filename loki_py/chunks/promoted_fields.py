@@ -6,8 +6,8 @@ others. Pure.
 """
 
 import json
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 
 import numpy as np
 import pyarrow as pa
@@ -38,12 +38,17 @@ _SAMPLE_BYTES = 64 << 10
 
 @dataclass(slots=True)
 class _Layout:
-    """The fields chosen for a service, and all that it has; None if too many."""
+    """The fields chosen for a service.
+
+    Attributes:
+        seen, foreign: all that its parser finds, and the other one; None if too many.
+    """
 
     number: int
     parser: str
     fields: Sequence[str]
-    seen: set[str] | None = field(default_factory=set)
+    seen: frozenset[str] | None = frozenset()
+    foreign: frozenset[str] | None = frozenset()
 
 
 class FieldPromoter:
@@ -77,10 +82,8 @@ class FieldPromoter:
             self._layouts[key] = _Layout(len(self._layouts), parsed.parser, fields)
         layout = self._layouts[key]
         self._row_groups[-1] = layout.number
-        if layout.seen is not None:
-            layout.seen.update(parsed.counts)
-            if len(layout.seen) > NAMES_MAX:
-                layout.seen = None
+        layout.seen = _union(layout.seen, parsed.counts)
+        layout.foreign = _union(layout.foreign, parsed.foreign)
         columns = dict(
             zip(FIELD_COLUMNS, map(parsed.column, layout.fields), strict=False)
         )
@@ -94,10 +97,21 @@ class FieldPromoter:
                 "parser": each.parser,
                 "fields": each.fields,
                 "others": each.seen and sorted(each.seen.difference(each.fields)),
+                "foreign": None if each.foreign is None else sorted(each.foreign),
             }
             for each in self._layouts.values()
         ]
         return json.dumps({"layouts": layouts, "row_groups": self._row_groups})
+
+
+def _union(
+    names: frozenset[str] | None, more: Iterable[str] | None
+) -> frozenset[str] | None:
+    """Return all the names; None if some are unknown, or if there are too many."""
+    if names is None or more is None:
+        return None
+    names = names.union(more)
+    return names if len(names) <= NAMES_MAX else None
 
 
 def _chosen_fields(lines: "pa.LargeStringArray", parsed: ParsedLines) -> list[str]:

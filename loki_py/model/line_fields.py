@@ -1,6 +1,6 @@
 """Fields of lines as columns: what pack writers promote, and queries ask for."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol
 
 import numpy as np
@@ -29,6 +29,11 @@ class ParsedLines(Protocol):
         """The lines whose result depends on more than their fields."""
         ...
 
+    @property
+    def foreign(self) -> frozenset[str] | None:
+        """The names that the other stage finds in the remaining lines, if known."""
+        ...
+
     def column(self, name: str) -> "pa.LargeStringArray":
         """Return a field of all lines, null where it is missing."""
         ...
@@ -46,13 +51,13 @@ class WantedFields(Protocol):
     """The fields that a query needs if it needs nothing else of lines."""
 
     @property
-    def parser(self) -> str:
-        """The stage whose fields they are, as in `ParsedLines`."""
+    def parsers(self) -> Collection[str]:
+        """The stages whose fields will do, as in `ParsedLines`."""
         ...
 
     @property
-    def needs_all(self) -> bool:
-        """Whether a row that lacks one of the fields needs its line after all."""
+    def runs_both(self) -> bool:
+        """Whether the query runs both stages; the other must then find none of them."""
         ...
 
     def needed_of(

@@ -56,6 +56,8 @@ PLAIN = {
     "logfmt": "level={} msg={} status={}",
     "json": '{{"level": "{}", "msg": "{}", "status": {}}}',
 }
+DRILLDOWN = "json | logfmt | drop __error__, __error_details__"
+PARSERS = ("logfmt", "json", "json | logfmt", DRILLDOWN)
 QUERIES = [
     "sum by (status) (count_over_time({} | {} [1m]))",
     'sum by (app) (count_over_time({} | {} | level="error" [1m]))',
@@ -130,7 +132,7 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
     )
     parts = selection_of(pack).split(part_bytes)
     promoted = Counter()
-    for query, parser in product(QUERIES, ("logfmt", "json", "json | logfmt")):
+    for query, parser in product(QUERIES, PARSERS):
         text = query.format(ALL, parser)
         plans = [plan_for(text) for _ in range(2)]
         scan = plans[0].leaves[0].scan
@@ -179,6 +181,32 @@ def test_label_format_needs_lines_only_if_it_reads_the_entry(label, is_promoted)
     query = f"sum by (a) (rate({ALL} | json | label_format a={label} [1m]))"
 
     assert (plan_for(query).leaves[0].scan.fields is not None) == is_promoted
+
+
+@pytest.mark.parametrize(
+    ("line", "odd", "parsers", "share"),
+    [
+        ('{{"status": {}}}', '{"msg": "with a=1 in it"}', "json | logfmt", 1),
+        ('{{"status": {}}}', "status=1", DRILLDOWN, 1),
+        ('{{"status": {}}}', '{"msg": "with status=1 in it"}', DRILLDOWN, 0),
+        ("status={}", '{"a": 1}', DRILLDOWN, 1),
+        ("status={}", '{"status": 1}', DRILLDOWN, 0),
+        ("status={}", "a=1", "json | logfmt", 0),
+    ],
+)
+def test_both_parsers_use_fields_unless_the_other_one_matters(
+    line, odd, parsers, share, monkeypatch
+):
+    """It does if it finds a wanted field too, or if its errors are not dropped."""
+    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 99)
+    lines = [odd, *(line.format(n % 3) for n in range(100))]
+    rows = [({"app": "a"}, START + n, each) for n, each in enumerate(lines)]
+    pack = opened(written(batch_of(rows), parser=parse_lines)[0])
+    query = f"sum by (status) (rate({ALL} | {parsers} [1m]))"
+
+    fields = plan_for(query).leaves[0].scan.fields
+
+    assert promoted_share(selection_of(pack), fields) == share
 
 
 def test_each_service_has_its_own_fields_in_spite_of_odd_lines():

@@ -219,7 +219,7 @@ class RangeEvaluator:
         self._tables = StreamTables()
         self.fields = None
         promoted, is_ordered = pipeline.promoted, aggregation.function in _ORDERED
-        if promoted is not None and not (promoted.needs_all and is_ordered):
+        if promoted is not None and not (promoted.runs_both and is_ordered):
             self.fields = QueryFields(promoted, self._tables)
         self._label_sets = _LabelSets()
         self._label_bytes = 0

@@ -61,7 +61,7 @@ def json(stage: ast.JsonParser, wants: Wants) -> Apply:
 
     def extract(frame: Frame, lines: pl.Series, names: Sequence[str] | None) -> Fields:
         stops_early = names is not None and (
-            not _reads_errors(wants)
+            not reads_errors(wants)
             or (
                 frozenset(names) == required
                 and all(taken_mask(frame, n) is None for n in names)
@@ -97,7 +97,7 @@ def unpack(stage: ast.UnpackParser, wants: Wants) -> Apply:  # noqa: ARG001
         entries = fields.column(ENTRY)
         frame.line = entries.zip_with(pl.Series(present_in(entries)), frame.lines)
         passed = set_cells(frame, fields.cells.without({ENTRY}), wants)
-        if _reads_errors(wants):
+        if reads_errors(wants):
             _set_errors(frame, fields, wants, JSON_ERROR, ignored=None)
         if passed is not None:
             frame.filter(passed)
@@ -113,7 +113,8 @@ def exposed_by(stage: ast.JsonParser | ast.LogfmtParser, wants: Wants) -> Names:
     return _labels_to_extract(wants, can_fail=False)
 
 
-def _reads_errors(wants: Wants) -> bool:
+def reads_errors(wants: Wants) -> bool:
+    """Return whether an error of a parser would make a difference."""
     return wants.hints.preserve_error or any(map(wants.label, _ERRORS))
 
 
@@ -121,7 +122,7 @@ def _labels_to_extract(wants: Wants, *, can_fail: bool) -> Names:
     if wants.labels is None:
         return None
     labels = wants.labels.union(wants.hints.filters)
-    if can_fail and _reads_errors(wants):
+    if can_fail and reads_errors(wants):
         labels |= wants.hints.required or frozenset()
     return labels - _ERRORS
 
@@ -140,7 +141,7 @@ def _parser(extract: _Extract, wants: Wants, *, error: str | None) -> Apply:
         error: the kind of its errors; None if it has none.
     """
     labels = _labels_to_extract(wants, can_fail=error is not None)
-    error = error if _reads_errors(wants) else None
+    error = error if reads_errors(wants) else None
     required = wants.hints.required
     wants = replace(wants, labels=labels)
 
@@ -192,7 +193,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
     paths = {
         one.name: one.path
         for one in stage.extractions
-        if is_wanted_stem(one.name, wants) or _reads_errors(wants)
+        if is_wanted_stem(one.name, wants) or reads_errors(wants)
     }
 
     def apply(frame: Frame) -> None:
@@ -201,7 +202,7 @@ def _json_expressions(stage: ast.JsonParser, wants: Wants) -> Apply:
         skipped = (fields.error == NOT_JSON) | (frame.lines == "").to_numpy()
         for name in paths:
             _set_expression(frame, name, fields.column(name), _either(done, skipped))
-        if _reads_errors(wants):
+        if reads_errors(wants):
             _set_errors(frame, fields, wants, JSON_ERROR, ignored=done)
 
     return apply
@@ -218,7 +219,7 @@ def _logfmt_expressions(stage: ast.LogfmtParser, wants: Wants) -> Apply:
         fields = logfmt_keys(frame.lines, names, strict=stage.strict)
         for name, key in keys.items():
             _set_expression(frame, name, fields.column(key), done)
-        if _reads_errors(wants):
+        if reads_errors(wants):
             _set_errors(frame, fields, wants, LOGFMT_ERROR, ignored=done)
 
     return apply

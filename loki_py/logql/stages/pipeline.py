@@ -123,13 +123,13 @@ class Pipeline:
         self._line_tests = [(literals_of([one]), test_of(one)) for one in leading]
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
-        needs_all = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
-        self._promoted_count = 2 if needs_all else 1
+        runs_both = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
+        self._promoted_count = 2 if runs_both else 1
         for at, stage in reversed([*enumerate(rest, 1)]):
             kind = STAGES[type(stage)]
             applied.append(kind.build(stage, wants))
             if at == self._promoted_count and not leading:
-                self.promoted = PromotedFields.of(rest[0], wants, needs_all=needs_all)
+                self.promoted = PromotedFields.of(rest[0], wants, runs_both=runs_both)
             wants = kind.wants_before(stage, wants)
         self._stages = applied[::-1]
         parses = any(isinstance(stage, _EXTRACTING) for stage in stages)

@@ -7,6 +7,7 @@ query time, in the same way as without the column.
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import compress
 
 import numpy as np
 import polars as pl
@@ -19,7 +20,7 @@ from loki_py.logql.exec.frame import DUPLICATE_SUFFIX, Frame, Mask
 from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.stages.extraction import finish, is_of_use
 from loki_py.logql.stages.fields import Fields, json_fields, logfmt_fields
-from loki_py.logql.stages.parsers import exposed_by
+from loki_py.logql.stages.parsers import exposed_by, reads_errors
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, null_mask_of
 from loki_py.model.labels import LabelSet
@@ -32,6 +33,7 @@ class _ParsedLines:
     """A `model.line_fields.ParsedLines`."""
 
     parser: str
+    lines: "pa.LargeStringArray"
     fields: Fields
 
     @cached_property
@@ -43,6 +45,15 @@ class _ParsedLines:
     def failed(self) -> Mask:
         return self.fields.failed
 
+    @property
+    def foreign(self) -> frozenset[str] | None:
+        fields = _all_fields(LOGFMT if self.parser == JSON else JSON, self.lines)
+        if fields is None:
+            return None
+        return frozenset(
+            compress(fields.names, fields.cells.filter(~self.failed).counts())
+        )
+
     def column(self, name: str) -> "pa.LargeStringArray":
         values = self.fields.column(name).rechunk()
         return values.to_arrow(compat_level=pl.CompatLevel.oldest())
@@ -51,11 +62,16 @@ class _ParsedLines:
 def parse_lines(lines: "pa.LargeStringArray") -> _ParsedLines | None:
     """Return all fields of the lines; a `model.line_fields.LineParser`."""
     is_json = 2 * pc.starts_with(lines, "{").true_count > len(lines)
+    parser = JSON if is_json else LOGFMT
+    fields = _all_fields(parser, lines)
+    return None if fields is None else _ParsedLines(parser, lines, fields)
+
+
+def _all_fields(parser: str, lines: "pa.LargeStringArray") -> Fields | None:
     try:
-        fields = json_fields(lines) if is_json else logfmt_fields(lines)
+        return json_fields(lines) if parser == JSON else logfmt_fields(lines)
     except RequestRejected:  # the fields need more memory than a query may use
         return None
-    return _ParsedLines(JSON if is_json else LOGFMT, fields)
 
 
 def split_by_fields(batch: EntryBatch) -> Iterator[tuple[Rows, EntryBatch]]:
@@ -75,21 +91,20 @@ class PromotedFields:
     """A parser stage that can do with fields in place of lines.
 
     Attributes:
-        parser: JSON or LOGFMT.
+        parsers: JSON or LOGFMT: those whose fields will do.
         exposed: the labels that are wanted of it.
         wants: what later stages read.
-        needs_all: whether it also stands for a `| logfmt` that follows it. That stage
-            sets no label in a row that has all the exposed ones, and no error.
+        runs_both: whether it stands for `| json | logfmt`.
     """
 
-    parser: str
+    parsers: frozenset[str]
     exposed: frozenset[str]
     wants: Wants
-    needs_all: bool = False
+    runs_both: bool = False
 
     @classmethod
     def of(
-        cls, stage: ast.Stage, wants: Wants, *, needs_all: bool = False
+        cls, stage: ast.Stage, wants: Wants, *, runs_both: bool = False
     ) -> "PromotedFields | None":
         """Return the fields that suffice for a stage; None if it may need lines."""
         if wants.line or not isinstance(stage, ast.JsonParser | ast.LogfmtParser):
@@ -99,8 +114,10 @@ class PromotedFields:
             return None
         if wants.hints.required == frozenset():
             exposed = frozenset()
-        parser = JSON if isinstance(stage, ast.JsonParser) else LOGFMT
-        return cls(parser, exposed, wants, needs_all)
+        parsers = {JSON if isinstance(stage, ast.JsonParser) else LOGFMT}
+        if runs_both and not reads_errors(wants):  # `| json` fails on logfmt lines
+            parsers.add(LOGFMT)
+        return cls(frozenset(parsers), exposed, wants, runs_both)
 
     def apply(self, frame: Frame, fields: "Mapping[str, pa.Array]") -> None:
         """Set the labels that the stage would set for lines with these fields."""
@@ -120,12 +137,12 @@ class QueryFields:
     tables: StreamTables
 
     @property
-    def parser(self) -> str:
-        return self.stage.parser
+    def parsers(self) -> frozenset[str]:
+        return self.stage.parsers
 
     @property
-    def needs_all(self) -> bool:
-        return self.stage.needs_all
+    def runs_both(self) -> bool:
+        return self.stage.runs_both
 
     def needed_of(
         self, streams: Sequence[LabelSet], stream: StreamIndex
