@@ -29,7 +29,7 @@ def explain(runner: QueryRunner, query: RangeQuery) -> None:
     lines = list(plan_lines(stats["plan"]))
     if summary := stats.get("summary"):
         read, matched = summary["totalLinesProcessed"], summary["totalPostFilterLines"]
-        lines.append(f"pipeline: {matched:,} of {read:,} processed rows matched")
+        lines.append(f"result: {matched:,} rows matched, {read:,} were read")
     print_lines(shown(line, sys.stdout) for line in lines)
 
 

@@ -6,8 +6,10 @@ from fakes.flushes import flush
 from fakes.memory_store import MemoryStore
 
 from loki_py.api.stats import stats_of
+from loki_py.chunks import promoted_fields
 from loki_py.cli.explain import plan_lines
 from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.logql.stages.promoted import parse_lines
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
@@ -18,16 +20,18 @@ from loki_py.runtime.clock import ManualClock
 S = 10**9
 START = 472_220 * 3600 * S
 ROWS = [
-    ({"app": f"a{n % 3}"}, START + (n + 1) * S, f"line {n}", {}) for n in range(300)
+    ({"app": f"a{n % 3}"}, START + (n + 1) * S, f"line {n} odd={n % 2}", {})
+    for n in range(300)
 ]
 
 
 @pytest.fixture
-def stats_for():
+def stats_for(monkeypatch):
     """Two replicas have flushed the same entries."""
+    monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     store, clock = MemoryStore(), ManualClock(START + 3600 * S)
     for writer in ("i-0", "i-1"):
-        flush(store, ROWS, now_ns=START, writer=writer)
+        flush(store, ROWS, now_ns=START, writer=writer, parser=parse_lines)
     reader = StoreReader(store, clock)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
     querier = Querier(Sources([], reader), executor, StaticOverrides(Limits()), clock)
@@ -60,6 +64,13 @@ async def test_each_scan_has_its_steps_and_tasks(stats_for):
     assert pruned_by(counted) == {"index": 4, "replicas": 1, "rollups": 100}
     assert [task.split()[0] for task in counted["tasks"]] == ["rollup"]
     assert (pruned_by(searched), searched["tasks"]) == ({"replicas": 3, "prune": 1}, [])
+
+
+async def test_promoted_fields_are_a_step_and_mark_their_tasks(stats_for):
+    [leaf] = (await stats_for('sum by (odd) (rate({app="a0"} | logfmt [1m]))'))["plan"]
+
+    assert pruned_by(leaf)["fields"] == 100
+    assert [task.split()[-1] for task in leaf["tasks"]] == ["promoted"]
 
 
 async def test_a_repeated_query_shows_the_cache(stats_for):

@@ -48,6 +48,7 @@ def steps_of(skipped: Skipped, read: ReadStats) -> list[Pruned]:
         ("cache", read.results_found, "tasks", "found in the result cache"),
         ("limit", read.units_unneeded, "tasks", "not needed for the limit"),
         ("filter", read.rows_filtered, "rows", "ruled out by their metadata"),
+        ("fields", read.rows_promoted, "lines", "replaced by promoted fields"),
         ("dedup", read.duplicates, "rows", "dropped as duplicates"),
     ]
     return [Pruned(*row) for row in rows]

@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
 from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_reader import filter_read
+from loki_py.chunks.pack_reader import filter_read, promoted_share
 from loki_py.chunks.pack_scan import Scanned, scan_read
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
@@ -192,6 +192,11 @@ class RowGroups(Fragment):
     @property
     def line_bytes_max(self) -> int:
         return self.rows.line_bytes_max
+
+    @property
+    def has_fields(self) -> bool:
+        """Whether promoted fields replace some of the lines."""
+        return promoted_share(self.rows, self.fields) > 0
 
     @cached_property
     def min_ns(self) -> int:

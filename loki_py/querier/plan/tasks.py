@@ -85,14 +85,16 @@ class ScanTask:
         return ()
 
     def __str__(self) -> str:
-        words = [
-            f"{self.access} {self.fragment.origin}",
-            f"rows<={self.fragment.rows_max}",
-        ]
+        rows = self.fragment
+        words = [f"{self.access} {rows.origin}", f"rows<={rows.rows_max}"]
         if ranges := self.ranges:
             words.append(f"ranges={len(ranges)} bytes={sum(n for _, n in ranges)}")
-        filters = {"dedup": self.duplicates, "tombstones": self.tombstones}
-        return " ".join([*words, *(name for name, used in filters.items() if used)])
+        marks = {
+            "promoted": isinstance(rows, RowGroups) and rows.has_fields,
+            "dedup": self.duplicates,
+            "tombstones": self.tombstones,
+        }
+        return " ".join([*words, *(name for name, used in marks.items() if used)])
 
 
 @dataclass(frozen=True, slots=True, eq=False)
