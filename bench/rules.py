@@ -30,6 +30,8 @@ APPS = 100
 LINES_PER_PUSH = 200
 PAUSE_S = 0.1
 SETTINGS = {"ruler.poll_interval": "10s"}
+RULES_PATH = "/loki/api/v1/rules/notice"
+ONE_MORE_GROUP = b"{name: notice, rules: [{record: one, expr: vector(1)}]}"
 DELAY = "loki_py_rule_group_last_delay_seconds"
 
 
@@ -146,6 +148,9 @@ def main() -> None:
 
             with ThreadPoolExecutor(16) as threads:
                 list(threads.map(put, range(options.groups)))
+            # Rulers rarely poll a tenant without rules; the API notifies them.
+            with Api(server.port) as api:
+                assert api.request("POST", RULES_PATH, body=ONE_MORE_GROUP).status == 202
             measure("load and rules", server, load, options.seconds)
 
 
