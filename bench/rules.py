@@ -150,7 +150,8 @@ def main() -> None:
                 list(threads.map(put, range(options.groups)))
             # Rulers rarely poll a tenant without rules; the API notifies them.
             with Api(server.port) as api:
-                assert api.request("POST", RULES_PATH, body=ONE_MORE_GROUP).status == 202
+                stored = api.request("POST", RULES_PATH, body=ONE_MORE_GROUP)
+            assert stored.status == 202
             measure("load and rules", server, load, options.seconds)
 
 

@@ -10,11 +10,7 @@ from typing import TypeAlias, TypeVar
 
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import (
-    Fetched,
-    PackRead,
-    SparseFile,
-)
+from loki_py.chunks.byte_ranges import Fetched, PackRead, SparseFile
 from loki_py.chunks.pack_decoding import (
     column_names_of,
     decoded_read,
@@ -24,10 +20,7 @@ from loki_py.chunks.pack_footer import PackFooter, PromotedColumns
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import BadMagic
-from loki_py.model.batch import (
-    EntryBatch,
-    concat,
-)
+from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.needles import RowFilter
 from loki_py.model.runs import run_starts

@@ -96,12 +96,16 @@ class FieldPromoter:
             {
                 "parser": each.parser,
                 "fields": each.fields,
-                "others": each.seen and sorted(each.seen.difference(each.fields)),
-                "foreign": None if each.foreign is None else sorted(each.foreign),
+                "others": _listed(each.seen and each.seen.difference(each.fields)),
+                "foreign": _listed(each.foreign),
             }
             for each in self._layouts.values()
         ]
         return json.dumps({"layouts": layouts, "row_groups": self._row_groups})
+
+
+def _listed(names: frozenset[str] | None) -> list[str] | None:
+    return None if names is None else sorted(names)
 
 
 def _union(

@@ -50,9 +50,8 @@ class _ParsedLines:
         fields = _all_fields(LOGFMT if self.parser == JSON else JSON, self.lines)
         if fields is None:
             return None
-        return frozenset(
-            compress(fields.names, fields.cells.filter(~self.failed).counts())
-        )
+        counts = fields.cells.filter(~self.failed).counts()
+        return frozenset(compress(fields.names, counts))
 
     def column(self, name: str) -> "pa.LargeStringArray":
         values = self.fields.column(name).rechunk()
