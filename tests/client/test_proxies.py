@@ -83,7 +83,7 @@ async def test_a_tail_goes_through_the_proxy(proxy):
     server = Server("http://store.test:3100", proxy=proxy.url, backoff=backoff)
     tail = Tail(server, '{a="b"}', start_ns=0, delay_s=0, limit=1)
 
-    with pytest.raises(RequestFailed, match="no answer"):
+    with pytest.raises(RequestFailed, match="no response"):
         await asyncio.wait_for(anext(aiter(tail)), 60)
 
     assert proxy.asked[0][0].startswith("CONNECT store.test:3100 ")
