@@ -51,7 +51,7 @@ RESULT_BYTES_MAX = 1 << 20
 RESULT_AGE_S_MAX = 86_400
 """Fragments are read again after at most this time."""
 
-RESULTS_VERSION = 2
+RESULTS_VERSION = 3
 """Increase this if LogQL's results or the stored format change."""
 
 _LENGTH = struct.Struct("<I")
