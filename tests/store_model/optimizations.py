@@ -22,13 +22,20 @@ BULK_ENTRIES = 2500
 
 def dashboard(sample: Entry, start_ns: int, end_ns: int) -> list[Query]:
     """Return queries that together use every optimization if they are repeated."""
-    web = selector("service_name", "web").parsed("logfmt")
-    api = selector("service_name", "api").parsed("json")
+    webs, apis = selector("service_name", "web"), selector("service_name", "api")
+    web, api = webs.parsed("logfmt"), apis.parsed("json")
+    either = EVERYTHING.then(
+        f'|~ "(?i){sample.id.upper()}|LEVEL=ERROR"',
+        lambda e: sample.id in e.line or "level=error" in e.line.lower(),
+    )
     return [
         LogQuery(EVERYTHING.containing(sample.id), start_ns, end_ns),
         MetricQuery(EVERYTHING, start_ns, end_ns, by=["host", "detected_level"]),
         MetricQuery(web.where("level", "error"), start_ns, end_ns, by=["status"]),
         MetricQuery(api.where("status", "500"), start_ns, end_ns, by=["level"]),
+        MetricQuery(webs.parsed_by_both("logfmt"), start_ns, end_ns, by=["status"]),
+        MetricQuery(apis.parsed_by_both("json"), start_ns, end_ns, by=["status"]),
+        LogQuery(either, start_ns, end_ns),
     ]
 
 

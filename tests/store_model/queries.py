@@ -44,6 +44,11 @@ class Filter:
     def parsed(self, parser: str) -> "Filter":
         return Filter(f"{self.text} | {parser}", self.matches, parser)
 
+    def parsed_by_both(self, parser: str) -> "Filter":
+        """Add Logs Drilldown's stages, for lines that are in the format of `parser`."""
+        text = f"{self.text} | json | logfmt | drop __error__, __error_details__"
+        return Filter(text, self.matches, parser)
+
     def where(self, name: str, value: str, *, is_equal: bool = True) -> "Filter":
         text = f'| {name}{"=" if is_equal else "!="}"{value}"'
         return self.then(text, lambda e: (self.label(e, name) == value) == is_equal)
