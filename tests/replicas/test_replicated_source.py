@@ -65,10 +65,13 @@ async def test_one_instance_that_fails_is_no_error():
 
 async def test_one_instance_that_hangs_is_not_waited_for():
     cluster = Cluster()
+    await cluster.hold(batch_of([(APP, 1, "a")]))
     cluster.ingesters[2].hangs = True
 
     async with asyncio.timeout(1):
-        await cluster.source.select("t", SCAN)
+        found = await cluster.source.select("t", SCAN)
+
+    assert sum(map(len, batches_of(found.fragments, SCAN))) == 1
 
 
 @pytest.mark.parametrize("lost", [(0, 1), (0, 2), (1, 2)])
@@ -103,10 +106,13 @@ async def test_suspect_is_left_out_where_the_read_is_whole_without_it():
 async def test_suspect_is_asked_where_the_read_is_not_whole_without_it():
     """Being suspected costs no answer that could be had."""
     cluster = Cluster()
+    await cluster.ingesters[1].push("t", batch_of([(APP, 1, "a")]))
     cluster.source.suspect("ingester-1")
     cluster.ingesters[0].error = DOWN
 
-    await cluster.source.select("t", SCAN)
+    found = await cluster.source.select("t", SCAN)
+
+    assert sum(map(len, batches_of(found.fragments, SCAN))) == 1
 
 
 async def test_refused_question_is_refused():
