@@ -227,12 +227,13 @@ def bloom_read(selection: PackSelection, query: BloomQuery) -> PackRead[PackSele
 
     def decode(fetched: Fetched) -> PackSelection:
         try:
-            partitions = {
-                number: np.frombuffer(footer.checksums.checked(fetched, *at), np.uint8)
-                for number, at in zip(numbers, ranges, strict=True)
-            }
+            checked = footer.checksums.checked(fetched, ranges)
         except CorruptData:
             return selection
+        partitions = {
+            number: np.frombuffer(data, np.uint8)
+            for number, data in zip(numbers, checked, strict=True)
+        }
         keep = np.ones(len(selection.stream), np.bool_)
         for alternatives, exempt in clauses:
             found = np.zeros(len(footer.row_groups), np.bool_)

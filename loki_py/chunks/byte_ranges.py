@@ -3,7 +3,6 @@
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from io import SEEK_CUR, SEEK_END, SEEK_SET
 from typing import Generic, Protocol, TypeAlias, TypeVar
 
 import pyarrow as pa
@@ -63,17 +62,6 @@ class PackRead(Generic[T_co]):
         return sum(length for _, length in self.ranges)
 
 
-def joined_ranges(ranges: Iterable[ByteRange]) -> list[ByteRange]:
-    """Return ascending ranges with those that adjoin as one."""
-    joined: list[ByteRange] = []
-    for offset, length in ranges:
-        if joined and offset == sum(joined[-1]):
-            joined[-1] = joined[-1][0], joined[-1][1] + length
-        else:
-            joined.append((offset, length))
-    return joined
-
-
 class SparseFile:
     """The fetched ranges of an object.
 
@@ -97,46 +85,3 @@ class SparseFile:
             if start + length <= len(buffer):
                 return buffer.slice(start, length)
         raise CorruptData(f"bytes {offset} to {offset + length} were not fetched")
-
-
-def as_file(fetched: Fetched, *, object_bytes: int) -> "pa.NativeFile":
-    """Return a file of the object's size, of which the fetched bytes can be read."""
-    if isinstance(fetched, pa.Buffer):
-        return pa.BufferReader(fetched)
-    return pa.PythonFile(_Cursor(fetched, object_bytes), mode="r")
-
-
-class _Cursor:
-    """The file methods that pyarrow calls."""
-
-    closed = False
-
-    def __init__(self, fetched: Fetched, size: int) -> None:
-        self._fetched = fetched
-        self._size = size
-        self._position = 0
-
-    def seek(self, offset: int, whence: int = SEEK_SET) -> int:
-        origin = {SEEK_SET: 0, SEEK_CUR: self._position, SEEK_END: self._size}[whence]
-        self._position = origin + offset
-        return self._position
-
-    def tell(self) -> int:
-        return self._position
-
-    def read(self, length: int) -> bytes:
-        return bytes(self.read_buffer(length))
-
-    def read_buffer(self, length: int) -> pa.Buffer:
-        start = self._position
-        self._position += length
-        return self._fetched.slice(start, length)
-
-    def close(self) -> None:
-        self.closed = True
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True

@@ -44,12 +44,13 @@ def pack_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]:
         "chunks": len(chunks),
         "metadata": ", ".join(footer.metadata_columns),
     }
+    parquet = footer.parquet
     for name, ranges in _sections_of(footer).items():
         state = _ranges_state(buffer, footer, ranges) if check else NOT_CHECKED
         size_bytes = sum(length for _, length in ranges)
         yield {"section": name, "bytes": size_bytes, "state": state}
     for number, group in enumerate(footer.row_groups.iter_rows(named=True)):
-        ranges = footer.column_chunks([number], footer.column_names)
+        ranges = parquet.excerpt(np.array([number]), parquet.column_names).ranges()
         state = _ranges_state(buffer, footer, ranges) if check else NOT_CHECKED
         promoted = footer.promoted[number]
         fields = f"{promoted.parser}: {', '.join(promoted.columns)}" if promoted else ""
@@ -91,10 +92,10 @@ def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]
 
 def _sections_of(footer: PackFooter) -> dict[str, list[ByteRange]]:
     """Return the byte ranges of each column, and of what follows the row groups."""
-    groups = range(len(footer.row_groups))
+    groups = np.arange(len(footer.row_groups))
     sections = {
-        f"column {name}": footer.column_chunks(groups, [name])
-        for name in footer.column_names
+        f"column {name}": footer.parquet.excerpt(groups, [name]).ranges()
+        for name in footer.parquet.column_names
     }
     filters_bytes = PARTITIONS * int(footer.filters.partition_bytes.sum())
     if filters_bytes:
@@ -111,8 +112,7 @@ def _ranges_state(
     buffer: "pa.Buffer", footer: PackFooter, ranges: Sequence[ByteRange]
 ) -> str:
     try:
-        for offset, length in ranges:
-            footer.checksums.checked(buffer, offset, length)
+        footer.checksums.checked(buffer, ranges)
     except CorruptData as error:
         return str(error)
     return OK

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from loki_py.chunks.byte_ranges import Fetched, PackRead, as_file, joined_ranges
+from loki_py.chunks.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack_schema import NANOS_PER_TICK, REST
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.row_selection import RowSelection, select_rows
@@ -134,23 +134,18 @@ def decoded_read(
         coded: those that stay dictionary-encoded.
         as_views: whether lines are string views, which saves copies of them.
     """
-    footer, row_groups = selection.footer, selection.row_groups.tolist()
-    ranges = joined_ranges(footer.column_chunks(row_groups, names))
+    footer, row_groups = selection.footer, selection.row_groups
+    excerpt = footer.parquet.excerpt(row_groups, names)
+    ranges = excerpt.ranges()
 
     def decode(fetched: Fetched) -> Decoded:
-        for offset, length in ranges:
-            footer.checksums.checked(fetched, offset, length)
-        file = as_file(fetched, object_bytes=footer.object_bytes)
+        file = excerpt.file_of(footer.checksums.checked(fetched, ranges))
 
         def table_of(columns: list[str], strings: "pa.DataType | None") -> "pa.Table":
             parquet = pq.ParquetFile(
-                file,
-                metadata=footer.parquet,
-                pre_buffer=False,
-                read_dictionary=coded,
-                binary_type=strings,
+                file, pre_buffer=False, read_dictionary=coded, binary_type=strings
             )
-            return parquet.read_row_groups(row_groups, columns, use_threads=False)
+            return parquet.read(columns, use_threads=False)
 
         viewed = ["line"] if as_views and "line" in names else []
         try:
@@ -161,7 +156,7 @@ def decoded_read(
                 lines = table_of(viewed, pa.binary_view())["line"]
                 table = table.append_column("line", lines)
         except (pa.ArrowException, OSError) as error:
-            raise CorruptData(f"row groups {row_groups}: {error}") from error
+            raise CorruptData(f"row groups {row_groups.tolist()}: {error}") from error
         return Decoded.of(selection, table)
 
     return PackRead(ranges, decode)

@@ -14,20 +14,16 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from loki_py.chunks import pack_format
-from loki_py.chunks.byte_ranges import ByteRange
 from loki_py.chunks.pack_schema import FIELD_COLUMNS, REST, UNPARSED
+from loki_py.chunks.parquet_footer import ParquetFooter
 from loki_py.chunks.tables import table_of_text
-from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, PARQUET_MAGIC
-from loki_py.errors import TruncatedData, UnknownVersion
+from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER
+from loki_py.errors import UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.pack_digests import PackDigests, decode_pack_digests
-
-COLUMN_CHUNK_BYTES = 1_000
-"""Memory for one column of one row group in a parsed footer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,9 +94,9 @@ class PackFooter:
         version, tenant, writer: as written.
         is_merged: whether the compactor wrote it.
         object_bytes, rows: size of the object, and its entries.
+        parquet: its columns, and where their chunks lie.
         row_groups: one row per row group, `pack_format.ROW_GROUP_COLUMNS`.
         row_starts, row_ends, line_bytes, min_ns, max_ns: by row group.
-        column_names: all columns of the file.
         metadata_columns: the column of each metadata name that has one.
         has_rest: whether there is a map column for other names.
         promoted: by row group, its promoted fields if it has any.
@@ -110,14 +106,12 @@ class PackFooter:
         """See `decode`."""
         self.checksums = summary.checksums
         self.object_bytes = object_bytes
-        self.parquet = _parquet_metadata_of(summary.footer)
-        stored = self.parquet.metadata or {}
-        values = {key.decode(): value.decode() for key, value in stored.items()}
-        values |= summary.properties
+        self.parquet = ParquetFooter(summary.footer)
+        values = {**self.parquet.values, **summary.properties}
         self.version = _version_of(values)
         self.tenant = values[KEY_TENANT.decode()]
         self.writer = values[KEY_WRITER.decode()]
-        self.rows = int(self.parquet.num_rows)
+        self.rows = int(self.parquet.rows.sum())
         self._chunks = values[pack_format.KEY_CHUNKS]
         self._digests = values.get(pack_format.KEY_DIGESTS, "")
         self.row_groups = table_of_text(
@@ -128,12 +122,9 @@ class PackFooter:
         )
         self.row_ends = np.cumsum(rows)
         self.row_starts = self.row_ends - rows
-        # Its attribute `schema` would make a cycle that keeps megabytes alive.
-        schema = pq.ParquetSchema(self.parquet)
-        self._leaf_paths = [schema.column(i).path for i in range(len(schema))]
-        self.column_names: list[str] = schema.to_arrow_schema().names
-        self.metadata_columns = _metadata_columns_of(values, self.column_names)
-        self.has_rest = REST in self.column_names
+        names = self.parquet.column_names
+        self.metadata_columns = _metadata_columns_of(values, names)
+        self.has_rest = REST in names
         used = json.loads(values.get(pack_format.KEY_METADATA_USED, "[]"))
         self._metadata_used = [int(bits, 16) for bits in used]
         if self.version == pack_format.FORMAT_VERSION:
@@ -201,9 +192,10 @@ class PackFooter:
     @property
     def memory_bytes(self) -> int:
         """About what the footer takes in memory."""
-        column_chunks = len(self.row_groups) * len(self._leaf_paths)
-        tables_bytes = len(self._chunks) + 3 * len(self._digests)
-        return COLUMN_CHUNK_BYTES * column_chunks + tables_bytes
+        # Tables and checksums are there twice: decoded, and beside Parquet's footer.
+        tables_bytes = len(self._chunks) + 2 * len(self._digests)
+        checksums_bytes = self.checksums.ends.nbytes + self.checksums.crcs.nbytes
+        return self.parquet.memory_bytes + 2 * (tables_bytes + checksums_bytes)
 
     @property
     def chunks(self) -> pl.DataFrame:
@@ -231,28 +223,6 @@ class PackFooter:
     def may_have_metadata(self, name: str) -> bool:
         return self.has_rest or name in self.metadata_columns
 
-    def column_chunks(
-        self, row_groups: Iterable[int], names: Sequence[str]
-    ) -> list[ByteRange]:
-        """Return the byte ranges that Parquet reads for these columns, in order.
-
-        Parquet takes names as prefixes of paths: a column `a` brings a column `a.b`.
-        """
-        prefixes = tuple(name + "." for name in names)
-        leaves = [
-            leaf
-            for leaf, path in enumerate(self._leaf_paths)
-            if (path + ".").startswith(prefixes)
-        ]
-        found = []
-        for number in row_groups:
-            group = self.parquet.row_group(number)
-            for leaf in leaves:
-                column = group.column(leaf)
-                start = column.dictionary_page_offset or column.data_page_offset
-                found.append((start, column.total_compressed_size))
-        return found
-
 
 def _set_of(names: Iterable[str] | None) -> frozenset[str] | None:
     return None if names is None else frozenset(names)
@@ -273,13 +243,3 @@ def _metadata_columns_of(
         return dict(json.loads(values[pack_format.KEY_METADATA]))
     prefixed = (name for name in column_names if name.startswith("md:"))  # version 1
     return {name.removeprefix("md:"): name for name in prefixed}
-
-
-def _parquet_metadata_of(footer: "pa.Buffer") -> "pq.FileMetaData":
-    sink = pa.BufferOutputStream()
-    sink.write(PARQUET_MAGIC)
-    sink.write(footer)
-    try:
-        return pq.read_metadata(pa.BufferReader(sink.getvalue()))
-    except (pa.ArrowException, OSError) as error:
-        raise TruncatedData(f"footer of pack: {error}") from error

@@ -28,7 +28,7 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import Fetched
+from loki_py.chunks.byte_ranges import ByteRange, Fetched
 from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import BadChecksum, BadMagic, CorruptData, TruncatedData
@@ -77,28 +77,33 @@ class Checksums:
     ends: npt.NDArray[np.int64]
     crcs: npt.NDArray[np.uint32]
 
-    def checked(self, fetched: Fetched, start: int, length: int) -> "pa.Buffer":
-        """Return the bytes of one or more whole ranges, verified.
+    def checked(
+        self, fetched: Fetched, ranges: Sequence[ByteRange]
+    ) -> "list[pa.Buffer]":
+        """Return these bytes, verified; each is one or more whole checksummed ranges.
 
         Raises: CorruptData.
         """
-        data = fetched.slice(start, length)
-        end = start + length
-        first = int(self.ends.searchsorted(start, side="right"))
-        last = int(self.ends.searchsorted(end))
-        edges = [int(self.ends[first - 1]) if first else 0]
-        edges += self.ends[first : last + 1].tolist()
-        if edges[0] != start or edges[-1] != end:
-            raise CorruptData(f"bytes {start} to {end} have no checksum of their own")
-        view = memoryview(data)
-        for number, crc in enumerate(self.crcs[first : last + 1].tolist()):
-            part = view[edges[number] - start : edges[number + 1] - start]
-            if crc32c(part) != crc:
-                raise BadChecksum(
-                    f"{len(part)} bytes at byte {edges[number]} do not match "
-                    f"checksum {crc:08x}"
+        bounds = [at for start, length in ranges for at in (start, start + length)]
+        numbers = self.ends.searchsorted(bounds, side="right").tolist()
+        ends, crcs = self.ends.data, self.crcs.data
+        found = []
+        for (start, length), first, last in zip(
+            ranges, numbers[::2], numbers[1::2], strict=True
+        ):
+            data, at = fetched.slice(start, length), start
+            if start != (first and ends[first - 1]) or start + length != ends[last - 1]:
+                raise CorruptData(
+                    f"bytes {start} to {start + length} have no checksum of their own"
                 )
-        return data
+            for end, crc in zip(ends[first:last], crcs[first:last], strict=True):
+                if crc32c(data.slice(at - start, end - at)) != crc:
+                    raise BadChecksum(
+                        f"{end - at} bytes at byte {at} do not match checksum {crc:08x}"
+                    )
+                at = end
+            found.append(data)
+        return found
 
 
 class Summary(NamedTuple):
@@ -133,7 +138,7 @@ def encode_end(
     head = _SUMMARY_HEAD.pack(len(text), table.shape[1])
     summary = b"".join((head, text, table.tobytes(), footer))
     packed = pa.compress(summary, codec="zstd", asbytes=True)
-    size = _varint(len(packed) + _EXTENSION_END.size)
+    size = varint(len(packed) + _EXTENSION_END.size)
     checked = size + packed + struct.pack("<II", len(packed), len(summary))
     footer_bytes = len(fields) + len(size) + len(packed) + _FIXED_BYTES
     last = SUMMARY_MAGIC + _STOP
@@ -164,7 +169,7 @@ def _extension_of(tail: "pa.Buffer") -> tuple[Summary, int]:
     """Return the summary of version 3, and where it begins in the tail."""
     end = len(tail) - _FIXED_BYTES
     packed_bytes, size_bytes, crc, _ = _EXTENSION_END.unpack_from(tail, end)
-    start = end - packed_bytes - len(_varint(packed_bytes + _EXTENSION_END.size))
+    start = end - packed_bytes - len(varint(packed_bytes + _EXTENSION_END.size))
     if start < 0:
         raise TruncatedData(f"{len(tail)} bytes hold no summary of {packed_bytes}")
     if crc32c(tail[end + 12 :], seed=crc32c(tail[start : end + 8])) != crc:
@@ -213,6 +218,11 @@ def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
     return tail.slice(start - footer_bytes)
 
 
-def _varint(number: int) -> bytes:
-    groups = [number >> shift & 0x7F for shift in range(0, number.bit_length(), 7)]
-    return bytes([*(group | 0x80 for group in groups[:-1]), groups[-1]])
+def varint(number: int) -> bytes:
+    """Return a number as Thrift writes lengths: seven bits a byte, the lowest first."""
+    encoded = bytearray()
+    while number >= 0x80:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    encoded.append(number)
+    return bytes(encoded)

@@ -286,7 +286,7 @@ def _decoded(
     """Yield the columns of `_Stored` for each intact block; adds to `kinds`."""
     for block in blocks:
         try:
-            data = footer.checksums.checked(fetched, block.offset, block.length)
+            [data] = footer.checksums.checked(fetched, [(block.offset, block.length)])
         except CorruptData:
             continue
         plain = pa.decompress(data, block.unpacked_bytes, codec="zstd")

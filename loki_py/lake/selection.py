@@ -130,7 +130,8 @@ def _read(store: ObjectStore, ref: PackRef, *, has_spans: bool) -> _Pack:
 
 def _services_of(footer: PackFooter) -> tuple[str, str] | None:
     """Return the bounds of the service names, if every row group has them."""
-    parquet, column = footer.parquet, footer.column_names.index(SERVICE)
+    parquet = footer.parquet.parsed()
+    column = footer.parquet.column_names.index(SERVICE)
     names: list[str] = []
     for number in range(parquet.num_row_groups):
         statistics = parquet.row_group(number).column(column).statistics

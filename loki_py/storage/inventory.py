@@ -65,7 +65,7 @@ def read_entry(store: ObjectStore, tenant: str, key: str) -> PackEntry:
     if footer.tenant != tenant:
         raise CorruptData(f"it belongs to the tenant {footer.tenant!r}")
     body_bytes = int(footer.checksums.ends[-1])
-    footer.checksums.checked(data, 0, body_bytes)
+    footer.checksums.checked(data, [(0, body_bytes)])
     digest = hashlib.sha256(data).hexdigest()
     return PackEntry(key, len(data), len(data) - body_bytes, digest, footer.chunks)
 

@@ -65,13 +65,12 @@ def test_needle_that_most_lines_have_drops_no_row(pack):
 
 
 def test_transient_lines_are_views(pack):
-    """Older packs store their Arrow schema, which then decides the type."""
     for each in (pack, *released_packs()):
         selection = selection_of(each, each.footer.chunks[::2])
 
         found = each.run(scan_read(selection, Columns(is_transient=True))).batch
 
-        assert is_viewed(found.line) == (each is pack)
+        assert is_viewed(found.line)
         assert rows_of(found) == rows_of(each.run(row_read(selection, Columns())))
 
 

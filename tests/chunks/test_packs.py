@@ -22,6 +22,7 @@ from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_reader import Pack, filter_read, row_read
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.pack_writer import PackWriter
+from loki_py.chunks.parquet_footer import ParquetFooter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.logql.needles import needles_of
@@ -366,7 +367,7 @@ def test_entry_longer_than_a_row_group_is_a_row_group():
 
 def test_a_footer_goes_with_its_pack_without_garbage_collection():
     def footers():
-        return sum(type(each) is pq.FileMetaData for each in gc.get_objects())
+        return sum(type(each) is ParquetFooter for each in gc.get_objects())
 
     data, _ = written(sorted_batch([(A, 1, "one"), (B, 2, "two")]))
     gc.disable()
@@ -398,9 +399,9 @@ def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
     found = pack.run(row_read(pack.run(read), Columns()))
 
     assert "".join(line[0] for line in found.line.to_pylist()) == 2 * lines
-    line_chunks = pack.footer.column_chunks(whole.row_groups, ["line", "timestamp"])
+    unread = pack.footer.parquet.excerpt(whole.row_groups, ["line", "timestamp"])
     assert not any(at <= line < at + size for at, size in read.ranges
-                   for line, _ in line_chunks)  # fmt: skip
+                   for line, _ in unread.ranges())  # fmt: skip
 
 
 def test_neighbours_narrow_the_times_of_a_row_group_with_two_streams(monkeypatch):

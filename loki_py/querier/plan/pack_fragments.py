@@ -300,10 +300,7 @@ class RowGroups(Fragment):
     def _by_request(self, read: PackRead[T]) -> PackRead[T]:
         """Return a read of columns with its ranges coalesced."""
         groups, footer = (self.split_from or self.rows).row_groups, self.rows.footer
-        after_gaps = groups[1:][np.diff(groups) > 1].tolist()
-        starts = [
-            at for at, _ in footer.column_chunks(after_gaps, footer.column_names[:1])
-        ]
+        starts = footer.parquet.starts_of(groups[1:][np.diff(groups) > 1])
         requests = [
             request
             for _, some in groupby(read.ranges, lambda each: bisect(starts, each[0]))
