@@ -112,6 +112,15 @@ class MergeRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
 
 @dataclass(frozen=True, slots=True)
+class IndexLinks:
+    """The keys that an index file refers to."""
+
+    replaces: tuple[str, ...]
+    siblings: tuple[str, ...]
+    packs: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class IndexFile:
     """A decoded index file.
 
@@ -134,6 +143,11 @@ class IndexFile:
     chunks: pl.DataFrame
     deletes_applied: frozenset[str] = frozenset()
     merge: MergeRecord | None = None
+
+    @property
+    def links(self) -> IndexLinks:
+        siblings = self.merge.siblings if self.merge else ()
+        return IndexLinks(self.replaces, siblings, tuple(p.key for p in self.packs))
 
 
 def encode_index_file(
@@ -182,17 +196,7 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
     Raises:
         CorruptData: TruncatedData, BadMagic, BadChecksum, UnknownVersion.
     """
-    buffer = pa.py_buffer(data)
-    verify(buffer, magic=CHECK_MAGIC, what=WHAT)
-    try:
-        parquet = pq.ParquetFile(pa.BufferReader(buffer))
-        values = parquet.schema_arrow.metadata or {}
-        _check_version(values)
-        table = parquet.read(use_threads=False).unify_dictionaries().combine_chunks()
-        record = values.get(KEY_MERGE)
-        merge = decoder_of(MergeRecord).decode(record) if record else None
-    except (pa.ArrowException, OSError, msgspec.MsgspecError) as error:
-        raise CorruptData(f"index file: {error}") from error
+    values, merge, table = _decoded(data)
     labels, series = _coded(table["labels"])
     packs, pack = _packs_of(table)
     numbers = {name: table[name].cast(pa.int64()).to_numpy() for name in _NUMBERS}
@@ -206,6 +210,35 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
         frozenset(json.loads(values.get(KEY_DELETES_APPLIED, "[]"))),
         merge,
     )
+
+
+def decode_index_links(data: "pa.Buffer | bytes") -> IndexLinks:
+    """Return `decode_index_file(data).links`, without decoding the chunks."""
+    values, merge, table = _decoded(data, ["pack"])
+    keys, pack = _coded(table["pack"])
+    return IndexLinks(
+        tuple(json.loads(values[KEY_REPLACES])),
+        merge.siblings if merge else (),
+        tuple(keys[number].as_py() for number in np.unique(pack).tolist()),
+    )
+
+
+def _decoded(
+    data: "pa.Buffer | bytes", columns: Sequence[str] | None = None
+) -> "tuple[dict[bytes, bytes], MergeRecord | None, pa.Table]":
+    """Return the key-value metadata, the merge record, and some columns or all."""
+    buffer = pa.py_buffer(data)
+    verify(buffer, magic=CHECK_MAGIC, what=WHAT)
+    try:
+        parquet = pq.ParquetFile(pa.BufferReader(buffer), pre_buffer=False)
+        values = parquet.schema_arrow.metadata or {}
+        _check_version(values)
+        table = parquet.read(columns, use_threads=False)
+        record = values.get(KEY_MERGE)
+        merge = decoder_of(MergeRecord).decode(record) if record else None
+        return values, merge, table.unify_dictionaries().combine_chunks()
+    except (pa.ArrowException, OSError, msgspec.MsgspecError) as error:
+        raise CorruptData(f"index file: {error}") from error
 
 
 def _table_of(pack: PackEntry) -> "pa.Table":

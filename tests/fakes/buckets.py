@@ -19,7 +19,7 @@ class Bucket:
         self.store = MemoryStore()
         self.serial = 0
 
-    def flush(self, batch, tenant="t", **how):
+    def flush(self, batch, tenant="t", replaces=(), **how):
         """Write one pack and its index file; returns key and bytes of the latter."""
         self.serial += 1
         ulid = ulid_of(NOW, self.serial.to_bytes(10, "big"))
@@ -39,7 +39,9 @@ class Bucket:
             summary.sha256,
             summary.chunks,
         )
-        data = encode_index_file([entry], tenant=tenant, writer="i-0")
+        data = encode_index_file(
+            [entry], tenant=tenant, writer="i-0", replaces=replaces
+        )
         key = index_key(tenant, now_ns=NOW, ulid=ulid, writer="i-0")
         self.store.put(key, data)
         return key, data

@@ -9,7 +9,14 @@ from test_chunk_table import A, B, pack_of
 
 from loki_py.errors import BadMagic, CorruptData, UnknownVersion
 from loki_py.index import files
-from loki_py.index.files import PackRef, decode_index_file, encode_index_file
+from loki_py.index.files import (
+    IndexLinks,
+    MergeRecord,
+    PackRef,
+    decode_index_file,
+    decode_index_links,
+    encode_index_file,
+)
 
 
 def encoded(packs, **options):
@@ -17,6 +24,20 @@ def encoded(packs, **options):
 
 
 SMALL = encoded([pack_of("p1", [(A, 0, 1), (B, 2, 3)])])
+
+
+def test_links_are_decoded_without_the_chunks():
+    packs = [
+        pack_of("p1", [(A, 0, 1)]),
+        pack_of("none", []),
+        pack_of("p2", [(A, 4, 5)]),
+    ]
+    merged = encoded(packs, replaces=["x"], merge=MergeRecord(siblings=("s",)))
+
+    assert decode_index_links(merged) == IndexLinks(("x",), ("s",), ("p1", "p2"))
+    for data in (merged, SMALL, encoded([])):
+        assert decode_index_links(data) == decode_index_file(data).links
+    assert_cuts_are_noticed(SMALL, decode_index_links, CorruptData)
 
 
 def test_everything_comes_back():

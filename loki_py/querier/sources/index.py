@@ -7,21 +7,30 @@ files from the day of its start on. A file counts unless a listed file replaces 
 
 import asyncio
 import threading
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
 from typing import TypeVar
 
 import pyarrow as pa
 
 from loki_py.errors import CorruptData, LokiError, ObjectNotFound, UnknownVersion
 from loki_py.index.chunk_table import ChunkTable
-from loki_py.index.files import IndexFile, decode_index_file, encode_index_file
+from loki_py.index.files import (
+    IndexLinks,
+    decode_index_file,
+    decode_index_links,
+    encode_index_file,
+)
 from loki_py.model.object_keys import day_prefix
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
+from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries
 
 T = TypeVar("T")
@@ -62,15 +71,6 @@ _FIRST_NS = -(1 << 63)
 log = logger_of("querier")
 
 
-@dataclass(frozen=True, slots=True)
-class _Links:
-    """The keys that an index file refers to."""
-
-    replaces: tuple[str, ...]
-    siblings: tuple[str, ...]
-    packs: tuple[str, ...]
-
-
 @dataclass(slots=True, eq=False)
 class TenantIndex:
     """The chunk table of one tenant and how fresh it is.
@@ -85,7 +85,7 @@ class TenantIndex:
     """
 
     table: ChunkTable = field(default_factory=ChunkTable)
-    files: dict[str, _Links] = field(default_factory=dict)
+    files: dict[str, IndexLinks] = field(default_factory=dict)
     listed_ns: dict[int, int] = field(default_factory=dict)
     changes: int = 0
     size_bytes: int = 0
@@ -93,14 +93,20 @@ class TenantIndex:
     refreshing: asyncio.Lock = field(default_factory=asyncio.Lock)
     writing: threading.Lock = field(default_factory=threading.Lock)
 
-    def add(self, key: str, file: IndexFile | bytes) -> None:
-        """Add an index file; one is decoded at a time, since that takes much memory."""
+    def add(self, key: str, data: bytes, *, is_replaced: bool = False) -> None:
+        """Add an index file; one is decoded at a time, since that takes much memory.
+
+        Args:
+            is_replaced: whether its chunks are of no use. The files that it replaces
+                stay hidden, and its packs known.
+        """
         with self.writing:
-            decoded = file if isinstance(file, IndexFile) else decode_index_file(file)
+            if is_replaced:
+                self.files[key] = decode_index_links(data)
+                return
+            decoded = decode_index_file(data)
             self.table.add(key, decoded)
-            siblings = decoded.merge.siblings if decoded.merge else ()
-            packs = tuple(pack.key for pack in decoded.packs)
-            self.files[key] = _Links(decoded.replaces, siblings, packs)
+            self.files[key] = decoded.links
             self._count()
             if len(decoded.chunks) > LARGE_FILE_CHUNKS:
                 del decoded  # else each fetching thread keeps what decoding took
@@ -230,8 +236,7 @@ class StoreIndex:
             listed = {key for key in every if key >= first_key}
             known |= listed
             wanted = sorted(listed - index.table.keys - index.replaced_by(listed))
-            loaded = await asyncio.gather(*(self._load(index, key) for key in wanted))
-            errors = {k: e for k, e in zip(wanted, loaded, strict=True) if e}
+            errors = await self._load(index, wanted)
             # A listing is no snapshot. It may show the last file of a merge without the
             # earlier ones, or a file that has been deleted since.
             new = filter(None, map(index.files.get, wanted))
@@ -251,13 +256,32 @@ class StoreIndex:
         else:
             index.missing = await self._repair(tenant, index, unreadable)
 
-    async def _load(self, index: TenantIndex, key: str) -> LokiError | None:
-        """Add an index file; return what is wrong with it."""
+    async def _load(
+        self, index: TenantIndex, keys: Sequence[str]
+    ) -> dict[str, LokiError]:
+        """Add index files in descending order; return what is wrong with some.
+
+        A merge's file then comes before those that it replaces.
+        """
+        errors: dict[str, LokiError] = {}
+        replaced: set[str] = set()
+        requests = (self._call(partial(self._store.get, key)) for key in keys[::-1])
+        window = deque(islice(requests, REQUESTS_MAX))
         try:
-            await self._call(lambda: index.add(key, self._store.get(key)))
-        except (CorruptData, ObjectNotFound) as error:
-            return error
-        return None
+            for key in reversed(keys):
+                try:
+                    add = partial(index.add, key, await window.popleft())
+                    await self._call(partial(add, is_replaced=key in replaced))
+                except (CorruptData, ObjectNotFound) as error:
+                    errors[key] = error
+                else:
+                    replaced |= index.replaced_by([key])
+                window += islice(requests, 1)
+        finally:
+            for request in window:
+                if not request.cancel():
+                    request.exception()  # else asyncio logs that nobody saw it
+        return errors
 
     async def _repair(
         self, tenant: str, index: TenantIndex, unreadable: Mapping[str, CorruptData]
@@ -302,8 +326,8 @@ class StoreIndex:
         size_bytes = max(index.size_bytes, INDEX_BYTES_MAX // TENANTS_MAX)
         self._tenants.put(tenant, index, min(size_bytes, INDEX_BYTES_MAX))
 
-    async def _call(self, function: Callable[[], T]) -> T:
-        return await asyncio.get_running_loop().run_in_executor(self._pool, function)
+    def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
+        return asyncio.get_running_loop().run_in_executor(self._pool, function)
 
 
 def _first_key(tenant: str, first_day: int) -> str:
