@@ -19,7 +19,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import Fetched, PackRead
-from loki_py.chunks.pack_footer import PackFooter, RollupBlock
+from loki_py.chunks.pack_footer import RollupBlock
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, Rows
@@ -216,7 +216,7 @@ def rollup_read(
     def decode(fetched: Fetched) -> tuple[Rollups, PackSelection]:
         kinds: _Kinds = {}
         tables = [np.zeros((len(_Stored._fields), 0), np.int64)]
-        tables += _decoded(footer, fetched, blocks, kinds)
+        tables += _decoded(selection, fetched, blocks, kinds)
         stored = _Stored(*np.concatenate(tables, axis=1))
         return _counted(stored, kinds, selection, query, exclude)
 
@@ -281,9 +281,13 @@ class _Stored(NamedTuple):
 
 
 def _decoded(
-    footer: PackFooter, fetched: Fetched, blocks: Sequence[RollupBlock], kinds: _Kinds
+    selection: PackSelection,
+    fetched: Fetched,
+    blocks: Sequence[RollupBlock],
+    kinds: _Kinds,
 ) -> Iterator[Rows]:
     """Yield the columns of `_Stored` for each intact block; adds to `kinds`."""
+    footer = selection.footer
     for block in blocks:
         try:
             [data] = footer.checksums.checked(fetched, [(block.offset, block.length)])
@@ -292,10 +296,9 @@ def _decoded(
         plain = pa.decompress(data, block.unpacked_bytes, codec="zstd")
         table = pa.ipc.open_stream(plain).read_next_batch()
         if block.interval_ns:
-            header = table.schema.metadata
-            values = json.loads(header[b"kinds"])
+            values = json.loads(table.schema.metadata[b"kinds"])
             own = zip(*(values[name] for name in ROLLUP_NAMES), strict=True)
-            columns = _spans_of(table, block, int(header[b"first_slot"]))
+            table, columns = _spans_near(selection, table, block)
             kind = table["kind"].to_numpy()
         else:
             own = ((level, None) for level in table["level"].dictionary.to_pylist())  # type: ignore[assignment]
@@ -306,15 +309,25 @@ def _decoded(
         yield np.stack([*columns, *sums, numbers[kind]], dtype=np.int64)
 
 
-def _spans_of(table: "pa.RecordBatch", block: RollupBlock, first: int) -> list[Rows]:
-    """Return the first four columns of `_Stored`."""
+def _spans_near(
+    selection: PackSelection, table: "pa.RecordBatch", block: RollupBlock
+) -> tuple["pa.RecordBatch", list[Rows]]:
+    """Return the rollups from the first selected row to the last.
+
+    With them come the first four columns of `_Stored`.
+    """
     is_first = table["is_first"].to_numpy(zero_copy_only=False)
-    entries = table["entries"].to_numpy()
-    rows = np.add.reduceat(entries, np.flatnonzero(is_first), dtype=np.int64)
-    row = block.row_first + np.cumsum(rows) - rows
-    span = np.cumsum(is_first) - 1
-    slots = first + np.cumsum(table["slot"].to_numpy(), dtype=np.int64)
-    return [row[span], rows[span], *_bounds_of(slots, block.interval_ns)]
+    starts = np.flatnonzero(is_first)
+    rows = np.add.reduceat(table["entries"].to_numpy(), starts, dtype=np.int64)
+    ends = block.row_first + np.cumsum(rows)
+    first = ends.searchsorted(selection.row_first[0], side="right")
+    last = ends.searchsorted(selection.row_first[-1] + selection.rows[-1])
+    near = slice(starts[first], starts[last + 1] if last + 1 < len(starts) else None)
+    span = first - 1 + np.cumsum(is_first[near])
+    slots = np.cumsum(table["slot"].to_numpy()[: near.stop], dtype=np.int64)[near]
+    slots += int(table.schema.metadata[b"first_slot"])
+    bounds = _bounds_of(slots, block.interval_ns)
+    return table[near], [ends[span] - rows[span], rows[span], *bounds]
 
 
 def _counted(
