@@ -19,6 +19,9 @@ from loki_py.model.labels import LabelSet
 LISTED_MIN = 10_000
 """Columns pay off for at least this many streams."""
 
+SEARCHED_MIN = 256
+"""For fewer streams, their dicts cost less than compiling a search of their texts."""
+
 MISSING = -1
 """The code of a label that a stream does not have."""
 
@@ -75,19 +78,22 @@ class HeldStreams(StreamList):
 
 
 def _coded(streams: Sequence[LabelSet], name: str) -> Coded:
-    if name.isidentifier():
-        texts = pl.Series([labels.text for labels in streams], dtype=pl.String)
-        # No value has a plain quote, so this is a name and not a part of a value.
-        values = texts.str.extract(rf'(?:^\{{|", ){name}="([^"\\]*)"')
-        escaped = texts.str.contains("\\", literal=True).arg_true()
-        if len(escaped):
-            rare = [streams[i].as_dict.get(name) for i in escaped.to_list()]
-            values = values.scatter(escaped, pl.Series(rare, dtype=pl.String))
+    if len(streams) >= SEARCHED_MIN and name.isidentifier():
+        column = _searched(streams, name)
     else:
-        values = pl.Series(
-            [each.as_dict.get(name) for each in streams], dtype=pl.String
-        )
-    column = values.to_arrow(compat_level=pl.CompatLevel.oldest())
+        values = [each.as_dict.get(name) for each in streams]
+        column = pa.array(values, pa.large_string())
     encoded = pc.dictionary_encode(column)
     codes = encoded.indices.fill_null(MISSING).to_numpy().astype(np.int64)
     return codes, encoded.dictionary
+
+
+def _searched(streams: Sequence[LabelSet], name: str) -> pa.Array:
+    texts = pl.Series([labels.text for labels in streams], dtype=pl.String)
+    # No value has a plain quote, so this is a name and not a part of a value.
+    values = texts.str.extract(rf'(?:^\{{|", ){name}="([^"\\]*)"')
+    escaped = texts.str.contains("\\", literal=True).arg_true()
+    if len(escaped):
+        rare = [streams[i].as_dict.get(name) for i in escaped.to_list()]
+        values = values.scatter(escaped, pl.Series(rare, dtype=pl.String))
+    return values.to_arrow(compat_level=pl.CompatLevel.oldest())
