@@ -63,6 +63,16 @@ def drop_cached(descriptor: int, length: int) -> None:
             os.posix_fadvise(descriptor, 0, length, os.POSIX_FADV_DONTNEED)
 
 
+def is_cached(descriptor: int, offset: int) -> bool:
+    """Return whether a byte of a file is in memory; False if the system cannot tell."""
+    if not hasattr(os, "RWF_NOWAIT"):
+        return False
+    try:
+        return os.preadv(descriptor, [bytearray(1)], offset, os.RWF_NOWAIT) == 1
+    except OSError:  # it is not, or the file system does not say
+        return False
+
+
 def read_pages(address: int, length: int) -> bool | None:
     """Read mapped pages without SIGBUS; return whether all could be read.
 

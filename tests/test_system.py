@@ -21,7 +21,7 @@ FULL_SYNC = 51
 
 WITHOUT_LINUX = """
 import mmap, os
-del os.fdatasync, os.posix_fadvise, mmap.MADV_DONTNEED
+del os.fdatasync, os.posix_fadvise, os.RWF_NOWAIT, mmap.MADV_DONTNEED
 from loki_py import system
 system.IS_LINUX = False
 system._madvise = None
@@ -69,6 +69,19 @@ def test_truncated_mapping_is_an_error_without_populate(tmp_path, monkeypatch):
         mapped.check(0, 1 << 16)
 
 
+@pytest.mark.parametrize("failure", [0, errno.EAGAIN, errno.ENOTSUP])
+def test_a_byte_is_cached_if_it_can_be_read_without_waiting(monkeypatch, failure):
+    def read(descriptor, buffers, offset, flags):
+        assert (descriptor, offset, flags) == (3, 77, os.RWF_NOWAIT)
+        if failure:
+            raise OSError(failure, os.strerror(failure))
+        return len(buffers[0])
+
+    monkeypatch.setattr(os, "preadv", read)
+
+    assert system.is_cached(3, 77) == (not failure)
+
+
 def test_unlimited_number_of_files_that_cannot_be_set_is_no_error(monkeypatch):
     def set_limit(_kind, limits):
         if limits[0] == resource.RLIM_INFINITY:
@@ -100,7 +113,7 @@ def test_server_works_without_the_calls_of_linux(tmp_path):
 
 def test_no_other_module_makes_these_calls():
     calls = re.compile(
-        r"os\.(fsync|fdatasync|posix_fadvise|setpriority|sched_)|\.madvise|\"/?proc/"
+        r"os\.(f(data)?sync|posix_fadvise|setpriority|sched_|RWF_)|\.madvise|\"/?proc/"
     )
     package = Path(system.__file__).parent
 

@@ -69,6 +69,11 @@ class Fragment(ABC):
         return int(self.runs.max_ns.max())
 
     @property
+    def waits(self) -> bool:
+        """Whether `fetch` is likely to wait, so that it is worth a thread."""
+        return not self.is_local
+
+    @property
     def run_bytes(self) -> npt.NDArray[np.int64] | None:
         """The line bytes of each run; None if the lines must be read to know."""
         return None

@@ -43,6 +43,11 @@ class ObjectStore(Protocol):
     raise ObjectNotFound.
     """
 
+    @property
+    def reads_wait(self) -> bool:
+        """Whether reading a range is likely to wait for a disk or the network."""
+        ...
+
     def put(self, key: str, source: bytes | Path) -> None:
         """Store the bytes, or a copy of the file, under `key`."""
         ...

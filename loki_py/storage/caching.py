@@ -38,6 +38,8 @@ class CachingStore:
     object that another process deleted may still be read for a while.
     """
 
+    reads_wait = True
+
     def __init__(self, store: ObjectStore, cache: Cache, metrics: CacheMetrics) -> None:
         self._store = store
         self._cache = cache

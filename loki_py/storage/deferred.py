@@ -27,6 +27,10 @@ class DeferredStore:
                 self._chosen = self._chosen or found
         return self._chosen
 
+    @property
+    def reads_wait(self) -> bool:
+        return self._chosen is None or self._chosen.reads_wait
+
     def put(self, key: str, source: bytes | Path) -> None:
         self.chosen().put(key, source)
 

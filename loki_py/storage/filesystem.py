@@ -17,6 +17,7 @@ from pathlib import Path
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import check_key, check_prefix, is_key
 from loki_py.storage.ranges import RangeInput
+from loki_py.system import is_cached
 from loki_py.wal.paced_writes import write_paced
 from loki_py.wal.segment_file import make_folder, sync_folder
 
@@ -26,6 +27,9 @@ UNFINISHED_FOLDER = ".unfinished"
 TAIL_BYTES = 32 << 10
 """Opening an object reads this much of its end: the footer of most packs."""
 
+CACHED_READS_MIN = 64
+"""After so many reads in a row from the page cache, the next are expected there."""
+
 
 class FilesystemStore:
     """An `ObjectStore` below one directory."""
@@ -33,6 +37,12 @@ class FilesystemStore:
     def __init__(self, root: Path) -> None:
         self._root = root
         self._unfinished = root / UNFINISHED_FOLDER
+        self._cached_reads = CACHED_READS_MIN
+
+    @property
+    def reads_wait(self) -> bool:
+        """Whether one of the last reads was not served by the page cache."""
+        return self._cached_reads < CACHED_READS_MIN
 
     def start(self) -> None:
         """Make the directory; remove the temporary files of interrupted puts.
@@ -77,7 +87,7 @@ class FilesystemStore:
         file that was truncated would end the process.
         """
         size = self.size(key)
-        fetch = partial(_read_range, self._root / key, key)
+        fetch = partial(self._read_range, self._root / key, key)
         start = max(size - max(tail_bytes, TAIL_BYTES), 0)
         tail = start, fetch(start, size - start)
         return RangeInput(fetch, size=size, held=tail)
@@ -114,6 +124,19 @@ class FilesystemStore:
         check_key(key)
         return self._root / key
 
+    def _read_range(self, path: Path, key: str, offset: int, length: int) -> bytes:
+        """Return these bytes, fewer if the file ends."""
+        with _finding(key):
+            # Searches read many short ranges, and a file object costs more than these.
+            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                # Threads may lose each other's counts, which are only a hint.
+                is_hit = is_cached(descriptor, offset + length // 2)
+                self._cached_reads = self._cached_reads + 1 if is_hit else 0
+                return _read_at(descriptor, offset, length)
+            finally:
+                os.close(descriptor)
+
     def _sync_folders(self, folder: Path) -> None:
         """Make the name of an object durable, and those of its folders."""
         # Not only the folders that this put made: another process may have made
@@ -140,22 +163,15 @@ def _finding(key: str) -> Iterator[None]:
             raise ObjectNotFound(f"no object {key}") from error
 
 
-def _read_range(path: Path, key: str, offset: int, length: int) -> bytes:
-    """Return these bytes, fewer if the file ends."""
-    with _finding(key):
-        # Searches read many short ranges, and a file object costs more than these.
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            found = os.pread(descriptor, length, offset)
-            while len(found) < length:
-                # More than 2 GB, or a signal.
-                more = os.pread(descriptor, length - len(found), offset + len(found))
-                if not more:
-                    break
-                found += more
-            return found
-        finally:
-            os.close(descriptor)
+def _read_at(descriptor: int, offset: int, length: int) -> bytes:
+    found = os.pread(descriptor, length, offset)
+    while len(found) < length:
+        # More than 2 GB, or a signal.
+        more = os.pread(descriptor, length - len(found), offset + len(found))
+        if not more:
+            break
+        found += more
+    return found
 
 
 def _keys_below(root: Path, folder: str, prefix: str) -> Iterator[str]:

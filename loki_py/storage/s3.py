@@ -117,6 +117,8 @@ class S3Store:
         prefix: the folder that has all objects; empty or ending in a slash.
     """
 
+    reads_wait = True
+
     def __init__(
         self,
         config: S3Config,

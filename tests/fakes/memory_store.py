@@ -13,6 +13,8 @@ from loki_py.storage.abc import check_key, check_prefix
 class MemoryStore:
     """An `ObjectStore` whose objects live as long as the process."""
 
+    reads_wait = True
+
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._objects: dict[str, bytes] = {}

@@ -165,6 +165,23 @@ def test_large_fragments_are_evaluated_on_all_workers(run):
     assert done.stats.head_rows == 2 * LARGE
 
 
+def test_tasks_that_a_limit_needs_anyway_are_evaluated_at_once(run):
+    together = threading.Barrier(2, timeout=60)
+
+    class Meeting(Recorded):
+        def read(self, columns, stats):
+            together.wait()
+            return super().read(columns, stats)
+
+    fragments = [
+        at(n * LARGE, LARGE, Meeting if n > 7 else Recorded) for n in range(10)
+    ]
+
+    done = run(fragments, Newest(limit=LARGE + 1), stops_early=True)
+
+    assert done.stats.units_read == 2
+
+
 @dataclass
 class InFlight:
     """Makes fragments whose fetches wait until `together` of them have started."""

@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
-from fakes.scans import Batches, batches_of, run_leaf
+from fakes.scans import Batches, Inline, batches_of, run_leaf
 
 from loki_py.chunks import pack_order
 from loki_py.chunks.bloom_filters import PARTITIONS
@@ -22,11 +22,13 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.needles import Needles
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.leaf_run import Threads
 from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
+from loki_py.storage.fetch import REQUESTS_MAX
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S
@@ -209,6 +211,40 @@ async def test_a_deleted_index_file_is_forgotten(bucket, reader, clock):
     assert (await reader.select("t", scan())).fragments == []
 
 
+async def test_chunks_of_replaced_index_files_are_decoded_only_if_they_return(
+    bucket, reader, clock, monkeypatch
+):
+    """The last file hides the first only through the one between them."""
+    keys, decoded, decode = [], [], store_index.decode_index_file
+    for rows in (1, 2, 3):
+        keys += bucket.flush(entries(rows), replaces=keys[-1:])[:1]
+    monkeypatch.setattr(
+        store_index, "decode_index_file", lambda data: decoded.append(0) or decode(data)
+    )
+
+    for count, rows in enumerate((3, 2, 1), 1):
+        found = await reader.select("t", scan())
+
+        assert (len(lines_of(found.fragments)), len(decoded)) == (4 * rows, count)
+        bucket.store.delete(keys.pop())
+        clock.advance(store_index.INDEX_REFRESH_NS + 1)
+
+
+async def test_a_repair_does_not_bring_back_replaced_packs(bucket, reader):
+    replaced, _ = bucket.flush(entries(9))
+    bucket.flush(entries(1), replaces=[replaced])
+    bucket.damage(bucket.flush(entries(1, start=50))[0], 40)
+
+    assert len(lines_of((await reader.select("t", scan())).fragments)) == 8
+
+
+async def test_more_index_files_than_requests_at_once_are_all_read(bucket, reader):
+    keys = [bucket.flush(entries(1, start=n))[0] for n in range(REQUESTS_MAX + 3)]
+    bucket.damage(keys[-2], 40)
+
+    assert len((await reader.select("t", scan())).fragments) == len(keys)
+
+
 async def test_a_damaged_index_file_is_made_up_for_by_its_packs(bucket, reader, clock):
     """Packs tell their own chunks; the damaged file is not read again."""
     key, _ = bucket.flush(entries(1))
@@ -376,6 +412,21 @@ async def test_a_task_is_one_request_for_several_row_groups(
     assert sum(map(len, batches.added)) == len(batch)
     assert run.tasks_count == 4
     assert all(" ranges=1 " in task for task in run.listed)
+
+
+async def test_bytes_in_the_page_cache_take_no_thread_to_fetch(bucket, reader):
+    for rows, start in ((5, 0), (3_000, 10)):
+        bucket.flush(entries(rows, start=start))
+    wanted, batches = scan(), Batches()
+    found = await reader.select("t", wanted)
+    expected = scanned(found.fragments, wanted)
+    bucket.store.reads_wait = False
+    reader.close()  # and so its threads for requests
+
+    run_leaf(found.fragments, wanted, batches, threads=Threads(None, None, Inline(), 2))
+
+    assert len(expected) == 12_020
+    assert sorted(x for b in batches.added for x in b.line.to_pylist()) == expected
 
 
 async def test_footers_of_many_packs_are_fetched_at_once(bucket, reader, monkeypatch):

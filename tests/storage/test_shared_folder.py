@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from loki_py.errors import ObjectNotFound, TruncatedData
-from loki_py.storage.filesystem import FilesystemStore
+from loki_py.storage import filesystem
+from loki_py.storage.filesystem import CACHED_READS_MIN, FilesystemStore
 
 DATA = bytes(range(256)) * 1000
 
@@ -39,3 +40,15 @@ def test_object_that_is_cut_after_its_opening_is_an_error(store, tmp_path):
     (tmp_path / "t/pack").unlink()
     with pytest.raises(ObjectNotFound, match="t/pack"):
         source.read_at(1000, 50)
+
+
+def test_reads_are_expected_to_wait_after_a_miss_of_the_page_cache(store, monkeypatch):
+    source, waits = store.open_input("t/pack"), []
+    hits = iter([False, *[True] * CACHED_READS_MIN, False])
+    monkeypatch.setattr(filesystem, "is_cached", lambda *_: next(hits))
+
+    for _ in range(CACHED_READS_MIN + 2):
+        assert source.read_at(300, 5) == DATA[5:305]
+        waits.append(store.reads_wait)
+
+    assert waits == [*[True] * CACHED_READS_MIN, False, True]

@@ -5,19 +5,20 @@ One thread coordinates, and tasks pass through two bounded windows:
     queue -> fetching (threads that wait) -> evaluating (a thread per core) -> add
 
 So dozens of requests are in flight while every core computes. If the leaf may stop
-early, both windows start small and grow with each task that was not enough.
+early, both windows start small and grow with each task that was not enough. Bytes that
+are in the page cache are not fetched ahead: the thread that evaluates reads them.
 """
 
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
 from loki_py.model.batch import EntryBatch
 from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.fragments import FragmentGroup, PeerFragment
+from loki_py.model.fragments import Fragment, FragmentGroup, PeerFragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
@@ -58,6 +59,12 @@ class Threads(NamedTuple):
     callers: Executor
     workers: Executor
     workers_count: int
+
+    def for_planning(self, pack: Fragment) -> Executor | None:
+        """Return the threads that should plan a pack; None for the coordinator."""
+        if pack.waits:
+            return self.fetchers
+        return self.workers if pack.rows_max > INLINE_ROWS_MAX else None
 
 
 class _Fetching(NamedTuple):
@@ -107,7 +114,7 @@ class LeafRun:
         self.tasks_count = 0
         self._threads = threads
         self._add = add or leaf.evaluator.add
-        self._queue = TaskQueue(leaf, context, threads.fetchers, self.stats)
+        self._queue = TaskQueue(leaf, context, threads.for_planning, self.stats)
         self._evaluation = Evaluation(leaf, context)
         self._fetching: deque[_Fetching] = deque()
         self._evaluating: deque[_Evaluating] = deque()
@@ -189,14 +196,22 @@ class LeafRun:
         else:
             self._add_first()
 
-    def _window_sizes(self) -> tuple[int, int]:
+    def _window_sizes(self, starting: Sequence[StartedTask] = ()) -> tuple[int, int]:
         evaluating_max = self._threads.workers_count * EVALUATING_PER_WORKER
         if not self.leaf.stops_early:
             return REQUESTS_MAX, evaluating_max
+        least = self._threads.workers_count if self._falls_short(starting) else 1
         return (
             min(FETCHING_FIRST + 2 * self.tasks_count, REQUESTS_MAX),
-            min(1 + self.tasks_count // 2, evaluating_max),
+            min(max(least, 1 + self.tasks_count // 2), evaluating_max),
         )
+
+    def _falls_short(self, starting: Sequence[StartedTask]) -> bool:
+        """Return whether the tasks at work probably have too few rows for the limit."""
+        limit, matched = self.leaf.evaluator.limit, self.leaf.evaluator.rows_matched
+        started = chain(starting, *(each.group for each in self._evaluating))
+        rows = sum(each.task.fragment.rows_max for each in started)
+        return bool(matched + rows * (matched + 1) / (self._rows_scanned + 1) < limit)
 
     def _start_fetching(self) -> bool:
         """Move the next task into the window, if it should start now."""
@@ -225,7 +240,7 @@ class LeafRun:
         fetch = None
         if _is_of_peer(task):
             fetch = self._threads.callers.submit(self._fetch, started)
-        elif task.partial is None and not task.fragment.is_local:
+        elif task.partial is None and task.fragment.waits:
             fetch = self._threads.fetchers.submit(self._fetch, started)
         share = _share_of(started) if self._evaluation.joins_tasks else math.inf
         self._fetching.append(_Fetching(started, fetch, share))
@@ -254,15 +269,18 @@ class LeafRun:
             self._fetching.popleft()
             self._fetching_bytes -= started.fetch_bytes
             group.append(started)
-        is_alone = not self._evaluating and (
-            self._window_sizes()[1] == 1 or not (self._fetching or self._queue)
-        )
         future = None
-        if is_alone or _is_cheap([each.task for each in group]):
+        if self._is_alone(group) or _is_cheap([each.task for each in group]):
             self._evaluation.run(group)
         else:
             future = self._threads.workers.submit(self._evaluation.run, group)
         self._evaluating.append(_Evaluating(group, future))
+
+    def _is_alone(self, group: Sequence[StartedTask]) -> bool:
+        """Return whether no other group would be evaluated beside this one."""
+        if self._evaluating or not (self._fetching or self._queue):
+            return not self._evaluating
+        return self._window_sizes(group)[1] == 1
 
     def _add_first(self) -> None:
         group, future = self._evaluating[0]

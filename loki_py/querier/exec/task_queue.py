@@ -2,10 +2,12 @@
 
 import heapq
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
 from itertools import count, islice
+from typing import NamedTuple
 
+from loki_py.model.fragments import Fragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
@@ -20,22 +22,38 @@ PACKS_AHEAD_FIRST = 2
 _Queued = ScanTask | UnsplitRows
 
 
+class _Opening(NamedTuple):
+    """The planning of a pack, if a thread does it, and what that costs."""
+
+    tasks: "Future[Sequence[_Queued]] | None"
+    stats: ReadStats
+
+    @property
+    def is_ready(self) -> bool:
+        return self.tasks is None or self.tasks.done()
+
+
 class TaskQueue:
     """The tasks that have not started. For the thread that coordinates the leaf.
 
     Args:
-        pool: threads that may wait for the object store.
+        pool_for: the threads that plan a pack ahead; None to plan it when it is due.
         stats: gets the cost of planning.
     """
 
     def __init__(
-        self, leaf: LeafScan, context: QueryContext, pool: Executor, stats: ReadStats
+        self,
+        leaf: LeafScan,
+        context: QueryContext,
+        pool_for: Callable[[Fragment], Executor | None],
+        stats: ReadStats,
     ) -> None:
-        self._leaf, self._context, self._pool, self._stats = leaf, context, pool, stats
+        self._leaf, self._context, self._stats = leaf, context, stats
+        self._pool_for = pool_for
         self._tasks: list[tuple[int, int, _Queued]] = []
         self._sequence = count()
         self._packs: deque[UnopenedPack] = deque()
-        self._opening: deque[tuple[Future[Iterable[_Queued]], ReadStats]] = deque()
+        self._opening: deque[_Opening] = deque()
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
     def add_tasks(self, tasks: Iterable[_Queued]) -> None:
@@ -72,14 +90,15 @@ class TaskQueue:
 
     @property
     def is_pack_ready(self) -> bool:
-        return bool(self._opening) and self._opening[0][0].done()
+        return bool(self._opening) and self._opening[0].is_ready
 
     def open_pack(self) -> None:
         """Replace the next pack by its tasks."""
         self.open_ahead()
-        self._packs.popleft()
-        tasks, stats = self._opening.popleft()
-        self.add_tasks(self._context.result_of(tasks))
+        pack, (tasks, stats) = self._packs.popleft(), self._opening.popleft()
+        self._context.checkpoint()
+        planned = self._context.result_of(tasks) if tasks else pack.tasks(stats)
+        self.add_tasks(planned)
         self._stats.add(stats)
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
@@ -91,11 +110,12 @@ class TaskQueue:
         heapq.heappop(self._tasks)
 
     def cancel(self) -> None:
-        for tasks, _ in self._opening:
+        for tasks in filter(None, (each.tasks for each in self._opening)):
             tasks.cancel()
 
     def open_ahead(self) -> None:
         """Start to plan the next packs."""
         for pack in islice(self._packs, len(self._opening), self._packs_ahead):
-            stats = ReadStats()
-            self._opening.append((self._pool.submit(pack.tasks, stats), stats))
+            pool, stats = self._pool_for(pack.fragment), ReadStats()
+            tasks = pool.submit(pack.tasks, stats) if pool else None
+            self._opening.append(_Opening(tasks, stats))

@@ -44,6 +44,11 @@ FILTER_READ_RATIO = 1.5
 class PackReader(Protocol):
     """Fetches from packs. Methods block; they raise DataUnreadable or Unavailable."""
 
+    @property
+    def waits(self) -> bool:
+        """Whether they are likely to wait for a disk or the network."""
+        ...
+
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter: ...
 
     def digests(
@@ -121,6 +126,10 @@ class PackFragment(Fragment):
         stream, numbers = self._chunks()
         return StreamRuns(stream, numbers[0], numbers[1])
 
+    @property
+    def waits(self) -> bool:
+        return self.scan.reader.waits
+
     def without(self, dropped: npt.NDArray[np.bool_]) -> "PackFragment | None":
         """Return the fragment without some of its `runs`; None if none is left."""
         if dropped.all() or not dropped.any():
@@ -188,6 +197,10 @@ class RowGroups(Fragment):
     @property
     def rows_max(self) -> int:
         return self.rows.rows_max
+
+    @property
+    def waits(self) -> bool:
+        return self.reader.waits
 
     @property
     def line_bytes_max(self) -> int:

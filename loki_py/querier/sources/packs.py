@@ -143,6 +143,10 @@ class StoreReader:
         select = await self._selector(tenant, matchers, start_ns, end_ns)
         return await asyncio.to_thread(lambda: select().labels(name))
 
+    @property
+    def waits(self) -> bool:
+        return self._store.reads_wait
+
     def footer(self, ref: PackRef, stats: ReadStats) -> PackFooter:
         return self._opened(ref, stats).footer
 
@@ -172,10 +176,10 @@ class StoreReader:
         assert callable(source)
         with _naming(ref):
             # This thread would only wait, so it makes the first request itself.
-            others = Fetch(self._requests.of(), source, ranges[1:])
-            buffers = [
-                (at, source(at, size)) for at, size in ranges[:1]
-            ] + others.result()
+            own = 1 if self.waits else len(ranges)
+            others = Fetch(self._requests.of(), source, ranges[own:])
+            buffers = [(at, source(at, size)) for at, size in ranges[:own]]
+            buffers += others.result()
         stats.compressed_bytes += read.size_bytes
 
         def decode() -> T:
