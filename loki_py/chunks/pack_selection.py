@@ -181,6 +181,8 @@ class PackSelection:
         # Row groups with short lines may be large because of their metadata.
         least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
         sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
+        if sizes.sum() <= line_bytes_max:
+            return [self] if self else []
         part = (np.cumsum(sizes) - sizes) // line_bytes_max
         starts = run_starts(self.row_group)[run_starts(part)].tolist()
         return [self.take(slice(*span)) for span in pairwise([*starts, len(self.rows)])]

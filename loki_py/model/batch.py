@@ -7,6 +7,7 @@ from typing import Any, TypeAlias
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from loki_py.model import views
 from loki_py.model.labels import LabelSet
@@ -103,12 +104,14 @@ class EntryBatch:
 
     def take(self, rows: Rows) -> "EntryBatch":
         """Return the given rows, in the given order."""
-        index = pa.array(rows)
-        return self._with_columns(
-            self.stream[rows],
-            self.timestamp_ns[rows],
-            lambda c: views.taken(c, rows) if views.is_viewed(c) else c.take(index),
-        )
+        index = array_of(pa.int64(), rows.astype(np.int64, copy=False))
+
+        def taken(column: "pa.Array") -> "pa.Array":
+            if views.is_viewed(column):
+                return views.taken(column, rows)
+            return pc.call_function("array_take", [column, index])
+
+        return self._with_columns(self.stream[rows], self.timestamp_ns[rows], taken)
 
     def filter(self, mask: npt.NDArray[np.bool_]) -> "EntryBatch":
         """Return the rows where `mask` is true, in order."""
