@@ -4,7 +4,8 @@ Only the wanted column chunks are touched, and each is verified before it is dec
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -13,6 +14,8 @@ import pyarrow.parquet as pq
 from loki_py.chunks.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack_schema import NANOS_PER_TICK, REST
 from loki_py.chunks.pack_selection import PackSelection
+from loki_py.chunks.parquet_footer import Excerpt
+from loki_py.chunks.parquet_pages import PLAIN_BYTES_MAX, texts_of
 from loki_py.chunks.row_selection import RowSelection, select_rows
 from loki_py.errors import CorruptData
 from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps
@@ -20,7 +23,12 @@ from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
 from loki_py.model.views import is_viewed
 
+SKIPPED_VALUES_MIN = 16_384
+"""If so many texts of the row groups are not selected, the others are taken out of
+their pages. For fewer, that costs more than it saves."""
+
 _TEXT_TYPE = pa.large_string()
+_NOT_TEXTS = frozenset({"timestamp", "nanos", REST})
 
 
 def _metadata_columns(selection: PackSelection, columns: Columns) -> Mapping[str, str]:
@@ -46,12 +54,18 @@ def metadata_names_of(selection: PackSelection, columns: Columns) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Decoded:
-    """Columns of the row groups of a selection, and which of their rows it wants."""
+    """Columns of the row groups of a selection, and which of their rows it wants.
+
+    Attributes:
+        table: columns with all rows.
+        taken: columns with only the wanted ones.
+    """
 
     selection: PackSelection
     table: "pa.Table"
     timestamp_ns: Timestamps
     rows: RowSelection
+    taken: Mapping[str, "pa.Array"] = field(default_factory=dict)
 
     @classmethod
     def of(cls, selection: PackSelection, table: "pa.Table") -> "Decoded":
@@ -86,6 +100,8 @@ class Decoded:
         """Return the wanted rows of a column; nulls for None."""
         if name is None:
             return pa.nulls(len(self.rows.stream), kind)
+        if name in self.taken:
+            return self.taken[name]
         values = self.rows.of_column(_whole(self.table[name]))
         return values if values.type == kind or is_viewed(values) else values.cast(kind)
 
@@ -107,7 +123,7 @@ class Decoded:
         )
 
     def _unless_null(self, name: str) -> "pa.Array | None":
-        if self.table[name].null_count == len(self.table):
+        if name not in self.taken and self.table[name].null_count == len(self.table):
             return None
         values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
         return None if values.null_count == len(values) else values
@@ -135,31 +151,51 @@ def decoded_read(
         as_views: whether lines are string views, which saves copies of them.
     """
     footer, row_groups = selection.footer, selection.row_groups
-    excerpt = footer.parquet.excerpt(row_groups, names)
-    ranges = excerpt.ranges()
+    excerpt_of = partial(footer.parquet.excerpt, row_groups)
+    excerpt = excerpt_of(names)
 
     def decode(fetched: Fetched) -> Decoded:
-        file = excerpt.file_of(footer.checksums.checked(fetched, ranges))
+        def bytes_of(some: Excerpt) -> "list[pa.Buffer]":
+            return footer.checksums.checked(fetched, some.ranges())
 
-        def table_of(columns: list[str], strings: "pa.DataType | None") -> "pa.Table":
-            parquet = pq.ParquetFile(
-                file, pre_buffer=False, read_dictionary=coded, binary_type=strings
-            )
-            return parquet.read(columns, use_threads=False)
+        texts = {*names}.difference(_NOT_TEXTS, coded)
+        skipped = (sum(excerpt.rows) - selection.rows_max) * len(texts)
+        if skipped < SKIPPED_VALUES_MIN or excerpt.plain_bytes > PLAIN_BYTES_MAX:
+            table = _table_of(excerpt, bytes_of(excerpt), coded, as_views=as_views)
+            return Decoded.of(selection, table)
+        whole, sparse = excerpt_of({*names} - texts), excerpt_of(texts)
+        decoded = Decoded.of(selection, _table_of(whole, bytes_of(whole), coded))
+        taken = texts_of(sparse, bytes_of(sparse), decoded.rows.numbers)
+        return replace(decoded, taken=taken)
 
-        viewed = ["line"] if as_views and "line" in names else []
-        try:
-            # With large strings, pyarrow would ignore `read_dictionary`.
-            others = [name for name in names if name not in viewed]
-            table = table_of(others, None if coded else pa.large_binary())
-            if viewed:
-                lines = table_of(viewed, pa.binary_view())["line"]
-                table = table.append_column("line", lines)
-        except (pa.ArrowException, OSError) as error:
-            raise CorruptData(f"row groups {row_groups.tolist()}: {error}") from error
-        return Decoded.of(selection, table)
+    return PackRead(excerpt.ranges(), decode)
 
-    return PackRead(ranges, decode)
+
+def _table_of(
+    excerpt: Excerpt,
+    data: Sequence["pa.Buffer"],
+    coded: Sequence[str],
+    *,
+    as_views: bool = False,
+) -> "pa.Table":
+    names, file = [column.name for column in excerpt.columns], excerpt.file_of(data)
+
+    def read(columns: list[str], strings: "pa.DataType | None") -> "pa.Table":
+        parquet = pq.ParquetFile(
+            file, pre_buffer=False, read_dictionary=coded, binary_type=strings
+        )
+        return parquet.read(columns, use_threads=False)
+
+    viewed = ["line"] if as_views and "line" in names else []
+    try:
+        # With large strings, pyarrow would ignore `read_dictionary`.
+        others = [name for name in names if name not in viewed]
+        table = read(others, None if coded else pa.large_binary())
+        if viewed:
+            table = table.append_column("line", read(viewed, pa.binary_view())["line"])
+    except (pa.ArrowException, OSError) as error:
+        raise CorruptData(f"columns {names}: {error}") from error
+    return table
 
 
 def _whole(column: "pa.ChunkedArray") -> "pa.Array":

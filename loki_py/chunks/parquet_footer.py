@@ -39,9 +39,9 @@ writers, it points at the dictionary page if there is one."""
 
 _END_BYTES = 4 + len(PARQUET_MAGIC)
 
-_Chunk: TypeAlias = tuple[int, int, int, int]
+_Chunk: TypeAlias = tuple[int, int, int, int, int]
 """A column chunk: its offset and length in the file; in the footer, its start and the
-end of field 7 of its metadata."""
+end of field 7 of its metadata; and its size without compression."""
 
 
 def _number(number: int) -> bytes:
@@ -56,6 +56,8 @@ def _structs(count: int) -> bytes:
 class _Column(NamedTuple):
     """A top-level column: its schema elements, encoded, and its leaf columns."""
 
+    name: str
+    is_nullable: bool
     schema: bytes
     elements_count: int
     leaves: range
@@ -80,7 +82,7 @@ class ParquetFooter:
         room = len(text) // _CHUNK_BYTES_MIN
         columns, chunks, rows, found = run(
             *("footer_parts", text, len(text), room),
-            *(Output(np.uint32, 4 * room), Output(np.int64, 4 * room)),
+            *(Output(np.uint32, 4 * room), Output(np.int64, 5 * room)),
             *(Output(np.int64, room), Output(np.uint32, 6)),
         )
         is_valid, columns_count, chunks_count, groups_count, start, end = found.tolist()
@@ -90,18 +92,18 @@ class ParquetFooter:
             raise TruncatedData(f"{len(text)} bytes are no Parquet footer")
         self.rows: Rows = rows[:groups_count].copy()
         self._chunks = (
-            chunks[: 4 * chunks_count].reshape(groups_count, leaves_count, 4).copy()
+            chunks[: 5 * chunks_count].reshape(groups_count, leaves_count, 5).copy()
         )
         try:
             head = _parsed([text[:start], _structs(0), text[end:]])
             stored = (head.metadata or {}).items()
             self.values = {key.decode(): value.decode() for key, value in stored}
             # Its attribute `schema` would make a reference cycle.
-            names = pq.ParquetSchema(head).to_arrow_schema().names
-            self._columns = dict(zip(names, _columns_of(text, parts), strict=True))
+            fields = pq.ParquetSchema(head).to_arrow_schema()
+            self._columns = {c.name: c for c in _columns_of(fields, text, parts)}
         except (pa.ArrowException, OSError, ValueError) as error:
             raise TruncatedData(f"Parquet footer: {error}") from error
-        self.column_names: list[str] = names
+        self.column_names = list(self._columns)
 
     @property
     def memory_bytes(self) -> int:
@@ -136,11 +138,16 @@ class Excerpt(NamedTuple):
     rows: Sequence[int]
     chunks: Sequence[Sequence[_Chunk]]
 
+    @property
+    def plain_bytes(self) -> int:
+        """Their size without compression."""
+        return sum(chunk[-1] for chunks in self.chunks for chunk in chunks)
+
     def ranges(self) -> list[ByteRange]:
         """Return their bytes in the file, ascending; those that adjoin as one range."""
         joined: list[ByteRange] = []
         start = end = -1
-        for offset, length, _, _ in chain.from_iterable(self.chunks):
+        for offset, length, _, _, _ in chain.from_iterable(self.chunks):
             if offset == end:
                 joined.pop()
             else:
@@ -167,7 +174,7 @@ class Excerpt(NamedTuple):
         text, offset = self.footer, len(PARQUET_MAGIC)
         for rows, chunks in zip(self.rows, self.chunks, strict=True):
             parts += _LIST, _structs(len(chunks))
-            for _, length, start, end in chunks:
+            for _, length, start, end, _ in chunks:
                 parts += text[start:end], _DATA_OFFSET, _number(offset), 2 * _STOP
                 offset += length
             # Readers do not use the first number, the size before compression.
@@ -175,12 +182,14 @@ class Excerpt(NamedTuple):
         return parts
 
 
-def _columns_of(text: memoryview, parts: Iterable[Sequence[int]]) -> Iterator[_Column]:
+def _columns_of(
+    fields: "pa.Schema", text: memoryview, parts: Iterable[Sequence[int]]
+) -> Iterator[_Column]:
     leaf = 0
-    for start, end, elements_count, leaves_count in parts:
-        leaves = range(leaf, leaf + leaves_count)
-        yield _Column(bytes(text[start:end]), elements_count, leaves)
-        leaf = leaves.stop
+    for field, (start, end, elements, leaves) in zip(fields, parts, strict=True):
+        schema, own = bytes(text[start:end]), range(leaf, leaf + leaves)
+        yield _Column(field.name, field.nullable, schema, elements, own)
+        leaf = own.stop
 
 
 def _first_leaf(column: _Column) -> int:

@@ -27,6 +27,10 @@ class RowSelection:
     end: int
     rows: Rows | None = None
 
+    @property
+    def numbers(self) -> Rows:
+        return np.arange(self.start, self.end) if self.rows is None else self.rows
+
     def of_numbers(self, values: Timestamps) -> Timestamps:
         return values[self.start : self.end] if self.rows is None else values[self.rows]
 

@@ -1,23 +1,21 @@
 /* Find the columns and column chunks in a Parquet footer (chunks/parquet_footer.py).
  *
  * A footer is the structure FileMetaData in Thrift's compact protocol. */
-#include "bytes.h"
-
-enum { DEPTH_MAX = 16, VARINT_BITS_MAX = 70, LONG_LIST = 15, DOUBLE_BYTES = 8 };
-enum type { STOP, YES, NO, BYTE, I16, I32, I64, DOUBLE, BINARY, LIST, SET, MAP, STRUCT };
+#include "thrift.h"
 
 /* Field ids of FileMetaData, SchemaElement, RowGroup, ColumnChunk and ColumnMetaData. */
 enum { FILE_SCHEMA = 2, FILE_ROW_GROUPS = 4 };
 enum { ELEMENT_CHILDREN = 5 };
 enum { GROUP_COLUMNS = 1, GROUP_ROWS = 3 };
 enum { CHUNK_METADATA = 3 };
-enum { COMPRESSED_BYTES = 7, DATA_OFFSET = 9, DICTIONARY_OFFSET = 11 };
+enum { PLAIN_BYTES = 6, COMPRESSED_BYTES = 7, DATA_OFFSET = 9, DICTIONARY_OFFSET = 11 };
 
 /* A top-level column: where its schema elements are, and how many it has. */
 struct column { u32 start, end, elements, leaves; };
 
-/* A column chunk: its bytes in the file, and its fields up to COMPRESSED_BYTES. */
-struct chunk { i64 offset, length, start, end; };
+/* A column chunk: its bytes in the file, its fields up to COMPRESSED_BYTES, and its size
+ * without compression. */
+struct chunk { i64 offset, length, start, end, plain_bytes; };
 
 struct footer {
     const u8 *text;
@@ -27,87 +25,6 @@ struct footer {
     i64 *rows; /* by row group */
     struct found { u32 is_valid, columns, chunks, groups, groups_start, groups_end; } *found;
 };
-
-/* After an error `at` is beyond `end`, and nothing more is read. */
-struct cursor { const u8 *start, *at, *end; };
-
-struct field { u32 id; enum type type; };
-
-static inline bool has_failed(const struct cursor *in) { return in->at > in->end; }
-
-static inline void fail(struct cursor *in) { in->at = in->end + 1; }
-
-static inline u32 position(const struct cursor *in) { return in->at - in->start; }
-
-static inline u8 byte(struct cursor *in) {
-    if (in->at < in->end)
-        return *in->at++;
-    fail(in);
-    return STOP;
-}
-
-static inline u64 varint(struct cursor *in) {
-    u64 number = 0;
-    for (u32 shift = 0; shift < VARINT_BITS_MAX; shift += 7) {
-        u8 next = byte(in);
-        number |= (u64)(next & 0x7f) << shift;
-        if (next < 0x80)
-            return number;
-    }
-    fail(in);
-    return 0;
-}
-
-/* Read an integer that is not negative. */
-static inline u64 natural(struct cursor *in) {
-    u64 zigzag = varint(in);
-    if (zigzag & 1)
-        fail(in);
-    return zigzag >> 1;
-}
-
-static inline bool next_field(struct cursor *in, struct field *field) {
-    u8 header = byte(in);
-    field->type = header & 15;
-    if (field->type != STOP)
-        field->id = header >> 4 ? field->id + (header >> 4) : natural(in);
-    return field->type != STOP;
-}
-
-/* Read the header of a list; return its length. */
-static inline u64 list(struct cursor *in, enum type *type) {
-    u8 header = byte(in);
-    *type = header & 15;
-    return header >> 4 == LONG_LIST ? varint(in) : header >> 4;
-}
-
-static void skip_nested(struct cursor *in, enum type type, u32 depth);
-
-static inline void skip(struct cursor *in, enum type type, u32 depth) {
-    if (type >= I16 && type <= I64) {
-        varint(in);
-    } else if (type == BINARY || type == BYTE || type == DOUBLE) {
-        u64 size = type == BINARY ? varint(in) : type == BYTE ? 1 : DOUBLE_BYTES;
-        if (has_failed(in) || size > (u32)(in->end - in->at))
-            fail(in);
-        else
-            in->at += size;
-    } else if (type != YES && type != NO) {
-        skip_nested(in, type, depth + 1);
-    }
-}
-
-static void skip_nested(struct cursor *in, enum type type, u32 depth) {
-    if (depth > DEPTH_MAX || (type != STRUCT && type != LIST)) {
-        fail(in); /* Parquet has no sets and maps */
-    } else if (type == STRUCT) {
-        for (struct field field = {0}; next_field(in, &field);)
-            skip(in, field.type, depth);
-    } else {
-        for (u64 left = list(in, &type); left && !has_failed(in); left--)
-            skip(in, type == YES || type == NO ? BYTE : type, depth);
-    }
-}
 
 /* Read a schema element; return how many children it has. */
 static u32 element(struct cursor *in) {
@@ -142,7 +59,9 @@ static void schema(struct cursor *in, const struct footer *out) {
 
 static void chunk_metadata(struct cursor *in, struct chunk *chunk) {
     for (struct field field = {0}; next_field(in, &field);) {
-        if (field.id == COMPRESSED_BYTES) {
+        if (field.id == PLAIN_BYTES) {
+            chunk->plain_bytes = natural(in);
+        } else if (field.id == COMPRESSED_BYTES) {
             chunk->length = natural(in);
             chunk->end = position(in);
         } else if (field.id == DATA_OFFSET || field.id == DICTIONARY_OFFSET) {

@@ -7,7 +7,7 @@ from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import pack_scan
+from loki_py.chunks import pack_decoding, pack_scan
 from loki_py.chunks.pack_reader import row_read
 from loki_py.chunks.pack_scan import scan_read
 from loki_py.logql.stages.search import LiteralSearch
@@ -34,8 +34,9 @@ def pack():
     return opened(written(sorted_batch(rows), row_group_bytes=2_000)[0])
 
 
-@pytest.fixture(autouse=True)
-def _search_few_rows(monkeypatch):
+@pytest.fixture(autouse=True, params=[1, 1 << 60], ids=["from pages", "by pyarrow"])
+def _search_few_rows(monkeypatch, request):
+    monkeypatch.setattr(pack_decoding, "SKIPPED_VALUES_MIN", request.param)
     monkeypatch.setattr(pack_scan, "SEARCHED_ROWS_MIN", 1)
 
 
@@ -55,6 +56,17 @@ def test_hits_have_their_own_metadata(pack, metadata, time, every, word):
     assert (found.rows, found.line_bytes) == (len(whole), whole.total_line_bytes())
 
 
+def test_one_stream_has_the_rows_that_it_has_among_all(pack):
+    for each in (pack, *released_packs()):
+        every = rows_of(each.run(row_read(selection_of(each), Columns())))
+        for number, chunk in enumerate(each.footer.chunks.iter_rows(named=True)):
+            selection = selection_of(each, each.footer.chunks[number])
+
+            found = each.run(row_read(selection, Columns()))
+
+            assert rows_of(found) == every[chunk["row_first"] :][: chunk["rows"]]
+
+
 def test_needle_that_most_lines_have_drops_no_row(pack):
     selection = selection_of(pack)
     columns = Columns(search=LiteralSearch([], (), [("line", "rare")]))
@@ -66,7 +78,7 @@ def test_needle_that_most_lines_have_drops_no_row(pack):
 
 def test_transient_lines_are_views(pack):
     for each in (pack, *released_packs()):
-        selection = selection_of(each, each.footer.chunks[::2])
+        selection = selection_of(each)
 
         found = each.run(scan_read(selection, Columns(is_transient=True))).batch
 

@@ -27,11 +27,7 @@ SMALL = encoded([pack_of("p1", [(A, 0, 1), (B, 2, 3)])])
 
 
 def test_links_are_decoded_without_the_chunks():
-    packs = [
-        pack_of("p1", [(A, 0, 1)]),
-        pack_of("none", []),
-        pack_of("p2", [(A, 4, 5)]),
-    ]
+    packs = [pack_of("p1", [(A, 0, 1)]), pack_of("no", []), pack_of("p2", [(A, 4, 5)])]
     merged = encoded(packs, replaces=["x"], merge=MergeRecord(siblings=("s",)))
 
     assert decode_index_links(merged) == IndexLinks(("x",), ("s",), ("p1", "p2"))

@@ -1,0 +1,82 @@
+"""Take some rows out of Parquet's columns of texts, without decoding the others. Pure.
+
+pyarrow decodes whole row groups, for 10 to 20 ns a value even where all are null or
+equal. A stream may have a fortieth of the rows in its row groups, and a search hits
+fewer, while entries can have dozens of metadata columns. `parquet_pages.c` skips whole
+runs of values instead.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.chunks.parquet_footer import Excerpt
+from loki_py.errors import CorruptData
+from loki_py.kernels.sandbox import Output, run
+from loki_py.model.batch import Rows
+
+PLAIN_BYTES_MAX = 24 << 20
+"""Uncompressed pages of one call, so that the kernel's memory can be used again."""
+
+_PAGE_BYTES_MIN = 8
+_DICTIONARY = 1
+"""The kind of page, as the kernel numbers it."""
+
+
+def texts_of(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows
+) -> "dict[str, pa.LargeStringArray]":
+    """Return some rows of each column.
+
+    Args:
+        excerpt: of flat columns of texts, compressed with zstd.
+        data: the bytes of its ranges.
+        rows: ascending, counted through its row groups.
+
+    Raises: CorruptData.
+    """
+    pages, plain = _decompressed(excerpt, data)
+    kind, _, values, _ = pages.T
+    count = len(excerpt.columns) * len(rows)
+    entries_max = min(int(values[kind == _DICTIONARY].max(initial=0)), len(plain))
+    _, views, is_present, (is_valid,) = run(
+        *("page_texts", plain, pages, len(pages)),
+        *(len(excerpt.rows), len(excerpt.columns), np.array(excerpt.rows, np.int64)),
+        bytes(column.is_nullable for column in excerpt.columns),
+        *(rows, len(rows), Output(np.uint64, entries_max + 1)),
+        *(Output(np.uint32, 4 * count), Output(np.bool_, count), Output(np.uint32, 1)),
+    )
+    if not is_valid:
+        raise CorruptData("pages do not have the values that their headers say")
+    validity = pa.py_buffer(np.packbits(is_present, bitorder="little"))
+    viewed = pa.Array.from_buffers(
+        pa.string_view(), count, [validity, pa.py_buffer(views), plain]
+    )
+    texts = viewed.cast(pa.large_string())
+    return {
+        column.name: texts.slice(number * len(rows), len(rows))
+        for number, column in enumerate(excerpt.columns)
+    }
+
+
+def _decompressed(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"]
+) -> tuple[Rows, "pa.Buffer"]:
+    """Return by page its kind, chunk, values and size; and all their bytes."""
+    lengths = [chunk[1] for chunks in excerpt.chunks for chunk in chunks]
+    room = sum(lengths) // _PAGE_BYTES_MIN
+    pages, frames, found = run(
+        *("page_frames", list(data), len(lengths), np.array(lengths, np.int64), room),
+        *(Output(np.uint32, 4 * room), Output(np.uint8, sum(lengths))),
+        Output(np.uint32, 3),
+    )
+    is_valid, pages_count, frames_bytes = found.tolist()
+    listed = pages[: 4 * pages_count].reshape(-1, 4).copy()
+    size_bytes = int(listed[:, -1].sum())
+    if not is_valid or size_bytes > excerpt.plain_bytes:
+        raise CorruptData("a page has a header that is not valid")
+    try:
+        return listed, pa.decompress(frames[:frames_bytes], size_bytes, codec="zstd")
+    except (pa.ArrowException, OSError) as error:
+        raise CorruptData(f"pages: {error}") from error
