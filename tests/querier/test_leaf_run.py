@@ -131,13 +131,18 @@ def test_small_local_fragments_are_evaluated_together(run):
     assert sorted(evaluator.added) == list(range(2 * LOCAL_ROWS))
 
 
-@pytest.mark.parametrize(("line_bytes", "batches"), [(1, 2), (GROUP_BYTES_MAX // 2, 4)])
+@pytest.mark.parametrize(("line_bytes", "batches"), [(1, 3), (GROUP_BYTES_MAX // 2, 5)])
 def test_small_tasks_are_one_batch_and_keep_their_own_results(run, line_bytes, batches):
+    """The first batch is half as large as the others."""
+
     class Sized(Recorded):
         line_bytes_max = line_bytes
         is_local = False
 
     class Joining(Newest):
+        def map(self, batch):
+            return super().map(batch)[::-1]
+
         def map_apart(self, batch, ends):
             self.mapped += 1
             return np.split(batch.timestamp_ns, ends[:-1])

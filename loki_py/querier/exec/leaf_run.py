@@ -51,6 +51,9 @@ GROUP_ROWS_MAX, GROUP_BYTES_MAX = 32_768, 8 << 20
 """Small tasks are evaluated together up to this size, if the evaluator can. A batch has
 a fixed cost, and threads that have small ones mostly wait for the GIL."""
 
+FIRST_GROUP_SHARE = 1 / 2
+"""The first group is smaller: it starts sooner, and leaves work for a second worker."""
+
 
 class Threads(NamedTuple):
     """A tenant's threads: for the store, for peers, and `workers_count` to compute."""
@@ -256,8 +259,9 @@ class LeafRun:
 
     def _next_group(self) -> tuple[int, bool]:
         """Return how many tasks to evaluate next, and whether no other could join."""
+        most = 1 if self._evaluating or self.tasks_count else FIRST_GROUP_SHARE
         for count, total in enumerate(accumulate(f.share for f in self._fetching)):
-            if total > 1:
+            if total > most:
                 return max(count, 1), True
         return len(self._fetching), False
 
