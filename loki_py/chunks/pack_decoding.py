@@ -15,13 +15,12 @@ from loki_py.chunks.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack_schema import NANOS_PER_TICK, REST
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.parquet_footer import Excerpt
-from loki_py.chunks.parquet_pages import PLAIN_BYTES_MAX, texts_of
+from loki_py.chunks.parquet_pages import PLAIN_BYTES_MAX, texts_of, viewed_texts
 from loki_py.chunks.row_selection import RowSelection, select_rows
 from loki_py.errors import CorruptData
 from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
-from loki_py.model.views import is_viewed
 
 SKIPPED_VALUES_MIN = 16_384
 """If so many texts of the row groups are not selected, the others are taken out of
@@ -103,7 +102,7 @@ class Decoded:
         if name in self.taken:
             return self.taken[name]
         values = self.rows.of_column(_whole(self.table[name]))
-        return values if values.type == kind or is_viewed(values) else values.cast(kind)
+        return values if values.type == kind else values.cast(kind)
 
     def batch(self, columns: Columns) -> EntryBatch:
         footer = self.selection.footer
@@ -148,7 +147,7 @@ def decoded_read(
 
     Args:
         coded: those that stay dictionary-encoded.
-        as_views: whether lines are string views, which saves copies of them.
+        as_views: whether lines may be string views, which saves copies of them.
     """
     footer, row_groups = selection.footer, selection.row_groups
     excerpt_of = partial(footer.parquet.excerpt, row_groups)
@@ -160,42 +159,34 @@ def decoded_read(
 
         texts = {*names}.difference(_NOT_TEXTS, coded)
         skipped = (sum(excerpt.rows) - selection.rows_max) * len(texts)
-        if skipped < SKIPPED_VALUES_MIN or excerpt.plain_bytes > PLAIN_BYTES_MAX:
-            table = _table_of(excerpt, bytes_of(excerpt), coded, as_views=as_views)
-            return Decoded.of(selection, table)
-        whole, sparse = excerpt_of({*names} - texts), excerpt_of(texts)
-        decoded = Decoded.of(selection, _table_of(whole, bytes_of(whole), coded))
-        taken = texts_of(sparse, bytes_of(sparse), decoded.rows.numbers)
+        is_sparse = skipped >= SKIPPED_VALUES_MIN
+        if not is_sparse:
+            texts &= {"line"} if as_views else set()
+        if not texts or excerpt.plain_bytes > PLAIN_BYTES_MAX:
+            return Decoded.of(selection, _table_of(excerpt, bytes_of(excerpt), coded))
+        others, paged = excerpt_of({*names} - texts), excerpt_of(texts)
+        decoded = Decoded.of(selection, _table_of(others, bytes_of(others), coded))
+        wanted = paged, bytes_of(paged), decoded.rows.numbers
+        taken = texts_of(*wanted) if is_sparse else {"line": viewed_texts(*wanted)}
         return replace(decoded, taken=taken)
 
     return PackRead(excerpt.ranges(), decode)
 
 
 def _table_of(
-    excerpt: Excerpt,
-    data: Sequence["pa.Buffer"],
-    coded: Sequence[str],
-    *,
-    as_views: bool = False,
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], coded: Sequence[str]
 ) -> "pa.Table":
-    names, file = [column.name for column in excerpt.columns], excerpt.file_of(data)
-
-    def read(columns: list[str], strings: "pa.DataType | None") -> "pa.Table":
-        parquet = pq.ParquetFile(
-            file, pre_buffer=False, read_dictionary=coded, binary_type=strings
-        )
-        return parquet.read(columns, use_threads=False)
-
-    viewed = ["line"] if as_views and "line" in names else []
     try:
-        # With large strings, pyarrow would ignore `read_dictionary`.
-        others = [name for name in names if name not in viewed]
-        table = read(others, None if coded else pa.large_binary())
-        if viewed:
-            table = table.append_column("line", read(viewed, pa.binary_view())["line"])
+        parquet = pq.ParquetFile(
+            excerpt.file_of(data),
+            pre_buffer=False,
+            read_dictionary=coded,
+            # With large strings, pyarrow would ignore `read_dictionary`.
+            binary_type=None if coded else pa.large_binary(),
+        )
+        return parquet.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"columns {names}: {error}") from error
-    return table
+        raise CorruptData(f"column chunks: {error}") from error
 
 
 def _whole(column: "pa.ChunkedArray") -> "pa.Array":

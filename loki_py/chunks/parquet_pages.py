@@ -27,7 +27,18 @@ _DICTIONARY = 1
 def texts_of(
     excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows
 ) -> "dict[str, pa.LargeStringArray]":
-    """Return some rows of each column.
+    """Return copies of some rows of each column; see `viewed_texts`."""
+    texts = viewed_texts(excerpt, data, rows).cast(pa.large_string())
+    return {
+        column.name: texts.slice(number * len(rows), len(rows))
+        for number, column in enumerate(excerpt.columns)
+    }
+
+
+def viewed_texts(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows
+) -> "pa.StringViewArray":
+    """Return some rows of one column after the other, as views into their pages.
 
     Args:
         excerpt: of flat columns of texts, compressed with zstd.
@@ -49,15 +60,10 @@ def texts_of(
     )
     if not is_valid:
         raise CorruptData("pages do not have the values that their headers say")
-    validity = pa.py_buffer(np.packbits(is_present, bitorder="little"))
-    viewed = pa.Array.from_buffers(
-        pa.string_view(), count, [validity, pa.py_buffer(views), plain]
-    )
-    texts = viewed.cast(pa.large_string())
-    return {
-        column.name: texts.slice(number * len(rows), len(rows))
-        for number, column in enumerate(excerpt.columns)
-    }
+    bits = None if is_present.all() else np.packbits(is_present, bitorder="little")
+    validity = None if bits is None else pa.py_buffer(bits)
+    buffers = [validity, pa.py_buffer(views.copy()), plain]
+    return pa.Array.from_buffers(pa.string_view(), count, buffers)
 
 
 def _decompressed(

@@ -6,7 +6,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.model import views
 from loki_py.model.batch import Rows, StreamIndex, Timestamps
 
 _Ints = npt.NDArray[np.int64]
@@ -37,8 +36,6 @@ class RowSelection:
     def of_column(self, values: "pa.Array") -> "pa.Array":
         if self.rows is None:
             return values.slice(self.start, self.end - self.start)
-        if views.is_viewed(values):
-            return views.taken(values, self.rows)
         return values.take(pa.array(self.rows))
 
 
