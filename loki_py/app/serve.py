@@ -16,7 +16,9 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
+import polars as pl
 import uvicorn
+from starlette.concurrency import run_in_threadpool
 
 from loki_py.api.path_prefix import with_path_prefix
 from loki_py.app.http_protocol import HttpProtocol, Patience
@@ -192,20 +194,26 @@ async def _run(
         _log.error("cannot start", error=str(error))
         return 1
     _log.info("ready", **page)
-    making = asyncio.create_task(_make_routes(wired))
+    warming = asyncio.create_task(_warm_up(wired))
     trimming = asyncio.create_task(_trim_forever())
     await http
     await end_task(trimming)
-    await end_task(making)
+    await end_task(warming)
     return 0
 
 
-async def _make_routes(wired: Wired) -> None:
-    """Compile the kernels and make the routes before a request needs them."""
-    kernels = asyncio.get_running_loop().run_in_executor(None, compiled)
+async def _warm_up(wired: Wired) -> None:
+    """Do what the first requests would wait for: routes, kernels, libraries."""
+    computing = asyncio.get_running_loop().run_in_executor(None, _warm_up_computing)
     for listener in filter(None, (wired.app, wired.admin_app)):
         await listener.routes()
-    await kernels
+    await run_in_threadpool(bool)  # imports what long responses are sent with
+    await computing
+
+
+def _warm_up_computing() -> None:
+    compiled()
+    pl.select(pl.lit("").str.contains("."))  # starts its engine and threads
 
 
 async def _trim_forever() -> None:
