@@ -12,7 +12,7 @@ from fakes.scans import Batches, Inline, batches_of, run_leaf
 from loki_py.chunks import pack_order
 from loki_py.chunks.bloom_filters import PARTITIONS
 from loki_py.chunks.pack_reader import Pack, row_read
-from loki_py.errors import DataUnreadable
+from loki_py.errors import DataUnreadable, Unavailable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.logql.stages.search import LiteralSearch
@@ -228,6 +228,26 @@ async def test_chunks_of_replaced_index_files_are_decoded_only_if_they_return(
         assert (len(lines_of(found.fragments)), len(decoded)) == (4 * rows, count)
         bucket.store.delete(keys.pop())
         clock.advance(store_index.INDEX_REFRESH_NS + 1)
+
+
+async def test_a_failed_refresh_does_not_bring_back_what_two_merges_replaced(
+    bucket, reader, monkeypatch
+):
+    keys, get = [], bucket.store.get
+    for rows in (3, 2, 1):
+        keys += bucket.flush(entries(rows), replaces=keys[-1:])[:1]
+
+    def failing(key):
+        if key != keys[-1]:
+            raise Unavailable("not now")
+        return get(key)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(bucket.store, "get", failing)
+        with pytest.raises(Unavailable):
+            await reader.select("t", scan())
+
+    assert len(lines_of((await reader.select("t", scan())).fragments)) == 4
 
 
 async def test_a_repair_does_not_bring_back_replaced_packs(bucket, reader):

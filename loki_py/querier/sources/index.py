@@ -235,8 +235,12 @@ class StoreIndex:
             every = await self._call(lambda: set(keys_of(self._store, tenant, "index")))
             listed = {key for key in every if key >= first_key}
             known |= listed
-            wanted = sorted(listed - index.table.keys - index.replaced_by(listed))
-            errors = await self._load(index, wanted)
+            replaced = index.replaced_by(listed)
+            # A replaced file is read once too, since it may hide others.
+            wanted = sorted(
+                listed - index.table.keys - (replaced & index.files.copy().keys())
+            )
+            errors = await self._load(index, wanted, replaced)
             # A listing is no snapshot. It may show the last file of a merge without the
             # earlier ones, or a file that has been deleted since.
             new = filter(None, map(index.files.get, wanted))
@@ -257,14 +261,16 @@ class StoreIndex:
             index.missing = await self._repair(tenant, index, unreadable)
 
     async def _load(
-        self, index: TenantIndex, keys: Sequence[str]
+        self, index: TenantIndex, keys: Sequence[str], replaced: set[str]
     ) -> dict[str, LokiError]:
         """Add index files in descending order; return what is wrong with some.
 
         A merge's file then comes before those that it replaces.
+
+        Args:
+            replaced: the files that are known to be replaced; more are added.
         """
         errors: dict[str, LokiError] = {}
-        replaced: set[str] = set()
         requests = (self._call(partial(self._store.get, key)) for key in keys[::-1])
         window = deque(islice(requests, REQUESTS_MAX))
         try:
