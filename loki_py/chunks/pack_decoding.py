@@ -22,9 +22,9 @@ from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
 
-SKIPPED_VALUES_MIN = 16_384
-"""If so many texts of the row groups are not selected, the others are taken out of
-their pages. For fewer, that costs more than it saves."""
+SPARSE_SHARE, SKIPPED_VALUES_MIN = 1 / 4, 16_384
+"""Texts are taken out of their pages if at most this share of the rows is selected, and
+so many values are skipped. Else that takes more memory or time than pyarrow does."""
 
 _TEXT_TYPE = pa.large_string()
 _NOT_TEXTS = frozenset({"timestamp", "nanos", REST})
@@ -158,17 +158,21 @@ def decoded_read(
             return footer.checksums.checked(fetched, some.ranges())
 
         texts = {*names}.difference(_NOT_TEXTS, coded)
-        skipped = (sum(excerpt.rows) - selection.rows_max) * len(texts)
-        is_sparse = skipped >= SKIPPED_VALUES_MIN
+        stored, wanted = sum(excerpt.rows), selection.rows_max
+        is_sparse = (
+            wanted <= stored * SPARSE_SHARE
+            and (stored - wanted) * len(texts) >= SKIPPED_VALUES_MIN
+        )
         if not is_sparse:
             texts &= {"line"} if as_views else set()
         if not texts or excerpt.plain_bytes > PLAIN_BYTES_MAX:
             return Decoded.of(selection, _table_of(excerpt, bytes_of(excerpt), coded))
         others, paged = excerpt_of({*names} - texts), excerpt_of(texts)
         decoded = Decoded.of(selection, _table_of(others, bytes_of(others), coded))
-        wanted = paged, bytes_of(paged), decoded.rows.numbers
-        taken = texts_of(*wanted) if is_sparse else {"line": viewed_texts(*wanted)}
-        return replace(decoded, taken=taken)
+        data, rows = bytes_of(paged), decoded.rows.numbers
+        if is_sparse:
+            return replace(decoded, taken=texts_of(paged, data, rows))
+        return replace(decoded, taken={"line": viewed_texts(paged, data, rows)})
 
     return PackRead(excerpt.ranges(), decode)
 

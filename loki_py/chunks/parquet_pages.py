@@ -3,7 +3,8 @@
 pyarrow decodes whole row groups, for 10 to 20 ns a value even where all are null or
 equal. A stream may have a fortieth of the rows in its row groups, and a search hits
 fewer, while entries can have dozens of metadata columns. `parquet_pages.c` skips whole
-runs of values instead.
+runs of values instead. It also leaves lines where they were decompressed, for queries
+that only look at them.
 """
 
 from collections.abc import Sequence

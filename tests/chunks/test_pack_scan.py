@@ -37,6 +37,7 @@ def pack():
 @pytest.fixture(autouse=True, params=[1, 1 << 60], ids=["from pages", "by pyarrow"])
 def _search_few_rows(monkeypatch, request):
     monkeypatch.setattr(pack_decoding, "SKIPPED_VALUES_MIN", request.param)
+    monkeypatch.setattr(pack_decoding, "SPARSE_SHARE", 1)
     monkeypatch.setattr(pack_scan, "SEARCHED_ROWS_MIN", 1)
 
 
