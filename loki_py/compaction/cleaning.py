@@ -57,11 +57,12 @@ class Cleaner:
     suspect: Collection[str] = ()
     at_step: AtStep = lambda _: None
 
-    def clean(self, ripe: Collection[str]) -> None:
+    def clean(self, ripe: Collection[str], *, checks_all: bool) -> None:
         """Undo the merges that are no longer justified, and finish those that are due.
 
         Args:
             ripe: the last index files of the merges whose delay is over.
+            checks_all: whether to verify the new packs of the other merges too.
 
         Raises: Unavailable; the next round goes on.
         """
@@ -74,7 +75,7 @@ class Cleaner:
         # merged again. So it ends before the merge that replaced them.
         while first := _next_of(waiting, catalog):
             waiting.remove(first)
-            self._end(first, is_ripe=first.key in ripe)
+            self._end(first, is_ripe=first.key in ripe, checks_all=checks_all)
 
     def remains_of(self, merge: FileSummary) -> list[str]:
         """Return the objects that finishing the merge deletes, in that order."""
@@ -111,13 +112,13 @@ class Cleaner:
         is_known = merge.replaces <= self.catalog.files.keys()
         return is_known and self.jobs.run(is_still_expired, merge.replaces, then, now)
 
-    def _end(self, merge: FileSummary, *, is_ripe: bool) -> None:
+    def _end(self, merge: FileSummary, *, is_ripe: bool, checks_all: bool) -> None:
         """Finish the merge if it is ripe; undo it at any time if a new pack is bad."""
         catalog, remains = self.catalog, self.remains_of(merge)
         if remains:
             assert merge.merge is not None
             is_ripe = is_ripe and not _is_blocked(merge, catalog)
-            if bad := self._bad_packs(merge, check_all=is_ripe):
+            if bad := self._bad_packs(merge, checks_all=is_ripe or checks_all):
                 self._undo(merge, min(bad.values()), without=bad.keys())
                 return
             if not is_ripe:
@@ -127,7 +128,7 @@ class Cleaner:
         if merge.key not in catalog.replaced():
             self._close(merge)
 
-    def _bad_packs(self, merge: FileSummary, *, check_all: bool) -> dict[str, str]:
+    def _bad_packs(self, merge: FileSummary, *, checks_all: bool) -> dict[str, str]:
         """Return the problem of each new pack that does not verify."""
         problems = {}
         for file in _outputs_of(merge, self.catalog):
@@ -136,7 +137,7 @@ class Cleaner:
                     ref.key in self.suspect or ref.key not in self.catalog.packs
                 )
                 try:
-                    if check_all or is_suspect:
+                    if checks_all or is_suspect:
                         check_pack(self.store, ref)
                 except (CorruptData, ObjectNotFound) as error:
                     problems[ref.key] = problem_of(ref.key, error)

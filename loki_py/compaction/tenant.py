@@ -108,9 +108,10 @@ class Round:
     """How thorough a round is.
 
     Attributes:
-        is_manual: an operator started it: what was quarantined is tried again, and
-            entries that have expired since midnight go too. Otherwise each round would
-            rewrite packs for the few entries that expired since the last.
+        is_manual: an operator started it: what was quarantined is tried again, the
+            packs of open merges are verified, and entries that have expired since
+            midnight go too. Otherwise each round would rewrite packs for the few
+            entries that expired since the last.
         closed: treat all days as closed, including today.
     """
 
@@ -192,7 +193,7 @@ class TenantCompactor:
         if hidden := [file.day for file in catalog.open_merges() if file.size_limit]:
             await tools.copies.drop_copies(self.tenant, end_ns=_end_ns_of(max(hidden)))
         if catalog.open_merges():
-            await asyncio.to_thread(self._clean, cutoff, report)
+            await asyncio.to_thread(self._clean, kind, cutoff, report)
         if any(work.merges_undone for work in report.days.values()):
             await self._merge_all(kind, report)
         await asyncio.to_thread(self._mark_processed, kind)
@@ -370,7 +371,7 @@ class TenantCompactor:
             packs, size = len(pack_keys_of(files)), sum(f.size_bytes for f in files)
             report.dropped(day, cutoff.limit, packs=packs, size_bytes=size)
 
-    def _clean(self, cutoff: Cutoff, report: Report) -> None:
+    def _clean(self, kind: Round, cutoff: Cutoff, report: Report) -> None:
         # Merging may have taken hours, so requests and limits are read again.
         self.update_due()
         if self._tools.policy.holds.reason():
@@ -387,7 +388,7 @@ class TenantCompactor:
             if dropped:
                 end_ns = _end_ns_of(max(dropped))
                 self._tools.patterns.scrub(self.tenant, Removals(), before_ns=end_ns)
-            cleaner.clean(ripe)
+            cleaner.clean(ripe, checks_all=kind.is_manual)
         finally:
             self._tools.on_changed(self.tenant)
 

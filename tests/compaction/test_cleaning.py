@@ -50,6 +50,21 @@ async def test_sources_return_if_the_merged_objects_are_harmed(
         assert await world.rows() == before
 
 
+async def test_manual_round_repairs_a_damaged_merged_pack_within_the_delay(world):
+    """That is the advice of `verify`."""
+    world.flush(0)
+    world.flush(1)
+    before, old = await world.rows(), set(world.objects())
+    await world.run()
+    [merged] = set(world.objects("packs")) - old
+    damage(world.store, merged)
+
+    await world.run()
+
+    assert merged not in {pack.key for file in world.live() for pack in file.packs}
+    assert await world.rows() == before
+
+
 async def test_merges_of_merges_end_in_order(world):
     """The first is verified by packs that the second has replaced."""
     for hour in range(4):
