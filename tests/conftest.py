@@ -6,6 +6,9 @@ import hypothesis
 import pytest
 from fakes.required import summary
 
+NIGHTLY_PROPERTY_S_MAX = 1_800
+"""10,000 examples take longer than other tests may."""
+
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
 hypothesis.settings.register_profile(
     "nightly", deadline=None, max_examples=10_000, derandomize=False
@@ -38,6 +41,9 @@ def pytest_collection():
 
 def pytest_collection_modifyitems(config, items):
     if config.getoption("--nightly"):
+        for item in items:
+            if hypothesis.is_hypothesis_test(item.obj):
+                item.add_marker(pytest.mark.timeout(NIGHTLY_PROPERTY_S_MAX))
         return
     skip = pytest.mark.skip(reason="runs with --nightly")
     for item in items:
