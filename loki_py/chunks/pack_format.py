@@ -173,7 +173,7 @@ def _extension_of(tail: "pa.Buffer") -> tuple[Summary, int]:
     if start < 0:
         raise TruncatedData(f"{len(tail)} bytes hold no summary of {packed_bytes}")
     if crc32c(tail[end + 12 :], seed=crc32c(tail[start : end + 8])) != crc:
-        raise BadChecksum("footer of pack changed")
+        raise BadChecksum("its footer does not match its checksum")
     summary = pa.decompress(tail[end - packed_bytes : end], size_bytes, codec="zstd")
     text_bytes, count = _SUMMARY_HEAD.unpack_from(summary)
     at = _SUMMARY_HEAD.size + text_bytes
@@ -195,7 +195,7 @@ def _checks_of(tail: "pa.Buffer") -> tuple[Summary, int]:
     if start < 0:
         raise TruncatedData(f"{len(tail)} bytes do not hold {count} checksums")
     if crc32c(footer, seed=crc32c(tail[start : end + 4])) != crc:
-        raise BadChecksum("footer of pack changed")
+        raise BadChecksum("its footer does not match its checksum")
     table = np.frombuffer(tail, "<u4", 2 * count, start).reshape(count, 2)
     return Summary(_checksums_of(*table.T), footer, {}), start
 
@@ -212,7 +212,7 @@ def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
         raise TruncatedData(f"{len(tail)} bytes do not hold the end of a pack")
     footer_bytes, magic = _FOOTER_END.unpack_from(tail, start)
     if magic != PARQUET_MAGIC:
-        raise TruncatedData(f"pack ends with {magic!r}, not {PARQUET_MAGIC!r}")
+        raise TruncatedData("it does not end like a Parquet file; it may have been cut")
     if footer_bytes > start:
         raise TruncatedData(f"{len(tail)} bytes do not hold a footer of {footer_bytes}")
     return tail.slice(start - footer_bytes)
