@@ -157,7 +157,8 @@ def test_small_tasks_are_one_batch_and_keep_their_own_results(run, line_bytes, b
     assert evaluator.added == list(range(8 * rows))
 
 
-def test_large_fragments_are_evaluated_on_all_workers(run):
+def read_in_pairs():
+    """Return a kind of fragment whose read waits until another one has begun."""
     together = threading.Barrier(2, timeout=60)
 
     class Meeting(Recorded):
@@ -165,21 +166,22 @@ def test_large_fragments_are_evaluated_on_all_workers(run):
             together.wait()
             return super().read(columns, stats)
 
-    done = run([at(n * LARGE, LARGE, Meeting) for n in range(2)], Newest())
+    return Meeting
+
+
+def test_large_fragments_are_evaluated_on_all_workers(run):
+    meeting = read_in_pairs()
+
+    done = run([at(n * LARGE, LARGE, meeting) for n in range(2)], Newest())
 
     assert done.stats.head_rows == 2 * LARGE
 
 
 def test_tasks_that_a_limit_needs_anyway_are_evaluated_at_once(run):
-    together = threading.Barrier(2, timeout=60)
-
-    class Meeting(Recorded):
-        def read(self, columns, stats):
-            together.wait()
-            return super().read(columns, stats)
+    meeting = read_in_pairs()
 
     fragments = [
-        at(n * LARGE, LARGE, Meeting if n > 7 else Recorded) for n in range(10)
+        at(n * LARGE, LARGE, meeting if n > 7 else Recorded) for n in range(10)
     ]
 
     done = run(fragments, Newest(limit=LARGE + 1), stops_early=True)
