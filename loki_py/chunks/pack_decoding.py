@@ -190,7 +190,7 @@ def _table_of(
         )
         return parquet.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"column chunks: {error}") from error
+        raise CorruptData(f"{excerpt}: {error}") from error
 
 
 def _whole(column: "pa.ChunkedArray") -> "pa.Array":

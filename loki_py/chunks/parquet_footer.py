@@ -143,6 +143,11 @@ class Excerpt(NamedTuple):
         """Their size without compression."""
         return sum(chunk[-1] for chunks in self.chunks for chunk in chunks)
 
+    def __str__(self) -> str:
+        names, ranges = [column.name for column in self.columns], self.ranges()
+        place = f" in bytes {ranges[0][0]} to {sum(ranges[-1])}" if ranges else ""
+        return f"columns {names} of {len(self.rows)} row groups{place}"
+
     def ranges(self) -> list[ByteRange]:
         """Return their bytes in the file, ascending; those that adjoin as one range."""
         joined: list[ByteRange] = []

@@ -60,7 +60,7 @@ def viewed_texts(
         *(Output(np.uint32, 4 * count), Output(np.bool_, count), Output(np.uint32, 1)),
     )
     if not is_valid:
-        raise CorruptData("pages do not have the values that their headers say")
+        raise CorruptData(f"{excerpt}: pages lack values that their headers count")
     bits = None if is_present.all() else np.packbits(is_present, bitorder="little")
     validity = None if bits is None else pa.py_buffer(bits)
     buffers = [validity, pa.py_buffer(views.copy()), plain]
@@ -82,8 +82,8 @@ def _decompressed(
     listed = pages[: 4 * pages_count].reshape(-1, 4).copy()
     size_bytes = int(listed[:, -1].sum())
     if not is_valid or size_bytes > excerpt.plain_bytes:
-        raise CorruptData("a page has a header that is not valid")
+        raise CorruptData(f"{excerpt}: a page has a header that is not valid")
     try:
         return listed, pa.decompress(frames[:frames_bytes], size_bytes, codec="zstd")
     except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"pages: {error}") from error
+        raise CorruptData(f"{excerpt}: {error}") from error

@@ -98,7 +98,7 @@ def test_codes_of_more_than_two_bytes():
 def test_pages_that_no_pack_has_are_refused(options):
     data, footer = written({"c0": ["some", "text"] * 50}, **options)
 
-    with pytest.raises(CorruptData):
+    with pytest.raises(CorruptData, match=r"\['c0'\] of 1 row groups in bytes 4 to \d"):
         taken(data, footer, [0], ["c0"], [1])
 
 
