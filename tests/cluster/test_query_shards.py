@@ -78,7 +78,8 @@ def sum_of(series):
 
 def test_all_queriers_take_part(cluster, span):
     one, other, _ = (cluster.nodes[f"querier-{number}"] for number in range(3))
-    until(lambda: asked(one, span)[1] == 2, seconds=60)
+    # For 35 s after a flush, the ingester serves it and no pack is read.
+    until(lambda: asked(one, span)[1] == 2, seconds=90)
     series, _ = asked(one, span)
 
     assert sorted(series) == ["a0", "a1", "a2", "a3"]

@@ -1,13 +1,21 @@
 """Which packs of a query other queriers evaluate."""
 
+import random
 from types import SimpleNamespace
 
 import pytest
 
 from loki_py.config.limits import Limits
-from loki_py.querier.plan.shards import shards_of
+from loki_py.querier.plan.shards import SHARD_LOAD_MAX, shards_of
 
 PACKS = [SimpleNamespace(origin=f"t/packs/{n}", line_bytes=100) for n in range(30)]
+
+
+def packs_of(seed, sizes):
+    return [
+        SimpleNamespace(origin=f"t/packs/{seed}-{n}", line_bytes=size)
+        for n, size in enumerate(sizes)
+    ]
 
 
 def shards(packs=PACKS, **limits):
@@ -27,11 +35,37 @@ def test_each_querier_gets_some_packs_and_no_pack_goes_to_two():
     assert len(set(given)) == len(given) < len(PACKS)
 
 
-def test_a_pack_goes_to_the_same_querier_whatever_else_is_read():
-    whole = shards(tsdb_max_bytes_per_shard="1B")
+@pytest.mark.parametrize("count", [3, 7, 12])
+def test_all_queriers_take_part_whatever_the_packs_are_named(count):
+    for seed in range(300):
+        found = shards(packs_of(seed, [100] * count), tsdb_max_bytes_per_shard="1B")
 
-    for name, packs in shards(PACKS[10:], tsdb_max_bytes_per_shard="1B").items():
-        assert packs == [pack for pack in whole[name] if pack in PACKS[10:]]
+        assert sorted(found) == ["b", "c"]
+        assert sum(map(len, found.values())) < count
+
+
+def test_a_shard_exceeds_its_bound_only_if_no_querier_had_room_for_a_pack():
+    for seed in range(300):
+        sizes = random.Random(seed).choices([1, 30, 100, 900], k=10)
+        found = shards(packs_of(seed, sizes), tsdb_max_bytes_per_shard="1B")
+
+        mean = sum(sizes) / 3
+        for packs in found.values():
+            own = [pack.line_bytes for pack in packs]
+            assert sum(own) <= max(SHARD_LOAD_MAX * mean, mean + min(own))
+
+
+def test_most_packs_stay_with_their_querier_when_the_interval_moves():
+    stayed = given = 0
+    for seed in range(100):
+        packs = packs_of(seed, random.Random(seed).choices(range(50, 150), k=13))
+        before = shards(packs[:-1], tsdb_max_bytes_per_shard="1B")
+        after = shards(packs[1:], tsdb_max_bytes_per_shard="1B")
+        for name, own in before.items():
+            given += sum(pack is not packs[0] for pack in own)
+            stayed += sum(pack in after[name] for pack in own)
+
+    assert stayed > 0.9 * given
 
 
 def test_a_query_has_as_many_queriers_as_its_tenant_may_use():

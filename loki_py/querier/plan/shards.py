@@ -1,7 +1,8 @@
 """The planning step that divides a large metric query among queriers, by packs.
 
 Rendezvous hashing assigns a pack to a querier, so a repeated query finds its results in
-that querier's cache.
+that querier's cache. Loads are bounded: with few packs, hashing alone would leave some
+queriers idle while the query waits for another.
 """
 
 from collections.abc import Sequence
@@ -10,6 +11,9 @@ import mmh3
 
 from loki_py.config.limits import Limits
 from loki_py.querier.plan.pack_fragments import PackFragment
+
+# The largest shard, of the mean. A lower bound moves more packs away from their caches.
+SHARD_LOAD_MAX = 1.25
 
 
 def shards_of(
@@ -27,10 +31,14 @@ def shards_of(
     count = -(-size_bytes // limits.shard_bytes_max)
     count = min(count, limits.queriers_per_tenant_max or count)
     peers = sorted(peer_ids, key=lambda peer: _weight(peer, tenant))
-    members = [own_id, *peers[: count - 1]]
+    loads = dict.fromkeys([own_id, *peers[: count - 1]], 0)
+    load_max = SHARD_LOAD_MAX * size_bytes / len(loads)
     shards: dict[str, list[PackFragment]] = {}
-    for pack in packs:
-        chosen = max(members, key=lambda member: _weight(member, pack.origin))
+    for pack in sorted(packs, key=lambda pack: (-pack.line_bytes, pack.origin)):
+        ranked = sorted(loads, key=lambda member: -_weight(member, pack.origin))
+        with_room = (m for m in ranked if loads[m] + pack.line_bytes <= load_max)
+        chosen = next(with_room, min(ranked, key=loads.__getitem__))
+        loads[chosen] += pack.line_bytes
         shards.setdefault(chosen, []).append(pack)
     shards.pop(own_id, None)
     return shards
