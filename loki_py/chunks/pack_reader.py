@@ -78,11 +78,11 @@ def filter_read(
     if row_filter is None or not selection:
         return None
     columns = Columns(line=False, metadata=row_filter.metadata)
-    read = decoded_read(selection, metadata_names_of(selection, columns))
+    read = decoded_read(selection, metadata_names_of([selection], columns))
 
     def decode(fetched: Fetched) -> PackSelection:
         decoded = read.decode(fetched)
-        return decoded.selection_of(row_filter.matching(decoded.batch(columns)))
+        return decoded.selections_of(row_filter.matching(decoded.batch(columns)))[0]
 
     return PackRead(read.ranges, decode)
 
@@ -105,8 +105,7 @@ def row_read(
         needed, layouts = _promoted_in(selection, fields)
         if any(layouts):
             return _promoted_read(selection, columns, needed, layouts)
-    names = column_names_of(selection, columns)
-    rows = decoded_read(selection, names, as_views=columns.is_transient)
+    rows = decoded_read(selection, column_names_of([selection], columns))
     return PackRead(rows.ranges, lambda fetched: rows.decode(fetched).batch(columns))
 
 
@@ -135,7 +134,7 @@ def _promoted_read(
 ) -> PackRead[EntryBatch]:
     """Return the read of fields, and of lines in the row groups without a layout."""
     edges = [*run_starts(selection.row_group).tolist(), len(selection.rows)]
-    shared = column_names_of(selection, replace(columns, line=False))
+    shared = column_names_of([selection], replace(columns, line=False))
     parts = []
     at = 0
     for layout, same in groupby(layouts):

@@ -103,6 +103,11 @@ class PackSelection:
     def rows_max(self) -> int:
         return int(self.rows.sum())
 
+    @cached_property
+    def rows_stored(self) -> int:
+        """The rows of those row groups, selected or not."""
+        return int(self.footer.parquet.rows[self.row_groups].sum())
+
     @property
     def line_bytes_max(self) -> int:
         """The lines of those row groups, which are decoded as a whole."""

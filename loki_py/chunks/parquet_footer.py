@@ -118,7 +118,8 @@ class ParquetFooter:
         columns = sorted(map(self._columns.__getitem__, names), key=_first_leaf)
         leaves = [leaf for column in columns for leaf in column.leaves]
         chunks = self._chunks[row_groups[:, None], leaves].tolist()
-        return Excerpt(self._text, columns, self.rows[row_groups].tolist(), chunks)
+        rows = self.rows[row_groups].tolist()
+        return Excerpt(columns, [self._text] * len(rows), rows, chunks)
 
     def starts_of(self, row_groups: Rows) -> list[int]:
         """Return where these row groups begin in the file."""
@@ -130,13 +131,23 @@ class Excerpt(NamedTuple):
     """Some column chunks of a file; see `ParquetFooter.excerpt`.
 
     Attributes:
-        rows, chunks: by row group.
+        footers, rows, chunks: by row group.
     """
 
-    footer: memoryview
     columns: Sequence[_Column]
+    footers: Sequence[memoryview]
     rows: Sequence[int]
     chunks: Sequence[Sequence[_Chunk]]
+
+    @classmethod
+    def joined(cls, excerpts: Sequence["Excerpt"]) -> "Excerpt":
+        """Return the row groups of several files that store these columns alike."""
+        return cls(
+            excerpts[0].columns,
+            [footer for each in excerpts for footer in each.footers],
+            [rows for each in excerpts for rows in each.rows],
+            [chunks for each in excerpts for chunks in each.chunks],
+        )
 
     @property
     def plain_bytes(self) -> int:
@@ -176,8 +187,10 @@ class Excerpt(NamedTuple):
 
     def _row_groups(self) -> list[bytes | memoryview]:
         parts: list[bytes | memoryview] = []
-        text, offset = self.footer, len(PARQUET_MAGIC)
-        for rows, chunks in zip(self.rows, self.chunks, strict=True):
+        offset = len(PARQUET_MAGIC)
+        for text, rows, chunks in zip(
+            self.footers, self.rows, self.chunks, strict=True
+        ):
             parts += _LIST, _structs(len(chunks))
             for _, length, start, end, _ in chunks:
                 parts += text[start:end], _DATA_OFFSET, _number(offset), 2 * _STOP

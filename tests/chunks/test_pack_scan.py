@@ -1,15 +1,18 @@
 """A query's read of a pack returns what a plain read does, less the ruled-out rows."""
 
 import random
+from dataclasses import replace
 
+import numpy as np
 import pytest
 from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of
 from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks import pack_decoding, pack_scan
+from loki_py.chunks.pack_decoding import FetchedRows
 from loki_py.chunks.pack_reader import row_read
-from loki_py.chunks.pack_scan import scan_read
+from loki_py.chunks.pack_scan import scanned
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.scan import Columns
@@ -41,6 +44,11 @@ def _search_few_rows(monkeypatch, request):
     monkeypatch.setattr(pack_scan, "SEARCHED_ROWS_MIN", 1)
 
 
+def scan(pack, selection, columns):
+    [found] = scanned([FetchedRows(selection, pack.source)], columns)
+    return found
+
+
 @pytest.mark.parametrize("metadata", [None, frozenset(), frozenset({"id"})])
 @pytest.mark.parametrize("time", [{}, {"start_ns": 700, "end_ns": 2_100}])
 @pytest.mark.parametrize("every", [1, 2])
@@ -50,7 +58,7 @@ def test_hits_have_their_own_metadata(pack, metadata, time, every, word):
     whole = pack.run(row_read(selection, Columns(metadata=metadata)))
     search = LiteralSearch([], (), [(word,)])
 
-    found = pack.run(scan_read(selection, Columns(metadata=metadata, search=search)))
+    found = scan(pack, selection, Columns(metadata=metadata, search=search))
 
     assert rows_of(found.batch) == [r for r in rows_of(whole) if word in r[2].lower()]
     assert (len(found.batch) > 0) == (word == "rare")
@@ -72,7 +80,7 @@ def test_needle_that_most_lines_have_drops_no_row(pack):
     selection = selection_of(pack)
     columns = Columns(search=LiteralSearch([], (), [("line", "rare")]))
 
-    found = pack.run(scan_read(selection, columns)).batch
+    found = scan(pack, selection, columns).batch
 
     assert rows_of(found) == rows_of(pack.run(row_read(selection, Columns())))
 
@@ -81,7 +89,7 @@ def test_transient_lines_are_views(pack):
     for each in (pack, *released_packs()):
         selection = selection_of(each)
 
-        found = each.run(scan_read(selection, Columns(is_transient=True))).batch
+        found = scan(each, selection, Columns(is_transient=True)).batch
 
         assert is_viewed(found.line)
         assert rows_of(found) == rows_of(each.run(row_read(selection, Columns())))
@@ -92,6 +100,81 @@ def test_pack_of_empty_lines_is_searched_without_harm():
     pack = opened(written(sorted_batch(rows))[0])
     columns = Columns(search=LiteralSearch(["x"]))
 
-    found = pack.run(scan_read(selection_of(pack), columns)).batch
+    found = scan(pack, selection_of(pack), columns).batch
 
     assert [row[:4] for row in rows_of(found)] == rows
+
+
+def parts_of(packs, chunks_of, **time):
+    """Return rows of each pack, under one list of streams as in a scan."""
+    selections = [selection_of(each, chunks_of(each), **time) for each in packs]
+    streams = list({labels: 0 for each in selections for labels in each.streams})
+    parts = []
+    for pack, own in zip(packs, selections, strict=True):
+        position = np.array([*map(streams.index, own.streams)], np.uint32)
+        shared = replace(own, streams=streams, stream=position[own.stream])
+        parts.append(FetchedRows(shared, pack.source))
+    return parts
+
+
+def random_pack(dice):
+    many = [f"name{n}" for n in range(METADATA_COLUMNS_MAX + 2)]
+    names = dice.choice([["id", "user"]] * 5 + [["user", "id"], ["id"], [], many])
+    lines = dice.choice([[""], ["usual"], ["a rare line", "", *["a usual line"] * 4]])
+    rows = [
+        (
+            {"service_name": dice.choice("abc"), "pod": dice.choice("12")},
+            time_ns,
+            dice.choice(lines),
+            {name: f"{name}{time_ns}" for name in names if dice.random() < 0.8},
+        )
+        for time_ns in dice.sample(range(3_000), dice.choice([1, 20, 60]))
+    ]
+    size_bytes = dice.choice([200, 1 << 20])
+    return opened(written(sorted_batch(rows), row_group_bytes=size_bytes)[0])
+
+
+def assert_read_as_if_alone(parts, columns, word=""):
+    searched = replace(columns, search=LiteralSearch([word]) if word else None)
+
+    found = list(scanned(parts, searched))
+
+    for (selection, fetched), own in zip(parts, found, strict=True):
+        alone = row_read(selection, columns).decode(fetched)
+        is_reduced = word and own.batch.found == word
+        expected = [row for row in rows_of(alone) if not is_reduced or word in row[2]]
+        assert rows_of(own.batch) == expected
+        assert own.rows == len(alone)
+        assert own.line_bytes == (alone.total_line_bytes() if columns.line else 0)
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_packs_that_are_decoded_together_have_their_own_rows(seed):
+    dice = random.Random(seed)
+    packs = [random_pack(dice) for _ in range(5)]
+    start_ns = dice.choice([0, 900, 2_000])
+    time = {"start_ns": start_ns, "end_ns": start_ns + dice.choice([200, 3_000])}
+    parts = parts_of(packs, lambda p: p.footer.chunks[:: dice.randint(1, 3)], **time)
+
+    for metadata in (None, frozenset(), frozenset({"id"})):
+        columns = Columns(metadata=metadata, is_transient=dice.random() < 0.5)
+        assert_read_as_if_alone(parts, columns)
+        assert_read_as_if_alone(parts, columns, "rare")
+        assert_read_as_if_alone(parts, replace(columns, line=False))
+
+
+@pytest.mark.parametrize("metadata", [None, frozenset()])
+def test_packs_of_all_versions_are_decoded_side_by_side(pack, metadata):
+    packs = [each for each in (*released_packs(), pack) for _ in range(2)]
+    parts = parts_of(packs, lambda each: each.footer.chunks)
+
+    assert_read_as_if_alone(parts, Columns(metadata=metadata))
+    assert_read_as_if_alone(parts, Columns(metadata=metadata), "7")
+
+
+def test_packs_with_the_same_columns_are_one_table(pack):
+    parts = parts_of([pack] * 3, lambda each: each.footer.chunks)
+
+    found = scanned(parts, Columns(metadata=frozenset()))
+
+    assert len({each.batch.line.buffers()[2].address for each in found}) == 1

@@ -312,6 +312,28 @@ async def test_a_damaged_pack_is_named_and_the_rest_is_served(bucket, reader):
     assert len(lines_of(u for u in found.fragments if u.origin == second)) == 8
 
 
+def counting_leaf(query):
+    span = {"start_ns": NOW, "end_ns": NOW + 3_600 * S, "step_ns": 3_600 * S}
+    [leaf] = plan_of(parse(query), **span).leaves
+    return leaf
+
+
+async def test_a_damaged_pack_is_named_among_those_that_are_decoded_together(
+    bucket, reader
+):
+    for number in range(3):
+        bucket.flush(entries(2, start=5 * number))
+    leaf = counting_leaf('sum(count_over_time({app=~".+"} |~ "l.ne" [1h]))')
+    packs = (await reader.select("t", leaf.scan)).fragments
+    assert run_leaf(packs, leaf.scan, leaf.evaluator).stats.block_rows == 24
+    ranges = row_read(packs[1].row_groups(ReadStats()).rows, leaf.scan.columns).ranges
+    bucket.damage(packs[1].origin, ranges[-1][0] + 40)
+    reader._packs.clear()
+
+    with pytest.raises(DataUnreadable, match=f"pack {packs[1].origin} is damaged"):
+        run_leaf(packs, leaf.scan, leaf.evaluator)
+
+
 async def test_a_pack_of_another_length_is_damaged(bucket, reader):
     bucket.flush(entries(2))
     (key,) = bucket.keys("packs")
@@ -559,12 +581,9 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
 ):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 1_000)
     bucket.flush(entries(1_000))
-    query = parse(
+    leaf = counting_leaf(
         'sum by (trace) (count_over_time({app=~".+"} | trace=~"t.*999" [1h]))'
     )
-    [leaf] = plan_of(
-        query, start_ns=NOW, end_ns=NOW + 3_600 * S, step_ns=3_600 * S
-    ).leaves
     [pack] = (await reader.select("t", leaf.scan)).fragments
     pack.row_groups(ReadStats())
 

@@ -12,7 +12,8 @@ from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.fragments import FragmentGroup
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
-from loki_py.querier.exec.rows import fetch_rows
+from loki_py.querier.exec.rows import TaskRows, fetch_rows
+from loki_py.querier.plan.fetched_packs import decoded_together
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.tasks import Access, ScanTask
 
@@ -29,7 +30,7 @@ class StartedTask:
     """A task from its fetch until its results are added.
 
     Attributes:
-        fetched: what decodes its rows, or its partial results if it is REMOTE; None if
+        fetched: its `TaskRows`, or its partial results if it is REMOTE; None if
             it needs no fetch, or was decoded.
     """
 
@@ -58,7 +59,7 @@ class Evaluation:
     def run(self, group: Sequence[StartedTask]) -> None:
         """Set the partial results of one task, or of several if `joins_tasks`."""
         leaf = self._leaf
-        decoded = [(each, rows) for each in group if (rows := self._rows_of(each))]
+        decoded = self._rows_of(group)
         for _, alike in groupby(decoded, lambda pair: _layout_of(pair[1])):
             self._map(*zip(*alike, strict=True))
         if self.is_over:  # and so some rows may not have been mapped
@@ -70,7 +71,22 @@ class Evaluation:
                 if each.task.cache_key and leaf.cache:
                     leaf.cache.store(each.task, each.partials, each.stats)
 
-    def _rows_of(self, started: StartedTask) -> EntryBatch | None:
+    def _rows_of(
+        self, group: Sequence[StartedTask]
+    ) -> list[tuple[StartedTask, EntryBatch]]:
+        """Return the tasks that have rows to evaluate, with these rows."""
+        fetched = {each: rows for each in group if (rows := self._fetched(each))}
+        batches = decoded_together([rows.decode for rows in fetched.values()])
+        found = []
+        for (started, rows), decoded in zip(fetched.items(), batches, strict=True):
+            self._context.checkpoint()
+            batch = rows.filtered(decoded)
+            self._note_rows(started, batch)
+            if batch:
+                found.append((started, batch))
+        return found
+
+    def _fetched(self, started: StartedTask) -> TaskRows | None:
         """Return a task's rows; None if its partial results were set without them."""
         task, stats, leaf = started.task, started.stats, self._leaf
         fetched, started.fetched = started.fetched, None
@@ -84,7 +100,10 @@ class Evaluation:
             stats.units_timed += 1
             started.partials.append(leaf.evaluator.map_times(runs))
             return None
-        batch: EntryBatch = (fetched or fetch_rows(task, leaf.scan.columns, stats))()
+        return fetched or fetch_rows(task, leaf.scan.columns, stats)
+
+    def _note_rows(self, started: StartedTask, batch: EntryBatch) -> None:
+        task, stats = started.task, started.stats
         if isinstance(task.fragment, FragmentGroup):
             stats.units_read += len(task.fragment.members)
         elif not stats.units_repeated:
@@ -93,7 +112,6 @@ class Evaluation:
         decoded_bytes = 0 if task.fragment.is_local else stats.block_bytes
         rows_bytes = max(batch.held_bytes, decoded_bytes)
         self._context.memory.set(started, started.fetch_bytes + rows_bytes)
-        return batch
 
     def _map(self, tasks: Sequence[StartedTask], batches: Sequence[EntryBatch]) -> None:
         """Evaluate the rows of the tasks together, in batches of about BATCH_NS."""

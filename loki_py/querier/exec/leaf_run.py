@@ -16,13 +16,12 @@ from concurrent.futures import Executor, Future
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
-from loki_py.model.batch import EntryBatch
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import Fragment, FragmentGroup, PeerFragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
-from loki_py.querier.exec.rows import fetch_rows
+from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
@@ -313,7 +312,7 @@ class LeafRun:
         self._fetching.clear()
         self._evaluating.clear()
 
-    def _fetch(self, started: StartedTask) -> Callable[[], EntryBatch] | Sequence[Any]:
+    def _fetch(self, started: StartedTask) -> TaskRows | Sequence[Any]:
         """Do what waits for other machines; return partial results if REMOTE."""
         task, stats, fragment = started.task, started.stats, started.task.fragment
         if task.access is Access.REMOTE:
@@ -321,12 +320,12 @@ class LeafRun:
             peer = fragment.members[0]
             assert isinstance(peer, PeerFragment)
             return peer.evaluate(fragment.members, self.leaf.spec, stats)
-        decode = fetch_rows(task, self.leaf.scan.columns, stats)
+        rows = fetch_rows(task, self.leaf.scan.columns, stats)
         # After a row filter, more was fetched than was known before.
         self.context.memory.set(
             started, max(started.fetch_bytes, stats.compressed_bytes)
         )
-        return decode
+        return rows
 
 
 def _is_of_peer(task: ScanTask) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import NamedTuple
 
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch
@@ -10,24 +11,31 @@ from loki_py.model.scan import Columns, ReadStats
 from loki_py.querier.plan.tasks import ScanTask
 
 
-def fetch_rows(
-    task: ScanTask, columns: Columns, stats: ReadStats
-) -> Callable[[], EntryBatch]:
-    """Fetch what a task needs; return what decodes its live, unique rows.
+class TaskRows(NamedTuple):
+    """A fetched task. Both functions raise DataUnreadable or Unavailable.
+
+    Attributes:
+        decode: returns its rows.
+        filtered: returns the live, unique ones among them.
+    """
+
+    decode: Callable[[], EntryBatch]
+    filtered: Callable[[EntryBatch], EntryBatch]
+
+
+def fetch_rows(task: ScanTask, columns: Columns, stats: ReadStats) -> TaskRows:
+    """Fetch what a task needs.
 
     Args:
         columns: those of the scan.
 
-    Raises: DataUnreadable, Unavailable; so does the function that it returns.
+    Raises: DataUnreadable, Unavailable.
     """
     fragment, duplicates = task.fragment, task.duplicates
     unique = None if task.tombstones else _unique_of_peer(task, columns, stats)
-    decode = fragment.fetch(task.columns, stats) if unique is None else None
 
-    def rows() -> EntryBatch:
-        batch = decode() if decode else unique
-        assert batch is not None
-        if duplicates and decode:
+    def filtered(batch: EntryBatch) -> EntryBatch:
+        if duplicates and unique is None:
             batch = duplicates.unique(batch, fragment.origin, stats)
         if task.tombstones:
             batch = batch.filter(task.tombstones.live(batch))
@@ -39,7 +47,9 @@ def fetch_rows(
             else batch
         )
 
-    return rows
+    if unique is None:
+        return TaskRows(fragment.fetch(task.columns, stats), filtered)
+    return TaskRows(lambda: unique, filtered)
 
 
 def _unique_of_peer(

@@ -1,6 +1,6 @@
 """Turn fragments into scan tasks: decide what is read, and how.
 
 Pure, apart from the reader and the cache that are passed in. Reading order: `tasks`,
-`pack_fragments`, `planner`; its steps `tombstones`, `replicas`, `shards` and
-`coalesce`; `explain`.
+`pack_fragments`, `fetched_packs`, `planner`; its steps `tombstones`, `replicas`,
+`shards` and `coalesce`; `explain`.
 """

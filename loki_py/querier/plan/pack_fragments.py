@@ -1,9 +1,9 @@
 """Fragments of packs: first as the index knows them, then as row groups."""
 
 from bisect import bisect
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import groupby
 from typing import Any, NamedTuple, Protocol, TypeVar
 
@@ -12,9 +12,9 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
+from loki_py.chunks.pack_decoding import FetchedRows
 from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_reader import filter_read, promoted_share
-from loki_py.chunks.pack_scan import Scanned, scan_read
+from loki_py.chunks.pack_reader import filter_read, promoted_share, row_read
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.chunk_table import ChunkSelection
@@ -27,6 +27,7 @@ from loki_py.model.needles import RowFilter
 from loki_py.model.pack_digests import PackDigests
 from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.model.scan import Columns, ReadStats
+from loki_py.querier.plan.fetched_packs import FetchedPack
 
 T = TypeVar("T")
 
@@ -57,10 +58,8 @@ class PackReader(Protocol):
         """Return the packs' range digests; None if a footer has none or is damaged."""
         ...
 
-    def fetch(
-        self, ref: PackRef, read: PackRead[T], stats: ReadStats
-    ) -> Callable[[], T]:
-        """Fetch the ranges of a read, a request each; return what decodes them."""
+    def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
+        """Fetch the ranges of a read, a request each, and decode them."""
         ...
 
 
@@ -226,7 +225,7 @@ class RowGroups(Fragment):
     def run(self, read: PackRead[T], stats: ReadStats) -> T:
         """Fetch and decode something that describes the rows, such as rollups."""
         ranges = coalesce(read.ranges, gap_bytes_max=GAP_BYTES_MAX)
-        return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)()
+        return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)
 
     def split(self, line_bytes: int) -> "list[RowGroups]":
         """Return parts of adjacent row groups, each with about so many line bytes."""
@@ -255,7 +254,7 @@ class RowGroups(Fragment):
         The filter's read includes the other columns if they add little to it.
         """
         if columns not in self._reads:
-            read: PackRead[Any] = scan_read(self.rows, columns, fields=self.fields)
+            read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
             if self._filter_read is not None:
                 both = sorted({*read.ranges, *self._filter_read.ranges})
                 whole = self._by_request(replace(self._filter_read, ranges=both))
@@ -266,25 +265,15 @@ class RowGroups(Fragment):
                 self._reads[columns] = self._by_request(read)
         return self._reads[columns]
 
-    def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
+    def fetch(self, columns: Columns, stats: ReadStats) -> FetchedPack:
         stats.chunks_read += len(run_starts(self.rows.stream))
-        read: PackRead[Any] = self.first_read(columns)
-        decode: Callable[[], Scanned]
+        read = self.first_read(columns)
         if self._filter_read is None:
-            decode = self.reader.fetch(self.ref, read, stats)
+            whole = PackRead(read.ranges, partial(FetchedRows, self.rows))
+            rows = self.reader.fetch(self.ref, whole, stats)
         else:
-            decode = self._fetch_matching(read, columns, stats)
-
-        def batch() -> EntryBatch:
-            found, rows, line_bytes = decode()
-            stats.block_rows += rows
-            stats.block_bytes += line_bytes
-            stats.metadata_bytes += found.total_metadata_bytes()
-            if found.fields is not None:
-                stats.rows_promoted += found.line.null_count if found.line else rows
-            return found
-
-        return batch
+            rows = self._fetch_matching(read, columns, stats)
+        return FetchedPack(self.origin, rows, columns, self.fields, stats)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         return self.fetch(columns, stats)()
@@ -295,20 +284,19 @@ class RowGroups(Fragment):
 
     def _fetch_matching(
         self, first: PackRead[PackSelection], columns: Columns, stats: ReadStats
-    ) -> Callable[[], Scanned]:
+    ) -> FetchedRows:
         """Apply the row filter, then fetch what the matching rows still lack."""
         with_bytes = PackRead(first.ranges, lambda got: (first.decode(got), got))
-        matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)()
+        matching, fetched = self.reader.fetch(self.ref, with_bytes, stats)
         stats.rows_filtered += self.rows_max - matching.rows_max
-        read = scan_read(matching, columns, fields=self.fields)
+        read = row_read(matching, columns, fields=self.fields)
         missing = [each for each in read.ranges if not _is_within(each, first.ranges)]
 
-        def decode(more: Fetched) -> Scanned:
-            return read.decode(_EitherFetched(first.ranges, fetched, more))
+        def with_first(more: Fetched) -> FetchedRows:
+            return FetchedRows(matching, _EitherFetched(first.ranges, fetched, more))
 
-        return self.reader.fetch(
-            self.ref, self._by_request(PackRead(missing, decode)), stats
-        )
+        second = self._by_request(PackRead(missing, with_first))
+        return self.reader.fetch(self.ref, second, stats)
 
     def _by_request(self, read: PackRead[T]) -> PackRead[T]:
         """Return a read of columns with its ranges coalesced."""

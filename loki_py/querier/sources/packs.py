@@ -168,9 +168,7 @@ class StoreReader:
             stats.add(cost)
         return found
 
-    def fetch(
-        self, ref: PackRef, read: PackRead[T], stats: ReadStats
-    ) -> Callable[[], T]:
+    def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
         ranges = read.ranges
         source = self._opened(ref, stats).source
         assert callable(source)
@@ -180,13 +178,8 @@ class StoreReader:
             others = Fetch(self._requests.of(), source, ranges[own:])
             buffers = [(at, source(at, size)) for at, size in ranges[:own]]
             buffers += others.result()
-        stats.compressed_bytes += read.size_bytes
-
-        def decode() -> T:
-            with _naming(ref):
-                return read.decode(SparseFile(buffers))
-
-        return decode
+            stats.compressed_bytes += read.size_bytes
+            return read.decode(SparseFile(buffers))
 
     def close(self) -> None:
         self._index_pool.shutdown(wait=True)

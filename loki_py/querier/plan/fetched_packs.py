@@ -1,0 +1,75 @@
+"""Rows of packs between their fetch and their decoding."""
+
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from typing import cast
+
+from loki_py.chunks.pack_decoding import FetchedRows
+from loki_py.chunks.pack_scan import Scanned, scanned
+from loki_py.errors import CorruptData, DataUnreadable
+from loki_py.model.batch import EntryBatch
+from loki_py.model.line_fields import WantedFields
+from loki_py.model.scan import Columns, ReadStats
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class FetchedPack:
+    """What `Fragment.fetch` returns for a pack: a call decodes the rows.
+
+    Attributes:
+        key: of the pack.
+        stats: gets the cost of decoding.
+    """
+
+    key: str
+    rows: FetchedRows
+    columns: Columns
+    fields: WantedFields | None
+    stats: ReadStats
+
+    def __call__(self) -> EntryBatch:
+        try:
+            [found] = scanned([self.rows], self.columns, fields=self.fields)
+        except CorruptData as error:
+            raise DataUnreadable(f"pack {self.key} is damaged: {error}") from error
+        return self.counted(found)
+
+    def counted(self, found: Scanned) -> EntryBatch:
+        batch, stats = found.batch, self.stats
+        stats.block_rows += found.rows
+        stats.block_bytes += found.line_bytes
+        stats.metadata_bytes += batch.total_metadata_bytes()
+        if batch.fields is not None:
+            stats.rows_promoted += batch.line.null_count if batch.line else found.rows
+        return batch
+
+
+def decoded_together(
+    decoders: Sequence[Callable[[], EntryBatch]],
+) -> Iterator[EntryBatch]:
+    """Yield the result of each call; neighbouring packs share the work of decoding.
+
+    Raises: DataUnreadable, Unavailable.
+    """
+    for reading, group in groupby(decoders, _reading_of):
+        alike = list(group)
+        if reading is None or len(alike) == 1:
+            yield from (decode() for decode in alike)
+        else:
+            yield from _batches_of(cast("list[FetchedPack]", alike))
+
+
+def _reading_of(decode: Callable[[], EntryBatch]) -> Hashable:
+    if not isinstance(decode, FetchedPack):
+        return None
+    return decode.columns, id(decode.columns.search), id(decode.fields)
+
+
+def _batches_of(packs: Sequence[FetchedPack]) -> list[EntryBatch]:
+    columns, fields = packs[0].columns, packs[0].fields
+    try:
+        found = [*scanned([pack.rows for pack in packs], columns, fields=fields)]
+    except CorruptData:
+        return [decode() for decode in packs]  # so that the error names its pack
+    return [pack.counted(each) for pack, each in zip(packs, found, strict=True)]
