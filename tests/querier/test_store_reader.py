@@ -593,6 +593,15 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
     assert run.stats.compressed_bytes < 1.1 * int(run.listed[0].rpartition("bytes=")[2])
 
 
+async def test_a_small_scan_has_work_for_two_threads(bucket, reader, monkeypatch):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
+    bucket.flush(entries(1_000))
+    found = await reader.select("t", scan())
+    monkeypatch.setattr(planner, "TASK_LINE_BYTES", 3 * found.line_bytes // 2)
+
+    assert run_leaf(found.fragments, scan(), Batches()).tasks_count == 2
+
+
 async def test_dozens_of_requests_are_in_flight(bucket, reader, monkeypatch):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 10)
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 1)

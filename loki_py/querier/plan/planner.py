@@ -45,7 +45,8 @@ from loki_py.querier.plan.tombstones import Tombstones
 
 TASK_LINE_BYTES = 8 << 20
 """Lines in the row groups of one task: so many that its fixed cost is small. It has
-twice as many if it does not read them, and half as many at the start of a log query."""
+twice as many if it does not read them. It has half as many at the start of a log query,
+and in a scan that would have work for only one thread otherwise."""
 
 LEADING_GROWTH = 8
 """If the leading rows of a pack were not enough, so many times as many come next."""
@@ -119,6 +120,8 @@ class Planner:
         overlaps = None if duplicates else Overlaps.of([*found.recent, *self.packs])
         self.own_duplicates = DuplicateFilter(overlaps) if overlaps else None
         self._duplicates = duplicates or self.own_duplicates
+        is_small = sum(pack.line_bytes for pack in self.packs) < 2 * TASK_LINE_BYTES
+        self._task_bytes = TASK_LINE_BYTES // 2 if is_small else TASK_LINE_BYTES
 
     def recent_tasks(self, stats: ReadStats) -> list[ScanTask]:
         """Return the tasks for what ingesters hold."""
@@ -149,7 +152,7 @@ class Planner:
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
         reads_lines = whole.columns.line and promoted_share(groups.rows, fields) <= 0.5
-        parts = groups.split(TASK_LINE_BYTES if reads_lines else 2 * TASK_LINE_BYTES)
+        parts = groups.split(self._task_bytes * (1 if reads_lines else 2))
         return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
 
     def _unsplit(self, groups: RowGroups, rows_min: int = 0) -> UnsplitRows:
