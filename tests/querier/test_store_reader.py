@@ -593,6 +593,28 @@ async def test_columns_of_a_metadata_filter_are_fetched_once(
     assert run.stats.compressed_bytes < 1.1 * int(run.listed[0].rpartition("bytes=")[2])
 
 
+@pytest.mark.parametrize(
+    ("function", "reads_again"), [("count_over_time", False), ("sum_over_time", True)]
+)
+async def test_only_lines_are_worth_a_second_read_after_a_metadata_filter(
+    bucket, reader, monkeypatch, function, reads_again
+):
+    monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 1_000)
+    batch, dice = entries(1_000), np.random.default_rng(1)
+    texts = [f"n=1 {dice.bytes(100).hex()}" for _ in range(4_000)]
+    bucket.flush(replace(batch, line=pa.array(texts, pa.large_string())))
+    stages = '| trace=~"t.*999"' + (" | logfmt | unwrap n" if reads_again else "")
+    leaf = counting_leaf(f'sum({function}({{app="app1"}} {stages} [1h]))')
+    [pack] = (await reader.select("t", leaf.scan)).fragments
+    pack.row_groups(ReadStats())
+
+    run = run_leaf([pack], leaf.scan, leaf.evaluator)
+
+    first_bytes = int(run.listed[0].rpartition("bytes=")[2])
+    assert run.stats.block_rows == 1
+    assert (run.stats.compressed_bytes > first_bytes) == reads_again
+
+
 async def test_a_small_scan_has_work_for_two_threads(bucket, reader, monkeypatch):
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 100)
     bucket.flush(entries(1_000))

@@ -251,7 +251,8 @@ class RowGroups(Fragment):
     def first_read(self, columns: Columns) -> PackRead[Any]:
         """Return the read of the row filter's columns, or else of the rows.
 
-        The filter's read includes the other columns if they add little to it.
+        The filter's read includes the other columns if they add little to it, or are
+        only timestamps and some metadata: a second request would cost more than they.
         """
         if columns not in self._reads:
             read: PackRead[Any] = row_read(self.rows, columns, fields=self.fields)
@@ -260,7 +261,8 @@ class RowGroups(Fragment):
                 whole = self._by_request(replace(self._filter_read, ranges=both))
                 own = self._by_request(self._filter_read)
                 is_small = whole.size_bytes <= own.size_bytes * FILTER_READ_RATIO
-                self._reads[columns] = whole if is_small else own
+                is_narrow = not columns.line and columns.metadata is not None
+                self._reads[columns] = whole if is_small or is_narrow else own
             else:
                 self._reads[columns] = self._by_request(read)
         return self._reads[columns]
