@@ -322,7 +322,10 @@ static u8 *write_any(value found) {
     }
 }
 
-/* The steps are those of `given_count` paths, each with an END. */
+enum { SHARED_MAX = 8 }; /* steps that a path takes over from the one before it */
+
+/* The steps are those of `given_count` paths. Each begins with the NUMBER of first steps
+ * that it shares with the one before it, and has an END. */
 static enum error read_paths(struct span line) {
     if (!size_of(line))
         return OK;
@@ -330,12 +333,18 @@ static enum error read_paths(struct span line) {
         return NOT_JSON;
     enum error first_error = OK;
     const struct step *step = job.steps;
+    struct span after[1 + SHARED_MAX]; /* so many steps; `at` is NULL if one failed */
+    after[0] = line;
     for (u32 path = 0; path < job.given_count; path++, step++) {
-        struct span rest = line;
-        bool is_found = true;
-        for (; step->kind != END; step++)
-            is_found = is_found && follow(&rest, step);
-        if (!is_found)
+        u32 depth = least(step->number, SHARED_MAX);
+        struct span rest = after[depth];
+        for (step += 1 + depth; step->kind != END; step++) {
+            if (rest.at && !follow(&rest, step))
+                rest.at = NULL;
+            if (++depth <= SHARED_MAX)
+                after[depth] = rest;
+        }
+        if (!rest.at)
             continue;
         value found;
         enum error error = read_value(&rest, &found);

@@ -207,3 +207,27 @@ def test_a_line_may_be_larger_than_a_slice():
     lines = ["a=1", '{"long":"' + "x" * (24 << 20) + '","last":1}', "b=2"]
 
     assert json_fields(pl.Series(lines)).column("last").to_list() == [None, "1", None]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_paths_with_the_same_first_steps_find_what_each_finds_alone(seed):
+    rng = random.Random(seed)
+
+    def nested(depth):
+        if not depth or rng.random() < 0.05:
+            return str(rng.randrange(1_000))
+        return f'{{"b":{rng.randrange(1_000)},"a":[{nested(depth - 1)},7]}}'
+
+    lines = [nested(6)[: rng.choice([None, None, 40, 90])] for _ in range(30)]
+    ends = [(), ("b",), ("a",), ("a", 1), ("c", "b")]
+    wanted = {
+        f"p{i}": ("a", 0) * rng.choice([1, 2, 4, 5, 5]) + rng.choice(ends)
+        for i in range(12)
+    }
+
+    found = json_paths(pl.Series(lines), wanted)
+
+    for name, path in wanted.items():
+        alone = json_paths(pl.Series(lines), {name: path}).column(name)
+        assert found.column(name).to_list() == alone.to_list()
+    assert any(found.column(name).is_not_null().any() for name in wanted)

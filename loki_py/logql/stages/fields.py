@@ -6,7 +6,8 @@ or Arrow column of strings without nulls.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import pairwise, takewhile
+from operator import eq
 from typing import Any, NamedTuple, TypeAlias
 
 import numpy as np
@@ -156,7 +157,10 @@ def json_paths(lines: Lines, paths: dict[str, Path]) -> Fields:
 
     Strings are decoded, null is "", and anything else is its JSON.
     """
-    steps = [step for path in paths.values() for step in (*path, None)]
+    steps: list[str | int | None] = []
+    for before, path in pairwise([(), *paths.values()]):
+        shared = sum(takewhile(bool, map(eq, before, path)))
+        steps += shared, *path, None
     return _extract("json_paths", lines, [*paths], _Options(), steps)
 
 
