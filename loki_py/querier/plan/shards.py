@@ -12,8 +12,8 @@ import mmh3
 from loki_py.config.limits import Limits
 from loki_py.querier.plan.pack_fragments import PackFragment
 
-# The largest shard, of the mean. A lower bound moves more packs away from their caches.
 SHARD_LOAD_MAX = 1.25
+"""The largest shard, of the mean. If it is lower, more packs leave their caches."""
 
 
 def shards_of(
