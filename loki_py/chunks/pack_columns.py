@@ -6,7 +6,6 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from loki_py.chunks.pack_schema import (
@@ -17,13 +16,14 @@ from loki_py.chunks.pack_schema import (
     pack_schema,
 )
 from loki_py.model.batch import (
-    REST_TYPE,
     EntryBatch,
     Rows,
     array_of,
+    with_names_as_columns,
     with_names_in_rest,
 )
 from loki_py.model.labels import LabelSet
+from loki_py.model.rollups import ROLLUP_NAMES
 from loki_py.model.runs import run_starts
 
 ZSTD_LEVEL = 1
@@ -51,6 +51,8 @@ class PackColumns:
     def __init__(
         self, metadata_names: Sequence[str], *, has_rest: bool, has_fields: bool = False
     ) -> None:
+        if has_rest:  # rollups count by these columns, also what came in a batch's map
+            metadata_names = [*dict.fromkeys((*metadata_names, *ROLLUP_NAMES))]
         self.metadata = metadata_columns_of(metadata_names)
         self._has_rest = has_rest or len(metadata_names) > len(self.metadata)
         self._schema = pack_schema(
@@ -65,8 +67,7 @@ class PackColumns:
 
         Equal entries then have equal columns, wherever they came from.
         """
-        if batch.metadata_rest is not None:
-            batch = _with_names_as_columns(batch, list(self.metadata))
+        batch = with_names_as_columns(batch, self.metadata)
         batch = with_names_in_rest(batch, keep=tuple(self.metadata))
         assert self._has_rest or batch.metadata_rest is None
         columns = batch.metadata.items()
@@ -123,25 +124,6 @@ class PackColumns:
                     for part, array in zip(parts, arrays, strict=True)
                 )
         return pa.table([columns[name] for name in self._schema.names], self._schema)
-
-
-def _with_names_as_columns(batch: EntryBatch, names: Sequence[str]) -> EntryBatch:
-    """Return the batch with these names moved from the map to columns."""
-    rest = batch.metadata_rest
-    assert rest is not None
-    offsets = np.asarray(rest.offsets)
-    keys, items = (each[offsets[0] : offsets[-1]] for each in (rest.keys, rest.items))
-    moves = pc.is_in(keys, pa.array(names, pa.large_string()))
-    metadata = dict(batch.metadata)
-    for name in pc.unique(keys.filter(moves)).to_pylist():
-        values = pc.map_lookup(rest, pa.scalar(name, pa.large_string()), "first")
-        metadata[name] = pc.coalesce(metadata.get(name, values), values)
-    stays = ~moves.to_numpy(zero_copy_only=False)
-    ends = np.append(0, np.cumsum(stays))[offsets - offsets[0]]
-    left = pa.MapArray.from_arrays(
-        pa.array(ends, pa.int32()), keys.filter(stays), items.filter(stays), REST_TYPE
-    )
-    return replace(batch, metadata=metadata, metadata_rest=left if ends[-1] else None)
 
 
 def _runs_of(parts: Sequence[EntryBatch]) -> tuple[list[LabelSet], Rows]:

@@ -1,6 +1,6 @@
 """Entry batches: log entries as columns, from the request to the result."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
 
@@ -18,6 +18,9 @@ Rows: TypeAlias = npt.NDArray[np.int64]
 
 METADATA_COLUMNS_MAX = 100
 """Structured-metadata names that get a column; names beyond share a map."""
+
+LEVEL_NAMES = ("detected_level", "level")
+"""The last names to lose their column."""
 
 VIEW_BYTES = 16
 """What says where a line lies in place."""
@@ -244,7 +247,7 @@ def concat(batches: Sequence[EntryBatch]) -> EntryBatch:
     assert all(batch.streams is first.streams for batch in batches)
     names = list(dict.fromkeys(name for batch in batches for name in batch.metadata))
     if len(names) > METADATA_COLUMNS_MAX:
-        keep = names[:METADATA_COLUMNS_MAX]
+        keep = _names_with_columns(names)
         return concat([with_names_in_rest(batch, keep=keep) for batch in batches])
     lines = [batch.line for batch in batches]
     return EntryBatch(
@@ -283,6 +286,49 @@ def joined(batches: Sequence[EntryBatch]) -> EntryBatch:
         shifted.append(replace(batch, streams=(), stream=position))
         streams += batch.streams
     return replace(concat(shifted), streams=streams)
+
+
+def within_columns_max(batch: EntryBatch) -> EntryBatch:
+    """Return the batch with the names beyond METADATA_COLUMNS_MAX moved to the map."""
+    if len(batch.metadata) <= METADATA_COLUMNS_MAX:
+        return batch
+    return with_names_in_rest(batch, keep=_names_with_columns(batch.metadata))
+
+
+def _names_with_columns(names: Iterable[str]) -> list[str]:
+    ranked = sorted(names, key=lambda name: name not in LEVEL_NAMES)
+    return ranked[:METADATA_COLUMNS_MAX]
+
+
+def with_names_as_columns(batch: EntryBatch, names: Iterable[str]) -> EntryBatch:
+    """Return the batch with these names moved from the map to columns.
+
+    It may then have more than METADATA_COLUMNS_MAX.
+    """
+    rest = batch.metadata_rest
+    if rest is None:
+        return batch
+    offsets = np.asarray(rest.offsets)
+    keys = rest.keys[offsets[0] : offsets[-1]]
+    moves = pc.is_in(keys, pa.array(list(names), pa.large_string()))
+    metadata = dict(batch.metadata)
+    for name in pc.unique(keys.filter(moves)).to_pylist():
+        values = pc.map_lookup(rest, pa.scalar(name, pa.large_string()), "first")
+        metadata[name] = pc.coalesce(metadata.get(name, values), values)
+    left = with_pairs(rest, ~moves.to_numpy(zero_copy_only=False))
+    return replace(batch, metadata=metadata, metadata_rest=left)
+
+
+def with_pairs(
+    rest: "pa.MapArray", stays: npt.NDArray[np.bool_]
+) -> "pa.MapArray | None":
+    """Return a map column with some of the pairs of its rows; None if none stays."""
+    offsets = np.asarray(rest.offsets)
+    own = slice(offsets[0], offsets[-1])
+    ends = np.append(0, np.cumsum(stays))[offsets - offsets[0]]
+    keys, items = (each[own].filter(stays) for each in (rest.keys, rest.items))
+    left = pa.MapArray.from_arrays(pa.array(ends, pa.int32()), keys, items, REST_TYPE)
+    return left if ends[-1] else None
 
 
 def with_names_in_rest(batch: EntryBatch, *, keep: Sequence[str]) -> EntryBatch:

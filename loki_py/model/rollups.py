@@ -8,9 +8,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.model.batch import Rows, StreamIndex, Timestamps
+from loki_py.model.batch import LEVEL_NAMES, Rows, StreamIndex, Timestamps
 
-ROLLUP_NAMES = ("detected_level", "level")
+ROLLUP_NAMES = LEVEL_NAMES
 """The metadata by which rollups are split: what Grafana's histogram groups by."""
 
 

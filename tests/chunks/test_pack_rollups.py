@@ -143,3 +143,14 @@ def test_rollups_of_version_2_are_used():
         assert found == expected
         rows_saved += before - after
     assert rows_saved
+
+
+def test_levels_that_come_in_the_map_of_a_batch_are_counted_as_levels():
+    rows = [({"app": "a"}, START + n * S, "x", {}, {"level": "info"}) for n in (1, 2)]
+    pack = opened(written(sorted_batch(rows))[0])
+    query = HISTOGRAM.format(ALL, "5m")
+
+    counted, rows_read = result_of(pack, query, rolled_up=True)
+
+    assert counted == result_of(pack, query, rolled_up=False)[0]
+    assert rows_read == 0

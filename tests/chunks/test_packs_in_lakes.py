@@ -119,7 +119,10 @@ def test_every_column_has_a_field_id_that_depends_on_its_meaning_alone(tmp_path)
     assert ids[0] == [
         *(("stream", 1), ("timestamp", 2), ("nanos", 3), ("service_name", 4)),
         *(("labels", 5), ("key", 6), ("value", 7), ("line", 8)),
-        ("status", 1000 + crc32c(b"status") % 1_999_999_000),
+        *(
+            (name, 1000 + crc32c(name.encode()) % 1_999_999_000)
+            for name in ("detected_level", "level", "status")
+        ),
         *(("metadata", 9), ("key", 10), ("value", 11), ("_loki_unparsed", 100)),
         *((f"_loki_field_{n}", 101 + n) for n in range(8)),
     ]
