@@ -16,7 +16,14 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
+from loki_py.model.batch import (
+    EntryBatch,
+    Rows,
+    StreamIndex,
+    Timestamps,
+    concat,
+    with_names_as_columns,
+)
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import run_starts
 
@@ -192,6 +199,7 @@ def _in_several_batches(
 
 def _entry_ids(batch: EntryBatch, keys: Sequence[npt.NDArray[np.integer]]) -> _Ints:
     """Return int64[n], equal exactly for rows with equal keys and equal content."""
+    batch = with_names_as_columns(batch, batch.metadata)
     columns = [*keys, _text_ids(batch.line)]
     columns += [_text_ids(values) for values in batch.metadata.values()]
     if batch.metadata_rest is not None:

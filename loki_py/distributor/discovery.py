@@ -17,7 +17,7 @@ from loki_py.distributor.level_words import (
 from loki_py.distributor.levels import LevelDetector
 from loki_py.distributor.streams import SEVERITY_NUMBER, ResolvedStream
 from loki_py.distributor.validation import DETECTED_LEVEL
-from loki_py.model.batch import EntryBatch, null_mask_of
+from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
 
 Texts: TypeAlias = pa.LargeStringArray
 
@@ -40,6 +40,8 @@ class LevelDiscovery:
         """Return the batch with `detected_level` for every entry."""
         if not len(batch):
             return batch
+        sources = DETECTED_LEVEL, *limits.log_level_fields, SEVERITY_NUMBER
+        batch = with_names_as_columns(batch, sources)
         known = self._known(batch, streams, limits)
         detector = self._detector(limits)
         if known is None:

@@ -19,7 +19,7 @@ from loki_py.logql.literals import TextInvalid
 from loki_py.logql.patterns import parse_path
 from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.stage import Hints, Wants
-from loki_py.model.batch import EntryBatch, null_mask_of
+from loki_py.model.batch import EntryBatch, null_mask_of, with_names_as_columns
 from loki_py.model.labels import NAME_PATTERN, LabelSet, quote
 
 Texts: TypeAlias = pa.LargeStringArray
@@ -39,6 +39,7 @@ class GenericFields:
             wanted: the names of metadata, and for each its sources in order.
         """
         for name, sources in wanted.items():
+            batch = with_names_as_columns(batch, [name, *sources])
             given = [batch.metadata[name]] if name in batch.metadata else []
             known = _joined([*given, *_known(batch, sources)])
             if known is None or known.null_count:

@@ -21,12 +21,13 @@ from loki_py.distributor.validation import (
 )
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import (
-    REST_TYPE,
     EntryBatch,
     Rows,
     has_empty,
-    null_mask_of,
     offsets_of,
+    with_names_as_columns,
+    with_pairs,
+    within_columns_max,
 )
 from loki_py.model.labels import normalized_name
 from loki_py.model.words import Bytes
@@ -86,7 +87,7 @@ class Preparation:
             batch = self._levels.with_levels(batch, verdict.streams, limits)
         if limits.allow_structured_metadata and limits.discover_generic_fields:
             batch = self._fields.with_fields(batch, limits.discover_generic_fields)
-        return batch
+        return within_columns_max(batch)
 
 
 def _all_blocked(tenant: str, batch: EntryBatch, limits: Limits) -> Verdict:
@@ -173,19 +174,10 @@ def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
     if rest is None:
         return batch
     offsets = np.asarray(rest.offsets)
-    has_value = np.diff(offsets_of(rest.items)) > 0
-    if has_value[offsets[0] : offsets[-1]].all():
+    has_value = np.diff(offsets_of(rest.items))[offsets[0] : offsets[-1]] > 0
+    if has_value.all():
         return batch
-    kept = np.r_[0, np.cumsum(has_value)][offsets]
-    mask = pa.array(null_mask_of(rest)) if rest.null_count else None
-    there = pa.array(has_value)
-    rest = pa.MapArray.from_arrays(
-        pa.array(kept, pa.int32()),
-        rest.keys.filter(there),
-        rest.items.filter(there),
-        mask=mask,
-    )
-    return replace(batch, metadata_rest=rest.cast(REST_TYPE))
+    return replace(batch, metadata_rest=with_pairs(rest, has_value))
 
 
 def _with_values(column: "pa.LargeStringArray") -> "pa.LargeStringArray":
@@ -213,7 +205,8 @@ def with_plain_names(batch: EntryBatch) -> EntryBatch:
         columns[plain] = (
             pc.coalesce(columns[plain], values) if plain in columns else values
         )
-    return replace(batch, metadata=columns, metadata_rest=_plain_rest(batch))
+    renamed = replace(batch, metadata=columns, metadata_rest=_plain_rest(batch))
+    return with_names_as_columns(renamed, columns)
 
 
 def plain_name(name: str) -> str:
@@ -236,5 +229,10 @@ def _plain_rest(batch: EntryBatch) -> "pa.MapArray | None":
         return rest
     plain = pa.array([plain_name(name) for name in odd.to_pylist()], odd.type)
     names = pc.coalesce(plain.take(pc.index_in(rest.keys, odd)), rest.keys)
-    mask = pa.array(null_mask_of(rest)) if rest.null_count else None
-    return pa.MapArray.from_arrays(rest.offsets, names, rest.items, mask=mask)
+    offsets = np.asarray(rest.offsets)
+    codes = names[offsets[0] : offsets[-1]].dictionary_encode().indices.to_numpy()
+    keys = np.repeat(np.arange(len(rest)), np.diff(offsets)) * len(codes) + codes
+    is_first = np.zeros(len(keys), np.bool_)
+    is_first[np.unique(keys, return_index=True)[1]] = True
+    renamed = pa.MapArray.from_arrays(rest.offsets, names, rest.items)
+    return with_pairs(renamed, is_first)

@@ -15,7 +15,7 @@ from loki_py.config.units import NS_PER_S, print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream
-from loki_py.model.batch import EntryBatch, Rows, null_mask_of
+from loki_py.model.batch import EntryBatch, Rows, null_mask_of, with_names_as_columns
 from loki_py.model.components import Discard
 from loki_py.model.results import Mask
 
@@ -228,6 +228,7 @@ def _pair_counts(batch: EntryBatch) -> Rows:
 
 
 def _without_level(batch: EntryBatch) -> EntryBatch:
+    batch = with_names_as_columns(batch, [DETECTED_LEVEL])
     if DETECTED_LEVEL not in batch.metadata:
         return batch
     kept = {n: v for n, v in batch.metadata.items() if n != DETECTED_LEVEL}

@@ -40,7 +40,9 @@ def metadata_columns(
     if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
         return columns, None
     beyond = order[edges[-1] :]
-    beyond = beyond[np.lexsort((encoded.indices.to_numpy()[beyond], rows[beyond]))]
+    keys = rows.astype(np.int64) * len(encoded.dictionary) + encoded.indices.to_numpy()
+    beyond = beyond[::-1]  # of equal keys, `unique` finds the first
+    beyond = beyond[np.unique(keys[beyond], return_index=True)[1]]
     offsets = np.searchsorted(rows[beyond], np.arange(count + 1))
     index = pa.array(beyond)
     rest = pa.MapArray.from_arrays(

@@ -24,7 +24,13 @@ import pyarrow as pa
 
 from loki_py.encoding.decbuf import Decbuf
 from loki_py.errors import CorruptData, RequestRejected
-from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, EntryBatch, array_of
+from loki_py.model.batch import (
+    METADATA_COLUMNS_MAX,
+    REST_TYPE,
+    EntryBatch,
+    array_of,
+    within_columns_max,
+)
 from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
@@ -69,6 +75,7 @@ def encode_batch(
     batch: EntryBatch, stream: npt.NDArray[np.uint32]
 ) -> tuple[BatchShape, pa.Buffer]:
     """Return shape and bytes of a batch, with `stream` as its stream column."""
+    batch = within_columns_max(batch)
     line, rest = batch.line, batch.metadata_rest
     shape = BatchShape(
         len(batch), [*batch.metadata], line is not None, rest is not None
