@@ -21,10 +21,9 @@ import pyarrow as pa
 from loki_py.importing.options import Unreadable
 from loki_py.importing.times import Ints
 from loki_py.model.batch import (
-    METADATA_COLUMNS_MAX,
     EntryBatch,
     offsets_of,
-    with_names_in_rest,
+    within_columns_max,
 )
 from loki_py.model.labels import LabelSet
 
@@ -189,7 +188,7 @@ def _batch_of(
         if name.startswith(METADATA) and entries[name].null_count() < len(entries)
     }
     batch = EntryBatch(streams, stream, times, _arrow_of(entries["line"]), metadata)
-    return with_names_in_rest(batch, keep=list(metadata)[:METADATA_COLUMNS_MAX])
+    return within_columns_max(batch)
 
 
 def _arrow_of(texts: pl.Series) -> "pa.LargeStringArray":

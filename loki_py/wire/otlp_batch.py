@@ -14,11 +14,10 @@ import pyarrow.compute as pc
 
 from loki_py.config.otlp import OtlpAction, OtlpRules
 from loki_py.model.batch import (
-    METADATA_COLUMNS_MAX,
     EntryBatch,
     Rows,
     Timestamps,
-    with_names_in_rest,
+    within_columns_max,
 )
 from loki_py.model.labels import LabelSet, normalized_name
 from loki_py.model.scopes import Flags
@@ -161,9 +160,7 @@ def batch_of(records: Records, rules: OtlpRules, *, now_ns: int) -> EntryBatch:
         )
     streams, stream = _streams(records, resource, labels)
     batch = EntryBatch(streams, stream, timestamp_ns, records.body, columns, rest)
-    if len(columns) <= METADATA_COLUMNS_MAX:
-        return batch
-    return with_names_in_rest(batch, keep=list(columns)[:METADATA_COLUMNS_MAX])
+    return within_columns_max(batch)
 
 
 def _by_rules(
