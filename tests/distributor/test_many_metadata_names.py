@@ -68,6 +68,8 @@ def test_levels_and_repeated_names(count, pairs, expected):
     assert pairs_of(batch, 0) == sorted([*wide(count), ("detected_level", "unknown")])
     assert len(batch.metadata) <= METADATA_COLUMNS_MAX
     assert batch.metadata["detected_level"].null_count == 0
+    part = stored(pushed(count, pairs).slice(1, 2))  # as of a large push
+    assert pairs_of(part, 0) == sorted(expected.items())
 
 
 @pytest.mark.parametrize("count", COUNTS)
