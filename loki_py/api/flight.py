@@ -31,6 +31,7 @@ from loki_py.errors import ClientGone, NotReady, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.exec.export_leaf import schema_of
 from loki_py.logql.parser import parse
+from loki_py.model.json_types import decoder_of
 from loki_py.querier.export import export
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
@@ -303,7 +304,7 @@ def _tls_options_of(tls: ServerTlsConfig) -> dict[str, Any]:
 def _decoded(command: bytes, kind: type[T]) -> T:
     check_count(len(command), what="bytes", count_max=COMMAND_BYTES_MAX)
     try:
-        return msgspec.json.decode(command, type=kind)
+        return decoder_of(kind).decode(command)
     except (msgspec.DecodeError, UnicodeError) as error:
         raise ValidationFailed(f"invalid ticket or command: {error}") from None
 

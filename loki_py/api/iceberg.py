@@ -20,6 +20,7 @@ from loki_py.api.tenants import only_value, parse_tenants
 from loki_py.errors import AccessDenied
 from loki_py.lake.snapshots import committed, read_current, snapshots_of
 from loki_py.lake.table import TABLE, Part
+from loki_py.model.json_types import decoder_of
 from loki_py.model.tenants import check_tenant
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
@@ -80,7 +81,7 @@ async def table(
         text = f"no table {tenant}.{name}; a compaction publishes {tenant}.{TABLE}"
         return _error(404, "NoSuchTableException", text)
     snapshot, metadata = found
-    folder = msgspec.json.decode(metadata, type=_Metadata).location
+    folder = decoder_of(_Metadata).decode(metadata).location
     body = {
         "metadata-location": f"{folder}/metadata/{snapshot}.{Part.METADATA.value}",
         "metadata": msgspec.Raw(metadata),

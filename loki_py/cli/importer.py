@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from itertools import islice
 from urllib.parse import urlencode
 
-import msgspec
 from rich.console import Console
 from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
 
@@ -24,6 +23,7 @@ from loki_py.importing.options import NotALog, Notes, Unreadable
 from loki_py.importing.pipeline import Import, Item, Totals
 from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
 from loki_py.model.batch import EntryBatch, joined
+from loki_py.model.json_types import decoder_of
 from loki_py.wire.push_encoding import encode_push
 
 RETRIES = 10
@@ -76,7 +76,7 @@ class HttpSink:
                 message = f"{error}; imports need a loki_py that has {BACKFILL_PATH}"
                 raise RequestFailed(message, status=404) from None
             raise
-        return msgspec.json.decode(response, type=BackfillResult)
+        return decoder_of(BackfillResult).decode(response)
 
 
 def run_import(

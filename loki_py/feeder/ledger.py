@@ -18,6 +18,7 @@ import msgspec
 from loki_py.errors import ObjectNotFound
 from loki_py.feeder.events import ObjectRef
 from loki_py.feeder.routing import Prefix
+from loki_py.model.json_types import decoder_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
@@ -110,7 +111,7 @@ class Ledger:
     def _record(self, key: str) -> Quarantined | None:
         """Return None also for a damaged record; its object is then read again."""
         with suppress(ObjectNotFound, ValueError):
-            return msgspec.json.decode(self.store.get(key), type=Quarantined)
+            return decoder_of(Quarantined).decode(self.store.get(key))
         return None
 
     def _remove(self, key: str, reason: Reason) -> None:

@@ -13,6 +13,7 @@ import msgspec
 
 from loki_py.errors import ObjectNotFound
 from loki_py.lake.table import Part, State
+from loki_py.model.json_types import decoder_of
 from loki_py.model.object_keys import made_ns_of, prefix_of
 from loki_py.storage.abc import ObjectStore
 
@@ -72,6 +73,6 @@ def current_state(store: ObjectStore, tenant: str) -> tuple[str, State] | None:
     """Return the current snapshot; None if there is none, or it cannot be read."""
     found = read_current(store, tenant, Part.STATE)
     try:
-        return found and (found[0], msgspec.json.decode(found[1], type=State))
+        return found and (found[0], decoder_of(State).decode(found[1]))
     except msgspec.DecodeError:
         return None

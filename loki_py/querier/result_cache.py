@@ -28,6 +28,7 @@ from loki_py.logql.exec.range_plan import ranges_of, windows_of, with_pushed_gro
 from loki_py.logql.exec.summaries import Block, SampleSummary, summary_of
 from loki_py.logql.query_spec import QuerySpec
 from loki_py.model.fragments import Fragment
+from loki_py.model.json_types import unpacked
 from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.replicas.partials import decode_partials, encode_partial
@@ -208,7 +209,7 @@ def _decoded(payload: bytes) -> tuple[_Header, RangePartial | None]:
     """
     (length,) = _LENGTH.unpack_from(payload)
     head, columns = payload[_LENGTH.size :][:length], payload[_LENGTH.size + length :]
-    header = msgspec.msgpack.decode(head, type=_Header)
+    header = unpacked(head, _Header)
     if header.samples is None:
         return header, None
     response = MapResponse([header.samples])

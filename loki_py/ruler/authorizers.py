@@ -16,6 +16,7 @@ import msgspec
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import OAuth2Config, SigV4Config
 from loki_py.config.units import NS_PER_S
+from loki_py.model.json_types import coerced
 from loki_py.ruler.endpoints import Endpoint, Target
 from loki_py.runtime.clock import Clock
 
@@ -117,7 +118,7 @@ class OAuth2:
         now_s = self._clock.monotonic_ns() / NS_PER_S
         if not self._token or now_s >= self._expires_s:
             try:
-                token = msgspec.json.decode(self._fetch(), type=_Token, strict=False)
+                token = coerced(self._fetch(), _Token)
             except (RequestFailed, OSError, ValueError, msgspec.DecodeError) as error:
                 # Without a status, so that the samples wait instead of being dropped.
                 raise RequestFailed(f"oauth2: no token: {error}") from error

@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
+from loki_py.model.json_types import decoder_of
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import (
@@ -84,8 +85,8 @@ class JsonDecoder:
 
     def __init__(self, cache: LabelCache) -> None:
         self._cache = cache
-        self._tolerant = msgspec.json.Decoder(_Body)
-        self._legacy = msgspec.json.Decoder(_Legacy)
+        self._tolerant = decoder_of(_Body)
+        self._legacy = decoder_of(_Legacy)
         self._labels = msgspec.json.Decoder(dict[str, str] | None)
         self._loose_labels = msgspec.json.Decoder(dict[str, msgspec.Raw])
         self._metadata = msgspec.json.Decoder(list[dict[str, str]])
