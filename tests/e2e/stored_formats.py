@@ -5,9 +5,11 @@
 
 PROGRAM is the `loki-py` of a release. Unlike the archive of `stored.py`, this one has
 packs large enough for Bloom filters, rollups and promoted columns, both flushed and
-merged; replaced objects; delete requests in every state; rules, alerts and samples.
+merged; replaced objects; delete requests in every state; rules, alerts and samples;
+and the objects of the compactor, the feeder and the lake.
 """
 
+import contextlib
 import hashlib
 import json
 import sys
@@ -16,6 +18,7 @@ import tempfile
 from pathlib import Path
 
 from fakes.moved_clock import MovedClock
+from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
 from harness import Api, Server, until
 from stored import ARCHIVES, NS_PER_S
 
@@ -53,6 +56,32 @@ def settings_of(directory, receiver_port):
         "ruler.remote_write.enabled": "true",
         "ruler.remote_write.clients": json.dumps(receivers),
     }
+
+
+@contextlib.contextmanager
+def feeder_source(directory):
+    """Serve the folder `sources` as S3; yield the settings of a feeder that reads it."""
+    s3 = RcloneServer(directory / "sources")
+    try:
+        yield {
+            "feeder.s3.endpoint": f"http://127.0.0.1:{s3.port}",
+            "feeder.s3.s3forcepathstyle": "true",
+            "feeder.s3.access_key_id": ACCESS_KEY,
+            "feeder.s3.secret_access_key": SECRET_KEY,
+            "feeder.sources": json.dumps([{"bucket": "logs", "tenant": "fed"}]),
+        }
+    finally:
+        s3.stop()
+
+
+def add_source(directory, name):
+    bucket = directory / "sources" / "logs"
+    bucket.mkdir(parents=True, exist_ok=True)
+    (bucket / name).write_text(f"2025-03-07T10:00:00Z a line of {name}\n")
+
+
+def receipts_of(server):
+    return list(server.data.glob("chunks/@feeder/done/*/*/*"))
 
 
 def line_of(app, i):
@@ -213,9 +242,15 @@ def write(name, program, directory):
     overrides = directory / "overrides.yaml"
     overrides.write_text("overrides: {sized: {retention_bytes: 40KB}}\n")
     settings = settings_of(directory, free_port()) | {"ingester.hot_tier_size": "0B"}
-    with Server(settings, directory=directory, program=program) as server:
+    add_source(directory, "old.log")
+    with (
+        feeder_source(directory) as feeder,
+        Server(settings, directory=directory, program=program) as server,
+    ):
+        server.settings |= feeder | {"lake.enabled": "true"}
         server.prefix = clock.prefix
         server.start()
+        until(lambda: receipts_of(server))
         write_flushed(server, clock)
         write_unflushed(server, clock)
         recorded = {
@@ -227,7 +262,7 @@ def write(name, program, directory):
         server.kill()
     (directory / "recorded.json").write_text(json.dumps(recorded), encoding="utf-8")
     with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
-        for part in ("data", "overrides.yaml", "recorded.json"):
+        for part in ("data", "sources", "overrides.yaml", "recorded.json"):
             archive.add(directory / part, arcname=part)
 
 

@@ -8,16 +8,19 @@ import pyarrow.parquet as pq
 import pytest
 from fakes.http_receiver import HttpReceiver
 from fakes.moved_clock import MovedClock
-from harness import Server, until
+from harness import Api, Server, until
 from stored import ARCHIVES, NS_PER_S
 from stored_formats import (
     HOUR_NS,
     START_NS,
     WRITTEN_NS,
+    add_source,
     alerts_of,
     compact,
     delete_requests,
+    feeder_source,
     push,
+    receipts_of,
     responses_of,
     rules_of,
     send,
@@ -29,13 +32,19 @@ SAMPLES_HEADER_BYTES = FRAME_HEADER_BYTES + 12
 DELETED_PATTERNS = 'shop /loki/api/v1/patterns {app="web", hour="33"}'
 
 
-@pytest.fixture(params=["a370f99"])
-def stored(request, tmp_path):
-    with tarfile.open(ARCHIVES / f"{request.param}.tar.gz") as archive:
+@pytest.fixture(params=["a370f99", "f25f94c5"])
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def stored(release, tmp_path):
+    with tarfile.open(ARCHIVES / f"{release}.tar.gz") as archive:
         archive.extractall(tmp_path, filter="data")
     return tmp_path
 
 
+@pytest.mark.parametrize("release", ["a370f99"])
 def test_archive_has_packs_with_every_optional_part(stored):
     kinds = set()
     for pack in stored.glob("data/chunks/shop/packs/*/*"):
@@ -47,7 +56,9 @@ def test_archive_has_packs_with_every_optional_part(stored):
     assert kinds == {True, False}  # the filters of a flush, and those of a merge
 
 
-def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(stored):
+def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
+    stored, release
+):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
     old_packs = list(stored.glob("data/chunks/shop/packs/*/*"))
     clock = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S)
@@ -58,9 +69,9 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(stor
             server.start()
             assert responses_of(server) == recorded["responses"]
             assert delete_requests(server, "shop") == recorded["deletes"]["shop"]
-            # The request that a size limit made is ignored, or it would hide later
-            # pushes. Its day stays hidden as long as the limit is exceeded.
-            assert len(recorded["deletes"]["sized"]) == 1
+            # The request that a size limit of a370f99 made is ignored, or it would hide
+            # later pushes. Its day stays hidden as long as the limit is exceeded.
+            assert len(recorded["deletes"]["sized"]) == (release == "a370f99")
             assert delete_requests(server, "sized") == []
 
             push(server, "shop", START_NS + 9 * HOUR_NS, 100)  # a client's retry
@@ -99,6 +110,34 @@ def test_rules_and_alerts_go_on_and_waiting_samples_are_sent(stored):
             assert until(lambda: alerts_of(server)) == recorded["alerts"]
             first = until(receiver.bodies)[0]
     assert unpacked(first).startswith(unpacked(request))
+
+
+@pytest.mark.parametrize("release", ["f25f94c5"])
+def test_feeder_and_lake_go_on_where_they_were(stored):
+    snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
+    [old_snapshot] = stored.glob(snapshots)
+    add_source(stored, "new.log")
+    with (
+        feeder_source(stored) as feeder,
+        Server(settings_of(stored, 1) | feeder, directory=stored) as server,
+    ):
+        server.settings["lake.enabled"] = "true"
+        server.prefix = MovedClock(stored, WRITTEN_NS + 60 * NS_PER_S).prefix
+        server.start()
+        until(lambda: len(receipts_of(server)) == 2)
+        send(server, "fed", "POST", "/flush")
+        done = json.loads(compact(server).body)
+        with Api(server.port, "fed") as api:
+            lines = api.lines('{service_name="logs"}', start_ns=0, end_ns=WRITTEN_NS)
+
+    assert sorted(line[-7:] for _, line in lines) == ["new.log", "old.log"]
+    assert [day["duplicates"] for day in done["days"] if day["tenant"] == "fed"] == [0]
+    newest = max(stored.glob(snapshots))
+    assert newest.name > old_snapshot.name
+    assert (
+        json.loads(newest.read_text())["snapshots"][0]["summary"]["total-records"]
+        == "2"
+    )
 
 
 def unpacked(request):

@@ -1,0 +1,121 @@
+"""Write a data directory that the release f25f94c5 could write, but not read.
+
+    cd tests/e2e
+    PYTHONPATH=..:../.. ../../.venv/bin/python stored_faults.py PROGRAM
+
+PROGRAM is the `loki-py` of that release, installed with pyarrow 27. The directory has:
+
+- flushed and merged packs with data pages of version 2;
+- a pack in which one checksum covers parts of two column chunks;
+- a block file with unflushed entries whose number an older flush record mentions.
+"""
+
+import json
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+
+from fakes.moved_clock import MovedClock
+from harness import Server, until
+from stored import ARCHIVES, NS_PER_S
+from stored_formats import DAY_NS, HOUR_NS, START_NS, compact, line_of, send
+
+ARCHIVE = ARCHIVES / "f25f94c5-pyarrow27.tar.gz"
+WRITTEN_NS = START_NS + 5 * DAY_NS
+SETTINGS = {
+    "auth_enabled": "true",
+    "compactor.compaction_interval": "0s",
+    "ingester.unordered_writes_window": "0s",
+}
+
+
+def entries_of(app, start_ns, count):
+    """Return (labels, timestamp, line, metadata) of eight streams."""
+    return [
+        (
+            {"app": app, "pod": f"p{i % 8}"},
+            start_ns + i * NS_PER_S // 10,
+            line_of(app, i),
+            {"trace_id": f"t{i}", "region": "eu", "user": f"u{i % 5}"},
+        )
+        for i in range(count)
+    ]
+
+
+# The definition levels of `area` begin with the bytes of a dictionary's page header.
+CRATES = [
+    (
+        {"app": "depot"},
+        START_NS + i,
+        f"crate {i}",
+        {"zone": "a"} | ({"area": "north"} if i % 8 == 2 else {}),
+    )
+    for i in range(80)
+]
+MERGED = [entries_of("jobs", START_NS + hour * HOUR_NS, 4000) for hour in (1, 2)]
+FLUSHED = entries_of("jobs", START_NS + 3 * HOUR_NS, 8000)
+QUIET = entries_of("web", START_NS, 10)
+HISTORY = [entries_of("web", START_NS + day * DAY_NS, 10) for day in range(3)]
+UNFLUSHED = entries_of("web", WRITTEN_NS - HOUR_NS, 100)
+ENTRIES = {
+    "depot": CRATES,
+    "shop": [*MERGED[0], *MERGED[1], *FLUSHED],
+    "quiet": QUIET,
+    "busy": [*(entry for day in HISTORY for entry in day), *UNFLUSHED],
+}
+
+
+def push(server, tenant, entries):
+    streams = {}
+    for labels, timestamp_ns, line, metadata in entries:
+        stream = streams.setdefault(str(labels), {"stream": labels, "values": []})
+        stream["values"].append([str(timestamp_ns), line, metadata])
+    body = json.dumps({"streams": list(streams.values())}).encode()
+    send(server, tenant, "POST", "/loki/api/v1/push", body)
+
+
+def flush(server):
+    send(server, "shop", "POST", "/flush")
+
+
+def write_packs(server):
+    for entries in MERGED:
+        push(server, "shop", entries)
+        flush(server)
+    compact(server)
+    push(server, "shop", FLUSHED)
+    push(server, "depot", CRATES)
+    flush(server)
+
+
+def write_stale_record(server):
+    """Have the newest block files deleted, while another tenant keeps the oldest."""
+    push(server, "quiet", QUIET)
+    for entries in HISTORY:
+        push(server, "busy", entries)
+        server.restart()
+    flush(server)
+    send(server, "shop", "POST", "/compactor/run")
+    until(lambda: len(list(server.data.glob("blocks/*.blocks"))) == 1)
+    server.restart()
+    push(server, "busy", UNFLUSHED)
+
+
+def write(program, directory):
+    with Server(SETTINGS, directory=directory, program=program) as server:
+        server.prefix = MovedClock(directory, WRITTEN_NS).prefix
+        server.settings["ingester.hot_tier_size"] = "0B"
+        server.start()
+        write_packs(server)
+        server.settings["ingester.hot_tier_size"] = "2GB"
+        server.restart()
+        write_stale_record(server)
+        server.stop()
+    with tarfile.open(ARCHIVE, "w:gz") as archive:
+        archive.add(directory / "data", arcname="data")
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as folder:
+        write(Path(sys.argv[1]), Path(folder))
