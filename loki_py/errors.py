@@ -20,7 +20,8 @@
     ├── CorruptData                bytes on disk or wire broke the format  -> hidden
     │   ├── BadChecksum
     │   ├── BadMagic
-    │   ├── UnknownVersion
+    │   ├── UnknownVersion             intact, but of a newer release
+    │   ├── Undecodable                intact, but not understood
     │   └── TruncatedData
     ├── ObjectNotFound             no object has this key                  -> hidden
     ├── ClientGone                 the client closed the connection        -> 499
@@ -139,6 +140,12 @@ class QueryTimeout(Unavailable):
 class CorruptData(LokiError):
     """Bytes on disk or wire broke their format."""
 
+    condition = "is damaged"
+
+    def problem_of(self, what: str) -> str:
+        """Return a message about the file, such as `pack <key>`, with this error."""
+        return f"{what} {self.condition}: {self}"
+
 
 class BadChecksum(CorruptData):
     """The data is complete, but its bytes have changed."""
@@ -150,6 +157,14 @@ class BadMagic(CorruptData):
 
 class UnknownVersion(CorruptData):
     """The format is known, but not its version."""
+
+    condition = "was written by a newer release"
+
+
+class Undecodable(CorruptData):
+    """The bytes match their checksums, so a writer or a reader has a bug."""
+
+    condition = "matches its checksums, but cannot be decoded"
 
 
 class TruncatedData(CorruptData):

@@ -10,9 +10,9 @@ from pathlib import Path
 import pyarrow as pa
 
 from loki_py.chunks.inspect import OK, block_file_rows
-from loki_py.compaction.verify import UPGRADE, Finding
+from loki_py.compaction.verify import Finding, repair_of
 from loki_py.encoding.framing import Damaged
-from loki_py.errors import CorruptData, TruncatedData, UnknownVersion
+from loki_py.errors import CorruptData, TruncatedData
 from loki_py.ingester.blockstore import BLOCKS_SUFFIX, DAMAGED_SUFFIX
 from loki_py.wal.segment import decode_header, iter_records_or_damage
 from loki_py.wal.segment_file import SEGMENT_SUFFIX
@@ -43,10 +43,8 @@ def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Findi
         check(pa.py_buffer(path.read_bytes()))
     except FileNotFoundError:
         return
-    except UnknownVersion as error:
-        yield Finding(f"{path} was written by a newer release: {error}", UPGRADE)
     except CorruptData as error:
-        yield Finding(f"{path} is damaged: {error}", _RESTORE)
+        yield Finding(error.problem_of(str(path)), repair_of(error, _RESTORE))
 
 
 def _check_segment(buffer: "pa.Buffer") -> None:

@@ -8,5 +8,5 @@ The format of packs: `pack_schema`, `pack_order`, `pack_format`, `parquet_footer
 Reading them: `byte_ranges`, `pack_selection`, `bloom_filters`, `rollups`,
 `parquet_pages`, `pack_decoding`, `pack_reader`, `pack_scan`.
 Writing them: `pack_columns`, `promoted_fields`, `pack_writer`.
-For people: `inspect`.
+For people: `inspect`, `pack_check`.
 """

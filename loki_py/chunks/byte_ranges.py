@@ -7,7 +7,7 @@ from typing import Generic, Protocol, TypeAlias, TypeVar
 
 import pyarrow as pa
 
-from loki_py.errors import CorruptData
+from loki_py.errors import Undecodable
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -76,7 +76,7 @@ class SparseFile:
     def slice(self, offset: int, length: int, /) -> pa.Buffer:
         """Return bytes of one range without copying them.
 
-        Raises: CorruptData if no range has them all.
+        Raises: Undecodable if no range has them all.
         """
         number = bisect_right(self._offsets, offset) - 1
         if number >= 0:
@@ -84,4 +84,4 @@ class SparseFile:
             start = offset - self._offsets[number]
             if start + length <= len(buffer):
                 return buffer.slice(start, length)
-        raise CorruptData(f"bytes {offset} to {offset + length} were not fetched")
+        raise Undecodable(f"bytes {offset} to {offset + length} were not fetched")

@@ -15,6 +15,7 @@ from loki_py.chunks.pack_schema import (
     metadata_columns_of,
     pack_schema,
 )
+from loki_py.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.model.batch import (
     EntryBatch,
     Rows,
@@ -81,16 +82,15 @@ class PackColumns:
         return pq.ParquetWriter(
             sink,
             self._schema,
-            compression="zstd",
             compression_level=ZSTD_LEVEL,
             use_dictionary=coded,
             dictionary_pagesize_limit=DICTIONARY_BYTES_MAX,
             column_encoding=_ENCODINGS,
             write_statistics=["stream", "timestamp", SERVICE],
             store_schema=False,  # readers would get dictionaries
-            write_page_checksum=True,
             data_page_size=_DATA_PAGE_BYTES,
             write_batch_size=_WRITE_BATCH_ROWS,
+            **PARQUET_OPTIONS,
         )
 
     def table_of(

@@ -20,7 +20,7 @@ from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.parquet_footer import Excerpt
 from loki_py.chunks.parquet_pages import PLAIN_BYTES_MAX, texts_of, viewed_texts
 from loki_py.chunks.row_selection import RowSelection, select_rows
-from loki_py.errors import CorruptData
+from loki_py.errors import Undecodable
 from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_arrays
 from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
@@ -193,7 +193,7 @@ def decoded_read(
 ) -> PackRead[Decoded]:
     """Return the read of some columns of one pack; see `decoded`."""
     return PackRead(
-        _excerpt_of(selection, names).ranges(),
+        selection.footer.checksums.covering(_excerpt_of(selection, names).ranges()),
         lambda fetched: decoded([FetchedRows(selection, fetched)], names, coded=coded),
     )
 
@@ -224,16 +224,15 @@ def decoded(
     )
     if not is_sparse:
         texts &= {"line"} if as_views else set()
-    if texts and _plain_bytes_of(selections, texts) > PLAIN_BYTES_MAX:
-        texts = set()
-    others = _verified(parts, {*names} - texts)
-    found = Decoded.of(selections, _table_of(*others, coded))
-    if not texts:
-        return found
-    paged, rows = _verified(parts, texts), found.rows.numbers
-    if is_sparse:
-        return replace(found, taken=texts_of(*paged, rows))
-    return replace(found, taken={"line": viewed_texts(*paged, rows)})
+    if texts and _plain_bytes_of(selections, texts) <= PLAIN_BYTES_MAX:
+        others = verified(parts, {*names} - texts)
+        found = Decoded.of(selections, _table_of(*others, coded))
+        paged, rows = verified(parts, texts), found.rows.numbers
+        if is_sparse and (taken := texts_of(*paged, rows)) is not None:
+            return replace(found, taken=taken)
+        if not is_sparse and (lines := viewed_texts(*paged, rows)) is not None:
+            return replace(found, taken={"line": lines})
+    return Decoded.of(selections, _table_of(*verified(parts, {*names}), coded))
 
 
 def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
@@ -244,7 +243,7 @@ def _plain_bytes_of(selections: Sequence[PackSelection], names: Collection[str])
     return sum(_excerpt_of(each, names).plain_bytes for each in selections)
 
 
-def _verified(
+def verified(
     parts: Sequence[FetchedRows], names: Collection[str]
 ) -> "tuple[Excerpt, list[pa.Buffer]]":
     """Return the excerpt with these columns of all parts, and its bytes."""
@@ -268,7 +267,7 @@ def _table_of(
         )
         return parquet.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"{excerpt}: {error}") from error
+        raise Undecodable(f"{excerpt}: {error}") from error
 
 
 def _whole(column: "pa.ChunkedArray") -> "pa.Array":

@@ -7,8 +7,9 @@ Format (docs/formats/pack.md, version 3), numbers little-endian:
     extension := zstd(summary) packed_bytes:u32 summary_bytes:u32 crc:u32 magic:u8[8]
     summary   := properties_bytes:u32 ranges:u32 properties length:u32* crc:u32* copy
 
-The ranges cover the file from byte 0 to `extension` without gaps; a column chunk, a
-Bloom filter partition and a block of rollups begin and end where a range does.
+The ranges cover the file from byte 0 to `extension` without gaps; a row group, a Bloom
+filter partition and a block of rollups begin and end where a range does. So do column
+chunks, except in some packs with data pages of version 2.
 Parquet's own page checksums (written too, for other readers) cover neither page headers
 nor the footer. `copy` is the end of the same Parquet file without the extension, so
 readers fetch the footer compressed.
@@ -19,7 +20,7 @@ plain footer, which has the properties as key-value metadata. Pure.
 
 import json
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -28,10 +29,10 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import ByteRange, Fetched
+from loki_py.chunks.byte_ranges import ByteRange, Fetched, coalesce
 from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
-from loki_py.errors import BadChecksum, BadMagic, CorruptData, TruncatedData
+from loki_py.errors import BadChecksum, BadMagic, TruncatedData, Undecodable
 
 FORMAT_VERSION = 3
 SUMMARY_MAGIC = b"lokisum1"
@@ -77,33 +78,50 @@ class Checksums:
     ends: npt.NDArray[np.int64]
     crcs: npt.NDArray[np.uint32]
 
+    def covering(self, ranges: Sequence[ByteRange]) -> list[ByteRange]:
+        """Return the bytes that `checked` needs for these ranges, which ascend.
+
+        Raises: Undecodable.
+        """
+        ends = self.ends.data
+        spans = [
+            (first and ends[first - 1], ends[last - 1])
+            for first, last in self._numbers_of(ranges)
+        ]
+        return coalesce(((start, end - start) for start, end in spans), gap_bytes_max=0)
+
     def checked(
         self, fetched: Fetched, ranges: Sequence[ByteRange]
     ) -> "list[pa.Buffer]":
-        """Return these bytes, verified; each is one or more whole checksummed ranges.
+        """Return these bytes, verified; `fetched` has those that are `covering` them.
 
         Raises: CorruptData.
         """
-        bounds = [at for start, length in ranges for at in (start, start + length)]
-        numbers = self.ends.searchsorted(bounds, side="right").tolist()
         ends, crcs = self.ends.data, self.crcs.data
         found = []
-        for (start, length), first, last in zip(
-            ranges, numbers[::2], numbers[1::2], strict=True
+        for (offset, length), (first, last) in zip(
+            ranges, self._numbers_of(ranges), strict=True
         ):
-            data, at = fetched.slice(start, length), start
-            if start != (first and ends[first - 1]) or start + length != ends[last - 1]:
-                raise CorruptData(
-                    f"bytes {start} to {start + length} have no checksum of their own"
-                )
+            at = start = first and ends[first - 1]
+            data = fetched.slice(start, ends[last - 1] - start)
             for end, crc in zip(ends[first:last], crcs[first:last], strict=True):
                 if crc32c(data.slice(at - start, end - at)) != crc:
                     raise BadChecksum(
                         f"{end - at} bytes at byte {at} do not match checksum {crc:08x}"
                     )
                 at = end
-            found.append(data)
+            is_whole = len(data) == length
+            found.append(data if is_whole else data.slice(offset - start, length))
         return found
+
+    def _numbers_of(self, ranges: Sequence[ByteRange]) -> Iterator[tuple[int, int]]:
+        """Yield for each range the checksums [first, last) that cover it."""
+        bounds = [at for start, size in ranges for at in (start, start + size - 1)]
+        numbers = self.ends.searchsorted(bounds, side="right").tolist()
+        for first, last in zip(numbers[::2], numbers[1::2], strict=True):
+            if last == len(self.ends):
+                raise Undecodable(f"bytes up to {max(bounds)} have no checksum")
+            yield first, last + 1
 
 
 class Summary(NamedTuple):

@@ -10,9 +10,9 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.chunks.pack_footer import PackFooter
-from loki_py.errors import CorruptData
+from loki_py.errors import Undecodable
 from loki_py.model.batch import Rows, StreamIndex, Timestamps
-from loki_py.model.labels import LabelSet
+from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.runs import StreamRuns, run_starts
 
 PART_ROW_GROUPS_MAX = 32
@@ -63,12 +63,12 @@ class PackSelection:
             stream: by chunk, its position in `streams`.
             numbers: begins with the columns `from`, `through`, `row_first` and `rows`.
 
-        Raises: CorruptData if a chunk ends after the pack's last row.
+        Raises: Undecodable if a chunk ends after the pack's last row.
         """
         oldest, newest, first, rows = numbers[:4]
         end = first + rows
         if len(end) and end.max() > footer.rows:
-            raise CorruptData(f"chunk ends at row {end.max()} of {footer.rows}")
+            raise Undecodable(f"chunk ends at row {end.max()} of {footer.rows}")
         chunk, group, first, rows = _overlaps(
             first, end, footer.row_starts, footer.row_ends
         )
@@ -85,6 +85,18 @@ class PackSelection:
         runs = stream[chunk], group, first, rows, from_ns, through_ns
         whole = cls(footer, streams, start_ns, end_ns, *runs)
         return whole.narrowed(start_ns=start_ns, end_ns=end_ns)
+
+    @classmethod
+    def whole(cls, footer: PackFooter) -> "PackSelection":
+        """Return all rows, by the pack's own table of chunks.
+
+        Raises: CorruptData.
+        """
+        chunks = footer.chunks
+        streams = tuple(map(labels_of_canonical, chunks["labels"]))
+        names = ("from", "through", "row_first", "rows")
+        numbers = [chunks[name].to_numpy() for name in names]
+        return cls.of(footer, streams, np.arange(len(chunks), dtype=np.uint32), numbers)
 
     def __bool__(self) -> bool:
         return bool(len(self.rows))

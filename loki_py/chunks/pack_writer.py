@@ -310,6 +310,7 @@ class _CheckedSink:
         """Pass on what Parquet wrote, with a checksum for each data page.
 
         Headers and dictionaries share that of their page, which keeps the footer small.
+        If pages are not recognized, readers only fetch more than they need.
         """
         ranges: list[bytes] = []
         parts: list[bytes] = []
@@ -320,9 +321,8 @@ class _CheckedSink:
             if not (is_header or is_dictionary):
                 ranges.append(b"".join(parts))
                 parts = []
-        assert not parts
         self._pending.clear()
-        self.write_ranges(ranges)
+        self.write_ranges([*ranges, b"".join(parts)])
 
     def write_ranges(self, ranges: Iterable[bytes]) -> None:
         """Pass on byte ranges that each get a checksum."""

@@ -20,7 +20,7 @@ import pyarrow.parquet as pq
 from loki_py.chunks.byte_ranges import ByteRange
 from loki_py.chunks.pack_format import varint
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
-from loki_py.errors import TruncatedData
+from loki_py.errors import Undecodable
 from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import Rows
 
@@ -74,7 +74,7 @@ class ParquetFooter:
         rows: by row group.
         column_names: the top-level columns, in order.
 
-    Raises: TruncatedData if it is no footer.
+    Raises: Undecodable if it is no footer.
     """
 
     def __init__(self, footer: "pa.Buffer") -> None:
@@ -89,7 +89,7 @@ class ParquetFooter:
         parts = columns.reshape(-1, 4)[:columns_count].tolist()
         leaves_count = sum(leaves for *_, leaves in parts)
         if not is_valid or chunks_count != groups_count * leaves_count:
-            raise TruncatedData(f"{len(text)} bytes are no Parquet footer")
+            raise Undecodable(f"{len(text)} bytes are no Parquet footer")
         self.rows: Rows = rows[:groups_count].copy()
         self._chunks = (
             chunks[: 5 * chunks_count].reshape(groups_count, leaves_count, 5).copy()
@@ -102,7 +102,7 @@ class ParquetFooter:
             fields = pq.ParquetSchema(head).to_arrow_schema()
             self._columns = {c.name: c for c in _columns_of(fields, text, parts)}
         except (pa.ArrowException, OSError, ValueError) as error:
-            raise TruncatedData(f"Parquet footer: {error}") from error
+            raise Undecodable(f"Parquet footer: {error}") from error
         self.column_names = list(self._columns)
 
     @property

@@ -5,6 +5,9 @@ equal. A stream may have a fortieth of the rows in its row groups, and a search 
 fewer, while entries can have dozens of metadata columns. `parquet_pages.c` skips whole
 runs of values instead. It also leaves lines where they were decompressed, for queries
 that only look at them.
+
+The kernel knows the pages that we write: version 1, zstd, plain or dictionary-encoded.
+For anything else these functions return None, and the caller has pyarrow decode it.
 """
 
 from collections.abc import Sequence
@@ -13,7 +16,6 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.chunks.parquet_footer import Excerpt
-from loki_py.errors import CorruptData
 from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import Rows
 
@@ -27,9 +29,12 @@ _DICTIONARY = 1
 
 def texts_of(
     excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows
-) -> "dict[str, pa.LargeStringArray]":
+) -> "dict[str, pa.LargeStringArray] | None":
     """Return copies of some rows of each column; see `viewed_texts`."""
-    texts = viewed_texts(excerpt, data, rows).cast(pa.large_string())
+    views = viewed_texts(excerpt, data, rows)
+    if views is None:
+        return None
+    texts = views.cast(pa.large_string())
     return {
         column.name: texts.slice(number * len(rows), len(rows))
         for number, column in enumerate(excerpt.columns)
@@ -38,17 +43,18 @@ def texts_of(
 
 def viewed_texts(
     excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows
-) -> "pa.StringViewArray":
+) -> "pa.StringViewArray | None":
     """Return some rows of one column after the other, as views into their pages.
 
     Args:
-        excerpt: of flat columns of texts, compressed with zstd.
+        excerpt: of flat columns of texts.
         data: the bytes of its ranges.
         rows: ascending, counted through its row groups.
-
-    Raises: CorruptData.
     """
-    pages, plain = _decompressed(excerpt, data)
+    decompressed = _decompressed(excerpt, data)
+    if decompressed is None:
+        return None
+    pages, plain = decompressed
     kind, _, values, _ = pages.T
     count = len(excerpt.columns) * len(rows)
     entries_max = min(int(values[kind == _DICTIONARY].max(initial=0)), len(plain))
@@ -60,7 +66,7 @@ def viewed_texts(
         *(Output(np.uint32, 4 * count), Output(np.bool_, count), Output(np.uint32, 1)),
     )
     if not is_valid:
-        raise CorruptData(f"{excerpt}: pages lack values that their headers count")
+        return None
     bits = None if is_present.all() else np.packbits(is_present, bitorder="little")
     validity = None if bits is None else pa.py_buffer(bits)
     buffers = [validity, pa.py_buffer(views.copy()), plain]
@@ -69,7 +75,7 @@ def viewed_texts(
 
 def _decompressed(
     excerpt: Excerpt, data: Sequence["pa.Buffer"]
-) -> tuple[Rows, "pa.Buffer"]:
+) -> tuple[Rows, "pa.Buffer"] | None:
     """Return by page its kind, chunk, values and size; and all their bytes."""
     lengths = [chunk[1] for chunks in excerpt.chunks for chunk in chunks]
     room = sum(lengths) // _PAGE_BYTES_MIN
@@ -82,8 +88,8 @@ def _decompressed(
     listed = pages[: 4 * pages_count].reshape(-1, 4).copy()
     size_bytes = int(listed[:, -1].sum())
     if not is_valid or size_bytes > excerpt.plain_bytes:
-        raise CorruptData(f"{excerpt}: a page has a header that is not valid")
+        return None
     try:
         return listed, pa.decompress(frames[:frames_bytes], size_bytes, codec="zstd")
-    except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"{excerpt}: {error}") from error
+    except (pa.ArrowException, OSError):
+        return None

@@ -10,6 +10,7 @@ A block holds the rollups of some consecutive rows as a zstd-compressed Arrow IP
 """
 
 import json
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeAlias
@@ -21,6 +22,7 @@ import pyarrow as pa
 from loki_py.chunks.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack_footer import RollupBlock
 from loki_py.chunks.pack_selection import PackSelection
+from loki_py.encoding.writer_options import ipc_options
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
@@ -126,7 +128,7 @@ class _OpenBlock:
         header = {"first_slot": str(slot[0]), "kinds": json.dumps(kinds)}
         table = pa.table(columns, metadata=header)
         sink = pa.BufferOutputStream()
-        with pa.ipc.new_stream(sink, table.schema) as writer:
+        with pa.ipc.new_stream(sink, table.schema, options=ipc_options()) as writer:
             writer.write_table(table)
         plain = sink.getvalue()
         data = pa.compress(plain, codec="zstd", asbytes=True)
@@ -221,6 +223,15 @@ def rollup_read(
         return _counted(stored, kinds, selection, query, exclude)
 
     return PackRead([(block.offset, block.length) for block in blocks], decode)
+
+
+def entries_by_interval(whole: PackSelection, fetched: Fetched) -> Counter[int]:
+    """Decode all intact rollups of a pack; return the entries that they count."""
+    entries: Counter[int] = Counter()
+    for block in whole.footer.rollups:
+        for columns in _decoded(whole, fetched, [block], {}):
+            entries[block.interval_ns] += int(_Stored(*columns).entries.sum())
+    return entries
 
 
 def _have_metadata(selection: PackSelection, wanted: frozenset[str] | None) -> bool:

@@ -10,15 +10,15 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.errors import CorruptData
+from loki_py.encoding.writer_options import ipc_options
+from loki_py.errors import Undecodable
 
 
 def text_of_table(table: pl.DataFrame) -> str:
     """Return the table as base64 of a zstd-compressed Arrow IPC stream."""
     sink = pa.BufferOutputStream()
     arrow = table.to_arrow(compat_level=pl.CompatLevel.oldest())
-    options = pa.ipc.IpcWriteOptions(compression="zstd")
-    with pa.ipc.new_stream(sink, arrow.schema, options=options) as writer:
+    with pa.ipc.new_stream(sink, arrow.schema, options=ipc_options("zstd")) as writer:
         writer.write_table(arrow)
     return base64.b64encode(sink.getvalue()).decode()
 
@@ -26,16 +26,16 @@ def text_of_table(table: pl.DataFrame) -> str:
 def table_of_text(text: str, columns: dict[str, type[pl.DataType]]) -> pl.DataFrame:
     """Return the table that was written, which must have these columns.
 
-    Raises: CorruptData.
+    Raises: Undecodable.
     """
     try:
         with pa.ipc.open_stream(base64.b64decode(text, validate=True)) as reader:
             table = pl.from_arrow(reader.read_all())
     except (pa.ArrowException, OSError, binascii.Error) as error:
-        raise CorruptData(f"table of {len(text)} characters: {error}") from error
+        raise Undecodable(f"table of {len(text)} characters: {error}") from error
     assert isinstance(table, pl.DataFrame)
     if dict(table.schema) != columns:
-        raise CorruptData(f"table has columns {dict(table.schema)}, not {columns}")
+        raise Undecodable(f"table has columns {dict(table.schema)}, not {columns}")
     return table
 
 

@@ -13,17 +13,21 @@ from loki_py.deletion.store import DeleteStore
 from loki_py.errors import (
     CorruptData,
     DataUnreadable,
-    LokiError,
     ObjectNotFound,
+    Undecodable,
     UnknownVersion,
 )
 from loki_py.index.files import decode_index_file
 from loki_py.storage.abc import ObjectStore
-from loki_py.storage.inventory import check_pack, keys_of, problem_of, read_entry
+from loki_py.storage.inventory import decode_pack, keys_of, problem_of, read_entry
 from loki_py.storage.removal import Reason, remove_object
 
 _REBUILD = "stop the store and run `loki-py index rebuild`"
-UPGRADE = "run the release that wrote it, or a later one"
+_UPGRADE = "run the release that wrote it, or a later one"
+_REPORT = (
+    "keep it, since no byte is lost; install the library versions of "
+    "requirements.lock, and report the error"
+)
 _RESTORE = (
     "copy it back from a backup; to go on without its entries, move it away if it "
     f"exists, {_REBUILD}"
@@ -33,6 +37,8 @@ _BY_UNDOING = (
     "it away if it exists"
 )
 _BY_INDEXING = f"wait for the compactor to index it, or {_REBUILD}"
+
+_Errors = dict[str, CorruptData | ObjectNotFound]
 
 OnPack = Callable[[int, int], None]
 """Called with the bytes of a tenant's packs that are checked, and of all."""
@@ -44,6 +50,13 @@ class Finding:
 
     problem: str
     repair: str
+
+
+def repair_of(error: Exception, if_damaged: str) -> str:
+    """Return the repair for a file; one that is intact must not be given up."""
+    if isinstance(error, UnknownVersion):
+        return _UPGRADE
+    return _REPORT if isinstance(error, Undecodable) else if_damaged
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +99,7 @@ class Listing:
 
 
 def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Finding]:
-    """Read the delete requests, index files and live packs; return what is wrong.
+    """Decode the delete requests, index files and live packs; return what is wrong.
 
     The store may be in use: the index is read again before a pack is reported.
 
@@ -94,7 +107,7 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
     """
     catalog = Listing.of(store, tenant).catalog
     refs = {pack.key: pack for file in catalog.live() for pack in file.packs}
-    errors: dict[str, LokiError] = {}
+    errors: _Errors = {}
     done_bytes, total_bytes = 0, sum(ref.object_bytes for ref in refs.values())
     on_pack(done_bytes, total_bytes)
     strays = catalog.unindexed()
@@ -102,7 +115,7 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
         try:
             if key in refs:
                 done_bytes += refs[key].object_bytes
-                check_pack(store, refs[key])
+                decode_pack(store, refs[key])
             else:
                 read_entry(store, tenant, key)
         except (CorruptData, ObjectNotFound) as error:
@@ -179,13 +192,11 @@ def _of_requests(store: ObjectStore, tenant: str) -> Iterator[Finding]:
 def _of_index(listing: Listing) -> Iterator[Finding]:
     replaced = listing.catalog.replaced()
     for key, error in listing.errors.items():
-        if isinstance(error, UnknownVersion):
-            yield Finding(problem_of(key, error), UPGRADE)
-        elif key not in replaced:
-            yield Finding(problem_of(key, error), _REBUILD)
+        if isinstance(error, UnknownVersion) or key not in replaced:
+            yield Finding(problem_of(key, error), repair_of(error, _REBUILD))
 
 
-def _of_live_packs(catalog: Catalog, errors: dict[str, LokiError]) -> Iterator[Finding]:
+def _of_live_packs(catalog: Catalog, errors: _Errors) -> Iterator[Finding]:
     with_sources = {
         key
         for merge in catalog.open_merges()
@@ -200,18 +211,16 @@ def _of_live_packs(catalog: Catalog, errors: dict[str, LokiError]) -> Iterator[F
         for key in pack_keys_of([file]) & errors.keys()
     }
     for key, repair in sorted(repairs.items()):
-        yield Finding(problem_of(key, errors[key]), repair)
+        yield Finding(problem_of(key, errors[key]), repair_of(errors[key], repair))
 
 
-def _of_strays(keys: list[str], errors: dict[str, LokiError]) -> Iterator[Finding]:
+def _of_strays(keys: list[str], errors: _Errors) -> Iterator[Finding]:
     for key in keys:
         error = errors.get(key)
         if error is None:
             yield Finding(f"pack {key} has no index file", _BY_INDEXING)
-        elif isinstance(error, UnknownVersion):
-            yield Finding(problem_of(key, error), UPGRADE)
         else:
             repair = (
                 "no index file names it: copy it back from a backup, or move it away"
             )
-            yield Finding(problem_of(key, error), repair)
+            yield Finding(problem_of(key, error), repair_of(error, repair))

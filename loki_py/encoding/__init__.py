@@ -1,5 +1,5 @@
 """The building blocks of our formats.
 
-Reading order: `checksum`, `decbuf`, `framing`, `arrow_message`, `parquet_check`;
-`compression` for request bodies, `text` for files that people write.
+Reading order: `checksum`, `decbuf`, `framing`, `writer_options`, `arrow_message`,
+`parquet_check`; `compression` for request bodies, `text` for files that people write.
 """

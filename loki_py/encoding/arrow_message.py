@@ -3,9 +3,12 @@
 import pyarrow as pa
 
 from loki_py.encoding.checksum import Buffer
+from loki_py.encoding.writer_options import ipc_options
 
 COPIED_BYTES_MAX = 256 << 10
 """Smaller batches are copied into one buffer, which is faster for them."""
+
+_OPTIONS = ipc_options()
 
 
 class _Sink(list[Buffer]):
@@ -22,7 +25,7 @@ def message_of(rows: "pa.RecordBatch") -> list[Buffer]:
 def pieces_of(rows: "pa.RecordBatch") -> list[Buffer]:
     """Return the same bytes; the values of each column are a buffer, not a copy."""
     sink = _Sink()
-    with pa.ipc.new_stream(sink, rows.schema) as writer:
+    with pa.ipc.new_stream(sink, rows.schema, options=_OPTIONS) as writer:
         writer.write_batch(rows)
         pieces = list(sink)
     schema_bytes = len(rows.schema.serialize())

@@ -18,7 +18,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
-from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.json_types import decoder_of
 from loki_py.model.removals import Retention
@@ -177,7 +178,6 @@ def encode_index_file(
         table.replace_schema_metadata(values),
         sink,
         row_group_size=max(len(table), 1),
-        compression="zstd",
         compression_level=ZSTD_LEVEL,
         use_dictionary=["labels", "pack", "pack_sha256"],
         column_encoding={
@@ -185,7 +185,8 @@ def encode_index_file(
             "through": "DELTA_BINARY_PACKED",
         },
         dictionary_pagesize_limit=DICTIONARY_BYTES_MAX,
-        write_page_checksum=True,
+        store_schema=True,  # with it, the key-value metadata and the dictionaries
+        **PARQUET_OPTIONS,
     )
     return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
 
@@ -238,7 +239,7 @@ def _decoded(
         merge = decoder_of(MergeRecord).decode(record) if record else None
         return values, merge, table.unify_dictionaries().combine_chunks()
     except (pa.ArrowException, OSError, msgspec.MsgspecError) as error:
-        raise CorruptData(f"index file: {error}") from error
+        raise Undecodable(str(error)) from error
 
 
 def _table_of(pack: PackEntry) -> "pa.Table":

@@ -26,7 +26,6 @@ from loki_py.lake.snapshots import current_state
 from loki_py.lake.table import DataFile, Day, digest_of
 from loki_py.model.batch import EntryBatch, with_names_in_rest
 from loki_py.model.label_maps import MAP_TYPE, map_of_labels
-from loki_py.model.labels import labels_of_canonical
 from loki_py.model.scan import Columns
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
@@ -130,12 +129,7 @@ def _digest(day: Day) -> str:
 
 def _batches_of(store: ObjectStore, file: DataFile) -> Iterator[EntryBatch]:
     pack = open_pack(store, PackRef(file.key, file.size_bytes, file.footer_bytes, ""))
-    chunks = pack.footer.chunks
-    streams = tuple(map(labels_of_canonical, chunks["labels"]))
-    numbers = [chunks[n].to_numpy() for n in ("from", "through", "row_first", "rows")]
-    stream = np.arange(len(streams), dtype=np.uint32)
-    selection = PackSelection.of(pack.footer, streams, stream, numbers)
-    for part in selection.split(INSERT_BYTES):
+    for part in PackSelection.whole(pack.footer).split(INSERT_BYTES):
         yield pack.run(row_read(part, Columns()))
 
 

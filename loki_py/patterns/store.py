@@ -15,7 +15,14 @@ import pyarrow.parquet as pq
 
 from loki_py.config.units import DAY_NS
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
-from loki_py.errors import CorruptData, LimitExceeded, ObjectNotFound, UnknownVersion
+from loki_py.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.errors import (
+    CorruptData,
+    LimitExceeded,
+    ObjectNotFound,
+    Undecodable,
+    UnknownVersion,
+)
 from loki_py.model.matchers import Matcher
 from loki_py.model.object_keys import pattern_day_prefix, pattern_key
 from loki_py.model.pattern_rows import (
@@ -66,12 +73,12 @@ def encode_pattern_file(file: PatternFile) -> bytes:
         file.rows.unify_dictionaries().replace_schema_metadata(values),
         sink,
         row_group_size=max(len(file.rows), 1),
-        compression="zstd",
         compression_level=ZSTD_LEVEL,
         use_dictionary=_TEXTS,
         column_encoding={"time": "DELTA_BINARY_PACKED"},
         dictionary_pagesize_limit=FILE_BYTES_MAX,
-        write_page_checksum=True,
+        store_schema=True,  # with it, the key-value metadata and the dictionaries
+        **PARQUET_OPTIONS,
     )
     return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
 
@@ -96,7 +103,7 @@ def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
             )
         rows = parquet.read(columns=SCHEMA.names, use_threads=False)
     except (pa.ArrowException, OSError) as error:
-        raise CorruptData(f"{WHAT}: {error}") from error
+        raise Undecodable(f"{WHAT}: {error}") from error
     tenant, writer = values[KEY_TENANT].decode(), values[KEY_WRITER].decode()
     return PatternFile(tenant, writer, check_rows(rows.unify_dictionaries()))
 
@@ -213,7 +220,7 @@ class PatternStore:
         except ObjectNotFound:
             return PatternFile(tenant, "", NO_ROWS)  # deleted since it was listed
         except CorruptData as error:
-            _log.error("a pattern file is damaged", key=key, error=str(error))
+            _log.error("a pattern file cannot be read", key=key, error=str(error))
             return f"{key}: {error}"
         if file.tenant != tenant:
             _log.error("a pattern file is another tenant's", key=key)

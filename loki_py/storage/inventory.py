@@ -10,8 +10,9 @@ from collections.abc import Collection, Iterator
 
 import pyarrow as pa
 
+from loki_py.chunks.pack_check import check_decoding
 from loki_py.chunks.pack_reader import Pack
-from loki_py.errors import CorruptData, LokiError, ObjectNotFound, UnknownVersion
+from loki_py.errors import CorruptData, ObjectNotFound, Undecodable
 from loki_py.index.files import PackEntry, PackRef
 from loki_py.model.object_keys import ObjectKind, parts_of_key, prefix_of, tenant_of
 from loki_py.storage.abc import ObjectStore
@@ -30,14 +31,12 @@ def keys_of(store: ObjectStore, tenant: str, kind: ObjectKind) -> Iterator[str]:
     return filter(parts_of_key, store.list(prefix_of(tenant, kind)))
 
 
-def problem_of(key: str, error: LokiError) -> str:
+def problem_of(key: str, error: CorruptData | ObjectNotFound) -> str:
     """Describe an index file or pack that cannot be read."""
     what = f"{'pack' if key.split('/')[1] == 'packs' else 'index file'} {key}"
-    if isinstance(error, ObjectNotFound):
-        return f"{what} is missing"
-    if isinstance(error, UnknownVersion):
-        return f"{what} was written by a newer release: {error}"
-    return f"{what} is damaged: {error}"
+    if isinstance(error, CorruptData):
+        return error.problem_of(what)
+    return f"{what} is missing"
 
 
 def check_pack(store: ObjectStore, ref: PackRef) -> None:
@@ -45,12 +44,30 @@ def check_pack(store: ObjectStore, ref: PackRef) -> None:
 
     Raises: CorruptData, ObjectNotFound, Unavailable.
     """
+    for _ in _checked_parts(store, ref):
+        pass
+
+
+def decode_pack(store: ObjectStore, ref: PackRef) -> None:
+    """Do `check_pack`, and decode the pack, which is held in memory for that.
+
+    Raises: CorruptData, ObjectNotFound, Unavailable.
+    """
+    data = bytearray()
+    for part in _checked_parts(store, ref):
+        data += memoryview(part)
+    check_decoding(pa.py_buffer(data), footer_bytes=ref.footer_bytes)
+
+
+def _checked_parts(store: ObjectStore, ref: PackRef) -> Iterator[bytes]:
     file = store.open_input(ref.key)
     if file.size() != ref.object_bytes:
         raise CorruptData(f"it has {file.size()} bytes, not {ref.object_bytes}")
     digest = hashlib.sha256()
     for offset in range(0, ref.object_bytes, READ_BYTES):
-        digest.update(file.read_at(min(READ_BYTES, ref.object_bytes - offset), offset))
+        part = file.read_at(min(READ_BYTES, ref.object_bytes - offset), offset)
+        digest.update(part)
+        yield part
     if digest.hexdigest() != ref.sha256:
         raise CorruptData(f"its SHA-256 is {digest.hexdigest()}, not {ref.sha256}")
 
@@ -63,7 +80,7 @@ def read_entry(store: ObjectStore, tenant: str, key: str) -> PackEntry:
     data = pa.py_buffer(store.get(key))
     footer = Pack.open(data).footer
     if footer.tenant != tenant:
-        raise CorruptData(f"it belongs to the tenant {footer.tenant!r}")
+        raise Undecodable(f"it belongs to the tenant {footer.tenant!r}")
     body_bytes = int(footer.checksums.ends[-1])
     footer.checksums.checked(data, [(0, body_bytes)])
     digest = hashlib.sha256(data).hexdigest()

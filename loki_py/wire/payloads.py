@@ -23,6 +23,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.encoding.decbuf import Decbuf
+from loki_py.encoding.writer_options import ipc_options
 from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.batch import (
     METADATA_COLUMNS_MAX,
@@ -240,7 +241,7 @@ def _check_streams(what: str, stream: Any, streams: Sequence[LabelSet]) -> None:
 
 def encode_patterns(rows: PatternRows) -> "pa.Buffer":
     sink = pa.BufferOutputStream()
-    with pa.ipc.new_stream(sink, rows.schema) as stream:
+    with pa.ipc.new_stream(sink, rows.schema, options=ipc_options()) as stream:
         stream.write_table(rows.unify_dictionaries().combine_chunks())
     return sink.getvalue()
 

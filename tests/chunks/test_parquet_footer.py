@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from loki_py.chunks.parquet_footer import ParquetFooter
-from loki_py.errors import TruncatedData
+from loki_py.errors import Undecodable
 
 ROWS = 400
 
@@ -81,7 +81,7 @@ def test_a_footer_that_is_cut_is_refused():
     _, end = file_of(table_of(0, 1), row_group_size=200, store_schema=False)
 
     for size in range(len(end) - 8):
-        with pytest.raises(TruncatedData):
+        with pytest.raises(Undecodable):
             ParquetFooter(pa.py_buffer(bytes(end[:size]) + bytes(end[-8:])))
 
 
@@ -97,7 +97,7 @@ def test_a_changed_footer_is_read_or_refused():
             changed[rng.randrange(len(end) - 8)] = rng.choice([0xFF, *rng.randbytes(3)])
         try:
             ParquetFooter(pa.py_buffer(bytes(changed)))
-        except TruncatedData:
+        except Undecodable:
             refused += 1
 
     assert 200 < refused < 1_900
@@ -105,5 +105,5 @@ def test_a_changed_footer_is_read_or_refused():
 
 @pytest.mark.parametrize("text", [b"\x1c" * 100_000, b"\x19" * 100_000, b"\xff" * 999])
 def test_deep_nesting_and_endless_numbers_are_refused(text):
-    with pytest.raises(TruncatedData):
+    with pytest.raises(Undecodable):
         ParquetFooter(pa.py_buffer(text + bytes(8)))

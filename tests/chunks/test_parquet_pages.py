@@ -1,6 +1,5 @@
 """Rows taken out of Parquet's pages, held against the table that was written."""
 
-import contextlib
 import random
 
 import numpy as np
@@ -10,7 +9,7 @@ import pytest
 
 from loki_py.chunks.parquet_footer import ParquetFooter
 from loki_py.chunks.parquet_pages import texts_of
-from loki_py.errors import CorruptData
+from loki_py.encoding.writer_options import PARQUET_OPTIONS
 
 
 def column_of(rng, rows):
@@ -36,7 +35,7 @@ def written(columns, **options):
     ]
     sink = pa.BufferOutputStream()
     table = pa.table(columns, pa.schema(fields))
-    pq.write_table(table, sink, **{"compression": "zstd", **options})
+    pq.write_table(table, sink, **PARQUET_OPTIONS | options)
     data = sink.getvalue()
     return data, ParquetFooter(data[-8 - int.from_bytes(data[-8:-4], "little") :])
 
@@ -45,6 +44,8 @@ def taken(data, footer, groups, names, rows):
     excerpt = footer.excerpt(np.array(groups), names)
     parts = [data.slice(*each) for each in excerpt.ranges()]
     found = texts_of(excerpt, parts, np.array(rows, np.int64))
+    if found is None:
+        return None
     for column in found.values():
         column.validate()
     return {name: column.to_pylist() for name, column in found.items()}
@@ -91,22 +92,21 @@ def test_codes_of_more_than_two_bytes():
     "options",
     [
         {"compression": "snappy"},
+        {"compression": "none"},
         {"data_page_version": "2.0"},
         {"use_dictionary": False, "column_encoding": "DELTA_BYTE_ARRAY"},
     ],
 )
-def test_pages_that_no_pack_has_are_refused(options):
+def test_other_kinds_of_pages_are_left_to_pyarrow(options):
     data, footer = written({"c0": ["some", "text"] * 50}, **options)
 
-    with pytest.raises(CorruptData, match=r"\['c0'\] of 1 row groups in bytes 4 to \d"):
-        taken(data, footer, [0], ["c0"], [1])
+    assert taken(data, footer, [0], ["c0"], [1]) is None
 
 
 def test_a_row_beyond_the_row_groups_is_refused():
     data, footer = written({"c0": ["some", "text"]})
 
-    with pytest.raises(CorruptData):
-        taken(data, footer, [0], ["c0"], [1, 2])
+    assert taken(data, footer, [0], ["c0"], [1, 2]) is None
 
 
 def test_changed_pages_are_read_or_refused():
@@ -121,8 +121,7 @@ def test_changed_pages_are_read_or_refused():
     for _ in range(3_000):
         changed = bytearray(data.slice(*whole))
         changed[rng.randrange(len(changed))] = rng.choice([0, 0xFF, rng.randrange(256)])
-        with contextlib.suppress(CorruptData):
-            found = texts_of(excerpt, [pa.py_buffer(changed)], np.arange(0, 30, 3))
+        if found := texts_of(excerpt, [pa.py_buffer(changed)], np.arange(0, 30, 3)):
             read += [*map(len, found.values())] == [10, 10]
 
     assert 300 < read < 2_700

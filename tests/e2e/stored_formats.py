@@ -60,7 +60,7 @@ def settings_of(directory, receiver_port):
 
 @contextlib.contextmanager
 def feeder_source(directory):
-    """Serve the folder `sources` as S3; yield the settings of a feeder that reads it."""
+    """Serve the folder `sources` as S3; yield the settings of a feeder for it."""
     s3 = RcloneServer(directory / "sources")
     try:
         yield {

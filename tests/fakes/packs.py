@@ -25,13 +25,14 @@ def selection_of(pack, chunks=None, **time):
 @cache
 def released_packs():
     """Return the packs of one tenant, of version 1 and then of version 2."""
-    packs = []
-    for commit in ("6e3e39f", "a370f99"):
-        path = Path(__file__).parents[1] / "stored" / f"{commit}.tar.gz"
-        with tarfile.open(path) as archive:
-            packs += [
-                Pack.open(pa.py_buffer(archive.extractfile(member).read()))
-                for member in archive
-                if member.isfile() and "chunks/shop/packs/" in member.name
-            ]
-    return packs
+    return [*stored_packs("6e3e39f", "shop"), *stored_packs("a370f99", "shop")]
+
+
+def stored_packs(archive_name, tenant):
+    path = Path(__file__).parents[1] / "stored" / f"{archive_name}.tar.gz"
+    with tarfile.open(path) as archive:
+        return [
+            Pack.open(pa.py_buffer(archive.extractfile(member).read()))
+            for member in archive
+            if member.isfile() and f"chunks/{tenant}/packs/" in member.name
+        ]

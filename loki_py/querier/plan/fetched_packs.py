@@ -32,7 +32,7 @@ class FetchedPack:
         try:
             [found] = scanned([self.rows], self.columns, fields=self.fields)
         except CorruptData as error:
-            raise DataUnreadable(f"pack {self.key} is damaged: {error}") from error
+            raise DataUnreadable(error.problem_of(f"pack {self.key}")) from error
         return self.counted(found)
 
     def counted(self, found: Scanned) -> EntryBatch:

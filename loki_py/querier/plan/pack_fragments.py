@@ -147,7 +147,7 @@ class PackFragment(Fragment):
         try:
             rows = PackSelection.of(footer, self.streams, stream, numbers, **times)
         except CorruptData as error:
-            raise DataUnreadable(f"pack {self.origin} is damaged: {error}") from error
+            raise DataUnreadable(error.problem_of(f"pack {self.origin}")) from error
         return RowGroups(scan.reader, self.ref, rows)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:

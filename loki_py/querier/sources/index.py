@@ -304,7 +304,7 @@ class StoreIndex:
             lambda: unindexed_entries(self._store, tenant, named)
         )
         log.warning(
-            "index files are damaged, packs were read instead",
+            "index files cannot be read, packs were read instead",
             tenant=tenant,
             damaged=list(problems),
             packs_count=len(entries),

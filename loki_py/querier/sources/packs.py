@@ -211,6 +211,6 @@ def _naming(ref: PackRef) -> Iterator[None]:
     try:
         yield
     except CorruptData as error:
-        raise DataUnreadable(f"pack {ref.key} is damaged: {error}") from error
+        raise DataUnreadable(error.problem_of(f"pack {ref.key}")) from error
     except ObjectNotFound as error:
         raise PackGone(f"pack {ref.key} is gone") from error

@@ -1,0 +1,166 @@
+"""Packs are read however pyarrow encoded them, and its defaults change no pack."""
+
+import random
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from fakes.entry_batches import rows_of
+from fakes.packs import selection_of, stored_packs
+from test_packs import opened, sorted_batch, written
+
+from loki_py.chunks import pack_check, pack_columns, pack_decoding
+from loki_py.chunks.byte_ranges import SparseFile
+from loki_py.chunks.pack_check import check_decoding
+from loki_py.chunks.pack_decoding import FetchedRows
+from loki_py.chunks.pack_reader import row_read
+from loki_py.chunks.pack_scan import scanned
+from loki_py.chunks.pack_writer import _CheckedSink
+from loki_py.errors import BadChecksum, Undecodable
+from loki_py.index.files import PackEntry, encode_index_file
+from loki_py.model.scan import Columns
+
+NAMES = ("area", "id", "zone")
+
+
+@pytest.fixture(autouse=True)
+def _prefer_own_decoder(monkeypatch):
+    monkeypatch.setattr(pack_decoding, "SKIPPED_VALUES_MIN", 1)
+    monkeypatch.setattr(pack_decoding, "SPARSE_SHARE", 1)
+
+
+def batch_with(seed):
+    """In pages of version 2, `area` and `zone` begin like the headers of pages."""
+    dice = random.Random(seed)
+    rows = []
+    for n in range(80):
+        metadata = {"id": dice.randbytes(8).hex()}
+        metadata |= {"area": "north"} if n % 8 == 2 else {}
+        metadata |= {"zone": "b"} if n % 8 == 2 and seed % 2 else {}
+        rows.append(({"pod": str(n // 20)}, n, dice.randbytes(9).hex(), metadata))
+    return sorted_batch(rows)
+
+
+def read_from_ranges(pack, selection, columns):
+    """Decode as a query does, from nothing but the bytes that its read names."""
+    ranges = row_read(selection, columns).ranges
+    fetched = SparseFile([(each[0], pack.read(*each)) for each in ranges])
+    [found] = scanned([FetchedRows(selection, fetched)], columns)
+    return rows_of(found.batch)
+
+
+def check(pack):
+    footer_bytes = len(pack.source) - int(pack.footer.checksums.ends[-1])
+    check_decoding(pack.source, footer_bytes=footer_bytes)
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize(
+    "options",
+    [
+        {},
+        {"data_page_version": "2.0"},
+        {"compression": "gzip"},
+        {"compression": "brotli", "data_page_version": "2.0"},
+    ],
+)
+def test_each_column_is_read_in_any_encoding(monkeypatch, options, seed):
+    changed = pack_columns.PARQUET_OPTIONS | options
+    monkeypatch.setattr(pack_columns, "PARQUET_OPTIONS", changed)
+    batch = batch_with(seed)
+    pack = opened(written(batch)[0])
+    one_stream = selection_of(pack, pack.footer.chunks[0])
+
+    for name in NAMES:
+        columns = Columns(metadata=frozenset({name}), is_transient=True)
+        wanted = [
+            (*row[:3], {k: v for k, v in row[3].items() if k == name}, {})
+            for row in rows_of(batch)
+        ]
+        assert read_from_ranges(pack, selection_of(pack), columns) == wanted
+        assert read_from_ranges(pack, one_stream, columns) == wanted[:20]
+    check(pack)
+
+
+def test_columns_that_share_a_checksum_are_read_alone_and_verified():
+    [pack] = stored_packs("f25f94c5-pyarrow27", "depot")
+    selection, columns = selection_of(pack), Columns(metadata=frozenset({"area"}))
+    [(offset, length)] = pack.footer.parquet.excerpt(
+        selection.row_groups, ["area"]
+    ).ranges()
+    assert offset + length not in pack.footer.checksums.ends
+
+    found = read_from_ranges(pack, selection, columns)
+
+    assert [row[1] % 1000 for row in found if row[3]] == list(range(2, 80, 8))
+    changed = bytearray(pack.source)
+    changed[offset + length - 1] ^= 1
+    with pytest.raises(BadChecksum):
+        read_from_ranges(opened(bytes(changed)), selection, columns)
+
+
+def test_other_defaults_of_pyarrow_change_no_byte(monkeypatch):
+    def files():
+        data, summary = written(batch_with(1))
+        entry = PackEntry("key", len(data), 1, "sha", summary.chunks)
+        return data, encode_index_file([entry], tenant="t", writer="w")
+
+    before = files()
+    others = {
+        "version": "1.0",
+        "compression": "lz4",
+        "data_page_version": "2.0",
+        "use_compliant_nested_type": False,
+        "use_deprecated_int96_timestamps": True,
+        "use_byte_stream_split": True,
+        "write_page_index": True,
+    }
+    real = pq.ParquetWriter
+    monkeypatch.setattr(
+        pq, "ParquetWriter", lambda *given, **named: real(*given, **others | named)
+    )
+    write_table = pq.write_table
+    monkeypatch.setattr(
+        pq, "write_table", lambda *given, **named: write_table(*given, **others | named)
+    )
+    monkeypatch.setenv("ARROW_PRE_0_15_IPC_FORMAT", "1")
+    monkeypatch.setenv("ARROW_PRE_1_0_METADATA_VERSION", "1")
+
+    assert files() == before
+
+
+@pytest.mark.parametrize(
+    "release", ["6e3e39f", "a370f99", "f25f94c5", "f25f94c5-pyarrow27"]
+)
+def test_packs_of_every_release_pass_the_check(release):
+    packs = stored_packs(release, "shop")
+
+    for pack in packs:
+        check(pack)
+
+    assert packs
+
+
+def test_pack_with_valid_checksums_of_invalid_pages_is_not_called_damaged(monkeypatch):
+    write_ranges = _CheckedSink.write_ranges
+
+    def spoiled(sink, ranges):
+        write_ranges(sink, [each.replace(b"\x28\xb5", b"??") for each in ranges])
+
+    monkeypatch.setattr(_CheckedSink, "write_ranges", spoiled)
+
+    with pytest.raises(Undecodable) as error:
+        check(opened(written(batch_with(0))[0]))
+
+    assert "matches its checksums" in error.value.problem_of("pack p")
+    assert "damaged" not in error.value.problem_of("pack p")
+
+
+def test_check_notices_that_the_decoders_disagree(monkeypatch):
+    def wrong(excerpt, _data, rows):
+        return {excerpt.columns[0].name: pa.array(["?"] * len(rows), pa.large_string())}
+
+    monkeypatch.setattr(pack_check, "texts_of", wrong)
+
+    with pytest.raises(Undecodable, match="two decoders"):
+        check(opened(written(batch_with(0))[0]))
