@@ -3,6 +3,7 @@
 Pure: bytes come from a buffer, a memory map as a rule; nothing is opened here.
 """
 
+import hashlib
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 
@@ -32,6 +33,7 @@ from loki_py.chunks.block_sections import (
 from loki_py.chunks.blocks import FrameKind
 from loki_py.chunks.tables import numbers_of, starts_of, texts_of_lists
 from loki_py.encoding.framing import decode_frame
+from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Floats
@@ -52,6 +54,8 @@ class BlockFile:
 
     Attributes:
         header: where the entries came from.
+        id: equal for copies of this file, and for no other. Older versions have none
+            in the header, so theirs is a hash of header and footer.
         tenants: who has entries here, ascending.
         file_bytes: size of the file.
     """
@@ -72,6 +76,7 @@ class BlockFile:
             payload_of(decode_frame(buffer, end, seed=seed), FrameKind.FOOTER),
             version=blocks.version_of(buffer),
         )
+        self.id = self.header.file_id or _derived_id(seed, buffer.slice(end))
         self.tenants: tuple[str, ...] = tuple(tenants["tenant"].to_pylist())
         self._blocks = [BlockEntry(**row) for row in directory.to_pylist()]
         self._sections = Sections(buffer, medium, self._blocks, seed=seed, end=end)
@@ -201,6 +206,15 @@ class BlockFile:
             if getattr(self._blocks[block], column):
                 self._sections.section(kind, block, self._sections.medium.state())
 
+    def is_intact(self) -> bool:
+        """Return whether all blocks match their checksums; reads the whole file."""
+        try:
+            for block in range(len(self._blocks)):
+                self.check(block)
+        except CorruptData:
+            return False
+        return True
+
     def select(
         self,
         tenant: str,
@@ -279,3 +293,8 @@ class BlockFile:
         if number is None:
             return slice(0, 0)
         return slice(*self._series_starts[number : number + 2].tolist())
+
+
+def _derived_id(header_crc: int, footer: "pa.Buffer") -> str:
+    digest = hashlib.blake2b(footer, digest_size=16, salt=b"%08x" % header_crc)
+    return digest.hexdigest()

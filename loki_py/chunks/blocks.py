@@ -1,11 +1,13 @@
 """The format of block files, shared by their writer and their reader.
 
-Format (docs/formats/blocks.md, version 3; 2 is read too), numbers little-endian:
+Format (docs/formats/blocks.md, version 4; 2 and 3 are read too), numbers little-endian:
 
     file     := preamble header section* footer trailer
     preamble := magic:u8[8] version:u32le crc:u32le
     header   := frame(HEADER, seed 0) of
-                generation:u64le segment_max:u64le id_bytes:u16le id:u8[id_bytes]
+                generation:u64le segment_max:u64le ingester:text id:text
+                segments:u32le (number:u64le seed:u32le size_bytes:u64le)[segments]
+    text     := bytes:u16le u8[bytes]
     section  := frame(TIMESTAMPS | METADATA | LINES, seed)
     footer   := frame(FOOTER, seed) of tenants, series, blocks, runs; each is
                 length:u64le bytes:u8[length] zeros to a multiple of 8
@@ -30,7 +32,7 @@ Invariants:
 """
 
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import IntEnum
 from functools import lru_cache
 
@@ -41,11 +43,14 @@ from loki_py.encoding.decbuf import Decbuf
 from loki_py.encoding.framing import decode_frame, encode_frame
 from loki_py.errors import BadChecksum, BadMagic, TruncatedData, UnknownVersion
 from loki_py.model.batch import REST_TYPE
+from loki_py.model.segment_refs import SegmentRef
 
 MAGIC = b"LOKIBLK\n"
-VERSION = 3
+VERSION = 4
 VERSION_OF_PAIRS = 2
-"""The version before, whose series are lists of names and values."""
+"""The oldest version that is read; its series are lists of names and values."""
+VERSION_OF_IDS = 4
+"""The first version whose header has an id and names its segments."""
 TRAILER_MAGIC = 0x4B4C425A
 
 BLOCK_BYTES = 1 << 20
@@ -65,7 +70,9 @@ FRAMES_SEED_OF_HEADER = 0
 _PREAMBLE = struct.Struct("<8sI")
 _U32 = struct.Struct("<I")
 _U64 = struct.Struct("<Q")
-_HEADER = struct.Struct("<QQH")
+_U16 = struct.Struct("<H")
+_HEADER = struct.Struct("<QQ")
+_SEGMENT = struct.Struct("<QIQ")
 _TRAILER = struct.Struct("<QQ")
 _TRAILER_END = struct.Struct("<II")
 PREAMBLE_BYTES = _PREAMBLE.size + _U32.size
@@ -140,12 +147,17 @@ class BlockFileHeader:
     Attributes:
         ingester_id: the instance that wrote it.
         generation: the generation that was sealed.
-        segment_max: highest WAL segment whose entries are all in this file.
+        segment_max: new WAL segments get higher numbers. It proves nothing about the
+            segments that exist.
+        file_id: a ULID; empty in older versions, see `BlockFile.id`.
+        segments: the WAL segments whose entries are all in this file.
     """
 
     ingester_id: str
     generation: int
     segment_max: int
+    file_id: str = ""
+    segments: tuple[SegmentRef, ...] = ()
 
 
 @lru_cache(maxsize=SCHEMAS_CACHED_MAX)
@@ -157,8 +169,15 @@ def metadata_schema(names: tuple[str, ...], *, has_rest: bool) -> "pa.Schema":
 
 def encode_header(header: BlockFileHeader) -> tuple[bytes, int]:
     """Return preamble and header frame, and the seed of the frames behind them."""
-    raw_id = header.ingester_id.encode()
-    payload = _HEADER.pack(header.generation, header.segment_max, len(raw_id)) + raw_id
+    texts = header.ingester_id.encode(), header.file_id.encode()
+    payload = b"".join(
+        [
+            _HEADER.pack(header.generation, header.segment_max),
+            *(_U16.pack(len(text)) + text for text in texts),
+            _U32.pack(len(header.segments)),
+            *(_SEGMENT.pack(*segment) for segment in header.segments),
+        ]
+    )
     preamble = _PREAMBLE.pack(MAGIC, VERSION)
     frame = encode_frame(FrameKind.HEADER, [payload], seed=FRAMES_SEED_OF_HEADER)
     joined = b"".join([preamble, _U32.pack(crc32c(preamble)), *frame])
@@ -177,7 +196,7 @@ def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
         raise BadMagic(f"block file starts with {magic!r}, not {MAGIC!r}")
     if crc32c(_PREAMBLE.pack(magic, version)) != crc:
         raise BadChecksum("preamble of block file changed")
-    if version not in {VERSION_OF_PAIRS, VERSION}:
+    if not VERSION_OF_PAIRS <= version <= VERSION:
         raise UnknownVersion(f"block file has version {version}; known is {VERSION}")
     frame = decode_frame(buffer, PREAMBLE_BYTES, seed=FRAMES_SEED_OF_HEADER)
     if frame.kind != FrameKind.HEADER:
@@ -186,6 +205,13 @@ def decode_header(buffer: "pa.Buffer") -> tuple[BlockFileHeader, int]:
     generation, segment_max = payload.u64le(), payload.u64le()
     ingester_id = payload.text(payload.u16le())
     header = BlockFileHeader(ingester_id, generation, segment_max)
+    if version >= VERSION_OF_IDS:
+        file_id = payload.text(payload.u16le())
+        segments = tuple(
+            SegmentRef(payload.u64le(), payload.u32le(), payload.u64le())
+            for _ in range(payload.u32le())
+        )
+        header = replace(header, file_id=file_id, segments=segments)
     return header, crc32c(frame.payload)
 
 

@@ -67,6 +67,7 @@ def block_file_rows(buffer: "pa.Buffer", *, check: bool = True) -> Iterator[Row]
     yield {
         "ingester": file.header.ingester_id,
         "generation": file.header.generation,
+        "id": file.id,
         "segment_max": file.header.segment_max,
         "bytes": file.file_bytes,
         "tenants": len(file.tenants),

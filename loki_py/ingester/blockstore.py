@@ -2,15 +2,18 @@
 
 Owns one folder:
 
-    <generation>.blocks     the entries of one generation (docs/formats/blocks.md)
-    <ulid>.flushed          a tenant's entries of these generations are in these
-                            packs (docs/formats/flushed.md)
-    *.damaged               files that could not be read; see `damaged_files`
+    <generation>-<id>.blocks   the entries of one generation (docs/formats/blocks.md)
+    <ulid>.flushed             a tenant's entries of the files with these ids are in
+                               these packs (docs/formats/flushed.md)
+    *.damaged                  files that could not be read; see `damaged_files`
 
 A tenant's part of a file goes through three states: *unflushed*; *hot*, flushed but
 retained because reading it needs no decompression; *dropped*. Parts that were flushed
 together are dropped together, so a query reads them either all from packs or all from
 block files. A file is deleted when all of its parts are dropped.
+
+A part counts as flushed only if a record names the id in the file's header. Generations
+only order the files (docs/decisions/0017-local-files-are-deleted-by-identity.md).
 
 Methods that change anything are called on the event loop; those that say
 "Blocking" on worker threads. Reading is safe from every thread.
@@ -18,83 +21,28 @@ Methods that change anything are called on the event loop; those that say
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import shutil
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import msgspec
-
 from loki_py.chunks.block_reader import BlockFile
-from loki_py.encoding.checksum import Buffer, crc32c
-from loki_py.errors import BadChecksum, CorruptData, UnknownVersion
+from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.encoding.checksum import Buffer
+from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_record
 from loki_py.ingester.stream_table import Refs
-from loki_py.model.json_types import decoder_of
 from loki_py.runtime.logs import logger_of
-from loki_py.system import (
-    sync_data,
-)
+from loki_py.system import sync_data
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.paced_writes import write_paced
 from loki_py.wal.segment_file import make_folder, sync_folder
-
-VERSION = 1
-
-
-class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A flush that is durable in the object store.
-
-    Attributes:
-        ulid: identity, ordered by time.
-        tenant: whose entries.
-        generations: the block files whose entries of the tenant were flushed.
-        packs: object keys of the packs that hold them.
-        flushed_ns: wall clock at which pack and index were durable.
-        duplicates: entries that several of the generations had.
-    """
-
-    version: int = VERSION
-    ulid: str
-    tenant: str
-    generations: tuple[int, ...]
-    packs: tuple[str, ...]
-    flushed_ns: int
-    duplicates: int
-
-
-class _Versioned(msgspec.Struct):
-    version: int = VERSION
-
-
-def encode_record(record: FlushRecord) -> bytes:
-    """Return the bytes of the record's file."""
-    body = msgspec.json.encode(record)
-    return b"%08x %s\n" % (crc32c(body), body)
-
-
-def decode_record(data: bytes) -> FlushRecord:
-    """Return the record that a file holds.
-
-    Raises: BadChecksum, UnknownVersion, CorruptData.
-    """
-    checksum, _, body = data.removesuffix(b"\n").partition(b" ")
-    if checksum != b"%08x" % crc32c(body):
-        raise BadChecksum(f"flush record of {len(data)} bytes changed")
-    try:
-        version = decoder_of(_Versioned).decode(body).version
-        if version != VERSION:
-            raise UnknownVersion(
-                f"flush record has version {version}; known is {VERSION}"
-            )
-        record = decoder_of(FlushRecord).decode(body)
-    except msgspec.ValidationError as error:
-        raise CorruptData(f"invalid flush record: {error}") from error
-    return record
-
 
 BLOCKS_SUFFIX = ".blocks"
 FLUSHED_SUFFIX = ".flushed"
 DAMAGED_SUFFIX = ".damaged"
 TEMPORARY_SUFFIX = ".tmp"
+_GENERATION_DIGITS = 10
 
 MAPPED_BYTES_KEPT = 192 << 20
 """After this many bytes were read through memory maps, their pages are released."""
@@ -127,7 +75,7 @@ class LocalFile:
     """One open block file.
 
     Attributes:
-        generation: its number, and its name.
+        generation: orders the files, and is unique in this process.
         file: the reader.
         created_ns: wall clock at which its generation was sealed.
         parts: by tenant, what is not dropped.
@@ -161,8 +109,8 @@ class BlockStore:
         self.records: dict[str, FlushRecord] = {}
         self.missing: tuple[str, ...] = ()
         self._folder = folder
-        self._dropped: dict[str, FlushRecord] = {}
-        self._unused: set[Path] = set()  # of files that are forgotten, until deleted
+        self._generations: dict[str, Sequence[int]] = {}  # of all records, by ulid
+        self._unused: dict[int, LocalFile] = {}  # forgotten, until they are deleted
         self._mapped_bytes = 0
 
     def open_all(self) -> None:
@@ -176,20 +124,40 @@ class BlockStore:
         make_folder(self._folder)
         for leftover in self._folder.glob(f"*{TEMPORARY_SUFFIX}"):
             leftover.unlink()
+        last = 0
         for path in sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}")):
             try:
-                self.files[int(path.stem)] = open_file(path)
+                local = open_file(path)
             except CorruptData as error:
                 self._quarantine(path, error)
-        self._note_missing()
+                continue
+            # A restored file may have the number of another.
+            local.generation = last = max(local.generation, last + 1)
+            self.files[last] = local
+        damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
+        self.missing = tuple(map(_warning_of, damaged))
+        self._read_records()
+
+    def _read_records(self) -> None:
+        """Without its record, a flush is only repeated."""
+        outdated = []
         for path in sorted(self._folder.glob(f"*{FLUSHED_SUFFIX}")):
             try:
                 record = decode_record(path.read_bytes())
             except CorruptData as error:
-                # The record is not needed: its entries are flushed again.
                 self._quarantine(path, error)
                 continue
-            self.records[record.ulid] = record
+            if record is None:
+                outdated.append(path)
+            else:
+                self.records[record.ulid] = record
+        for path in outdated:
+            path.unlink()
+        if outdated:
+            log.info(
+                "block files of an earlier release will be flushed again",
+                records=len(outdated),
+            )
 
     def keep_damaged(self, damage: Mapping[int, str]) -> None:
         """Quarantine files that a flush could not read completely. Blocking.
@@ -198,24 +166,15 @@ class BlockStore:
             damage: what is wrong, by generation.
         """
         for generation, reason in damage.items():
-            path = self.files[generation].path
+            local = self.files[generation]
+            local.is_damaged, path = True, local.path
             log.error("a flush left out damaged blocks", path=str(path), reason=reason)
-            with contextlib.suppress(OSError):  # for example, the link exists
-                path.with_name(path.name + DAMAGED_SUFFIX).hardlink_to(path)
-                sync_folder(self._folder)
-        self._note_missing()
-
-    def _note_missing(self) -> None:
-        """Report the quarantined files, and the open files they affect."""
-        damaged = sorted(self._folder.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}"))
-        self.missing = tuple(
-            f"{path.name} cannot be read: entries that were only there are missing"
-            for path in damaged
-        )
-        for path in damaged:
-            local = self.files.get(int(path.name.partition(".")[0]))
-            if local is not None:
-                local.is_damaged = True
+            copy = path.with_name(path.name + DAMAGED_SUFFIX)
+            self.missing = tuple(sorted({*self.missing, _warning_of(copy)}))
+            try:
+                _link_or_copy(path, copy)
+            except OSError as error:
+                log.warning("damaged file not kept", path=str(copy), reason=str(error))
 
     @staticmethod
     def _quarantine(path: Path, error: CorruptData) -> None:
@@ -230,32 +189,39 @@ class BlockStore:
         A flush of which a file is gone was being dropped when the process
         ended: what is left of it is dropped too. Blocking.
         """
+        by_id: dict[str, list[LocalFile]] = {}
+        for local in self.files.values():
+            by_id.setdefault(local.file.id, []).append(local)
         dropped = []
         for record in list(self.records.values()):
-            held = [
-                generation
-                for generation in record.generations
-                if generation in self.files
-                and record.tenant in self.files[generation].parts
+            # An earlier record has taken those that were flushed twice.
+            files = [
+                local
+                for file_id in dict.fromkeys(record.files)
+                for local in by_id.get(file_id, ())
+                if (part := local.parts.get(record.tenant)) and not part.flushed
             ]
-            if len(held) == len(record.generations):
-                self.add_record(record)
-                continue
-            dropped += [(record.tenant, part) for part, _ in self.drop(record)]
+            self.add_record(record, files)
+            if sorted(local.file.id for local in files) != sorted(record.files):
+                dropped += [(record.tenant, part) for part, _ in self.drop(record)]
         self._delete(self._forget_unused())
         return dropped
 
     def next_generation(self) -> int:
-        """Return a number above those of all files, including quarantined ones."""
-        names = [path.name.partition(".")[0] for path in self._folder.iterdir()]
-        return max([0, *(int(name) for name in names if name.isdecimal())]) + 1
+        """Return a number that sorts after all files, including quarantined ones."""
+        names = (path.name for path in self._folder.glob(f"*{BLOCKS_SUFFIX}*"))
+        numbers = [name[:_GENERATION_DIGITS] for name in names]
+        return max([0, *self.files, *map(int, filter(str.isdecimal, numbers))]) + 1
 
-    def write(self, generation: int, buffers: Iterable[Buffer]) -> LocalFile:
+    def write(self, header: BlockFileHeader, buffers: Iterable[Buffer]) -> LocalFile:
         """Write, fsync, rename and open one block file. Blocking.
+
+        The id in its name keeps a restored file from replacing it.
 
         Raises: OSError; nothing is left behind then.
         """
-        path = self._folder / f"{generation:010d}{BLOCKS_SUFFIX}"
+        name = f"{header.generation:0{_GENERATION_DIGITS}d}-{header.file_id}"
+        path = self._folder / f"{name}{BLOCKS_SUFFIX}"
         write_durably(path, buffers)
         return open_file(path)
 
@@ -264,11 +230,16 @@ class BlockStore:
         path = self._record_path(record.ulid)
         write_durably(path, [encode_record(record)])
 
-    def add_record(self, record: FlushRecord) -> None:
-        """Record that the tenant's parts of these generations are flushed."""
+    def add_record(self, record: FlushRecord, files: Sequence[LocalFile]) -> None:
+        """Note that the tenant's parts of the record's files are flushed."""
         self.records[record.ulid] = record
-        for generation in record.generations:
-            self.files[generation].parts[record.tenant].flushed = record.ulid
+        self._generations[record.ulid] = [local.generation for local in files]
+        for local in files:
+            local.parts[record.tenant].flushed = record.ulid
+
+    def generations_of(self, record: FlushRecord) -> Sequence[int]:
+        """Return the keys in `files` of a flush that is hot."""
+        return self._generations[record.ulid]
 
     def unflushed(self, tenant: str) -> list[LocalFile]:
         """Return the files with unflushed entries of the tenant, oldest first."""
@@ -298,18 +269,13 @@ class BlockStore:
 
     def has_damage(self, record: FlushRecord) -> bool:
         """Return whether a file of the flush is damaged."""
-        return any(self.files[each].is_damaged for each in record.generations)
+        return any(self.files[each].is_damaged for each in self.generations_of(record))
 
     def drop(self, record: FlushRecord) -> list[tuple[TenantPart, LocalFile]]:
         """Forget the hot parts of a flush; return them. See `delete_unused`."""
-        dropped = []
-        for generation in record.generations:
-            file = self.files.get(generation)
-            part = None if file is None else file.parts.pop(record.tenant, None)
-            if file is not None and part is not None:
-                dropped.append((part, file))
-        self._dropped[record.ulid] = self.records.pop(record.ulid)
-        return dropped
+        del self.records[record.ulid]
+        files = [self.files[each] for each in self.generations_of(record)]
+        return [(local.parts.pop(record.tenant), local) for local in files]
 
     @property
     def has_unused(self) -> bool:
@@ -332,14 +298,14 @@ class BlockStore:
         parts for unflushed.
         """
         for file in [file for file in self.files.values() if not file.parts]:
-            self._unused.add(self.files.pop(file.generation).path)
+            self._unused[file.generation] = self.files.pop(file.generation)
         unused = [
             ulid
-            for ulid, record in self._dropped.items()
-            if self.files.keys().isdisjoint(record.generations)
+            for ulid, generations in self._generations.items()
+            if ulid not in self.records and self.files.keys().isdisjoint(generations)
         ]
         for ulid in unused:
-            del self._dropped[ulid]
+            del self._generations[ulid]
         return unused
 
     def _delete(self, ulids: Iterable[str]) -> None:
@@ -348,11 +314,17 @@ class BlockStore:
         A crash in between leaves a record without its files, which says only
         that what is left of that flush is not to be used.
         """
-        paths = list(self._unused)
-        for path in paths:
-            path.unlink(missing_ok=True)
+        unused = list(self._unused.values())
+        for local in unused:
+            if _was_replaced(local):
+                log.warning(
+                    "file was replaced; restart to read it", path=str(local.path)
+                )
+            else:
+                local.path.unlink(missing_ok=True)
         sync_folder(self._folder)
-        self._unused.difference_update(paths)
+        for local in unused:
+            del self._unused[local.generation]
         for ulid in ulids:
             self._record_path(ulid).unlink(missing_ok=True)
 
@@ -374,6 +346,32 @@ class BlockStore:
 
     def _record_path(self, ulid: str) -> Path:
         return self._folder / f"{ulid}{FLUSHED_SUFFIX}"
+
+
+def _warning_of(damaged: Path) -> str:
+    return f"{damaged.name} cannot be read: entries that were only there are missing"
+
+
+def _link_or_copy(path: Path, copy: Path) -> None:
+    try:
+        copy.hardlink_to(path)
+    except FileExistsError:
+        return
+    except OSError:  # some file systems have no links
+        shutil.copyfile(path, copy)
+    sync_folder(copy.parent)
+
+
+def _was_replaced(local: LocalFile) -> bool:
+    """Return whether the path has entries now that the flushes did not read.
+
+    That happens if a file is restored from a backup while the store runs.
+    """
+    try:
+        found = open_file(local.path).file
+    except (FileNotFoundError, CorruptData):
+        return False
+    return found.id != local.file.id or (local.is_damaged and found.is_intact())
 
 
 def has_entries(file: BlockFile, tenant: str, start_ns: int, end_ns: int) -> bool:

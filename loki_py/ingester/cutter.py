@@ -26,6 +26,7 @@ from loki_py.ingester.selection import Wanted, all_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.views import as_views
+from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.scheduler import BackgroundJob
 from loki_py.wal.log import Log
@@ -135,7 +136,6 @@ class Cutter:
         self._freed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
-        self._segment_cut = 0
         self.trouble = ""
 
     def start(self) -> None:
@@ -156,7 +156,7 @@ class Cutter:
         """Seal the open generation, unless it is empty; return the next number."""
         generation = self._state.open
         if generation.created_ns:
-            generation.segment_last = self._wal.rotate()
+            generation.segments += self._wal.rotate()
             self._state.sealed.append(generation)
             self._state.open = Generation(generation.number + 1)
             self._sealed.set()
@@ -164,7 +164,7 @@ class Cutter:
 
     async def delete_cut_segments(self) -> None:
         """Delete the WAL segments whose entries are in block files. Raises: OSError."""
-        await asyncio.to_thread(self._wal.delete_through, self._segment_cut)
+        await asyncio.to_thread(self._wal.delete_released)
 
     async def room(self) -> None:
         """Return once fewer than SEALED_MAX generations wait to be cut.
@@ -229,7 +229,7 @@ class Cutter:
         self._freed = asyncio.Event()
         await self.delete_cut_segments()
 
-    def seal_replayed(self, generation: Generation, segment_last: int) -> Generation:
+    def seal_replayed(self, generation: Generation) -> Generation:
         """Seal what a replay filled, as while serving; return the next generation.
 
         Where too many wait, the oldest is cut at once. Blocking; for the time
@@ -240,7 +240,6 @@ class Cutter:
             snapshots, result = snapshots_of(sealed[0], self._state.tables), CutResult()
             local = self._write(sealed[0], snapshots, result)
             self._settle(sealed[0], local, result)
-        generation.segment_last = segment_last
         sealed.append(generation)
         return Generation(generation.number + 1)
 
@@ -250,7 +249,7 @@ class Cutter:
         """Replace the generation's heads by the block file."""
         register(local, self._blocks, self._state, is_recovered=False)
         self._state.sealed.remove(generation)
-        self._segment_cut = local.file.header.segment_max
+        self._wal.release([*generation.segments, *generation.partial_segments])
         for tenant, head in generation.heads.items():
             self._state.tables[tenant].holders[head.refs()] -= 1
         self._metrics.cuts.inc()
@@ -260,11 +259,16 @@ class Cutter:
         self, generation: Generation, snapshots: list[HeadSnapshot], result: CutResult
     ) -> LocalFile:
         """Write one block file. Blocking; for worker threads. Raises: OSError."""
-        assert generation.segment_last is not None
-        number = generation.number
-        header = BlockFileHeader(self._instance_id, number, generation.segment_last)
+        segments = [*generation.segments, *generation.partial_segments]
+        header = BlockFileHeader(
+            self._instance_id,
+            generation.number,
+            segment_max=max((ref.number for ref in segments), default=0),
+            file_id=new_ulid(generation.created_ns),
+            segments=tuple(generation.segments),
+        )
         return self._blocks.write(
-            number,
+            header,
             encode_generation(header, snapshots, result, block_bytes=self._block_bytes),
         )
 

@@ -11,7 +11,6 @@ Blocking; called on worker threads.
 import threading
 from pathlib import Path
 
-from loki_py.chunks.block_reader import BlockFile
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.blockstore import (
     BLOCKS_SUFFIX,
@@ -22,7 +21,7 @@ from loki_py.ingester.blockstore import (
 )
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.wal.replay import QUARANTINE_FOLDER
+from loki_py.wal.replay import QUARANTINE_FOLDER, quarantined_copies
 
 MARKER_SUFFIX = ".erase"
 
@@ -67,10 +66,10 @@ class DamagedFiles:
                 file = open_file(path).file if path.stat().st_size else None
                 if not (file and has_entries(file, tenant, start_ns, end_ns)):
                     continue
-                _check_blocks(file)
-            except UnknownVersion:
-                pass
-            except CorruptData:
+                is_readable = file.is_intact()
+            except CorruptData as error:
+                is_readable = isinstance(error, UnknownVersion)
+            if not is_readable:
                 self._mark(path)
                 continue
             all_marked = False
@@ -80,7 +79,7 @@ class DamagedFiles:
                 tenant=tenant,
                 path=str(path),
             )
-        for path in self._quarantine.glob("*.bytes"):
+        for path in quarantined_copies(self._quarantine.parent):
             if path.stat().st_size:
                 self._mark(path)
         self.erase_due()
@@ -120,8 +119,3 @@ class DamagedFiles:
 
 def _marker_of(path: Path) -> Path:
     return path.with_name(path.name + MARKER_SUFFIX)
-
-
-def _check_blocks(file: BlockFile) -> None:
-    for block in range(sum(file.extent(tenant).blocks for tenant in file.tenants)):
-        file.check(block)

@@ -10,7 +10,8 @@ from enum import Enum
 
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
-from loki_py.ingester.blockstore import BlockStore, FlushRecord, LocalFile
+from loki_py.ingester.blockstore import BlockStore, LocalFile
+from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.flusher import Flusher, FlushOutcome
 from loki_py.ingester.generation import IngesterState
 from loki_py.ingester.handover import (
@@ -92,7 +93,7 @@ class FlushScheduler:
         """
         for tenant in list(self._state.tables):
             await self.flush(tenant, FlushReason.FORCED, successors)
-        await self._keep_bounds()
+        await self.keep_bounds()
 
     async def _run(self) -> None:
         while True:
@@ -106,7 +107,7 @@ class FlushScheduler:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
         for tenant in list(self._state.tables):
             await self._flush_if_due(tenant)
-        await self._keep_bounds()
+        await self.keep_bounds()
 
     async def _flush_if_due(self, tenant: str) -> None:
         """Flush a tenant if it is due; a failure does not affect other tenants."""
@@ -150,14 +151,15 @@ class FlushScheduler:
             if successors is not None:
                 elsewhere = await handed_over(tenant, files, successors)
                 if elsewhere == streams_of(tenant, files):
-                    await self._note(record_of(tenant, files, self._clock.now_ns()))
+                    record = record_of(tenant, files, self._clock.now_ns())
+                    await self._note(record, files)
                     self._metrics.chunks_sent.inc(len(elsewhere))
                     return
             outcome = await self._try_flush(tenant, files, elsewhere, reason)
             self._on_flushed(tenant, outcome.index_key, outcome.index)
             if outcome.damage:
                 await asyncio.to_thread(self._blocks.keep_damaged, outcome.damage)
-            await self._note(outcome.record)
+            await self._note(outcome.record, files)
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.flush_seconds.observe(seconds)
         self._metrics.chunks_sent.inc(len(elsewhere))
@@ -172,19 +174,21 @@ class FlushScheduler:
             seconds=round(seconds, 3),
         )
 
-    async def _note(self, record: FlushRecord) -> None:
+    async def _note(self, record: FlushRecord, files: Sequence[LocalFile]) -> None:
         """Remember a flush, and write its record to disk if that is possible.
 
         Without the record, the next start flushes the same files again and queries drop
-        the duplicates. That is better than keeping files on a full disk.
+        the duplicates. That is better than keeping files on a full disk. A damaged file
+        gets no record, or its copy from a backup would count as flushed.
         """
         try:
-            await asyncio.to_thread(self._blocks.write_record, record)
+            if not any(local.is_damaged for local in files):
+                await asyncio.to_thread(self._blocks.write_record, record)
         except OSError as error:
             log.warning(
                 "flush record not written", tenant=record.tenant, reason=str(error)
             )
-        self._blocks.add_record(record)
+        self._blocks.add_record(record, files)
         self._hot_tier.note_flush(record)
         self._waiting_ns.pop(record.tenant, None)
 
@@ -212,7 +216,7 @@ class FlushScheduler:
             log.warning("flush failed", tenant=tenant, reason=str(error))
             raise Unavailable(f"flush failed: {error}") from error
 
-    async def _keep_bounds(self) -> None:
+    async def keep_bounds(self) -> None:
         """Trim the hot tier and forget idle streams."""
         await self._hot_tier.trim()
         idle_ns = self._clock.now_ns() - self._config.chunk_idle_ns

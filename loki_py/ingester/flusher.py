@@ -28,7 +28,8 @@ from loki_py.chunks.pack_writer import ByteSink, PackSummary, PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
-from loki_py.ingester.blockstore import FlushRecord, LocalFile
+from loki_py.ingester.blockstore import LocalFile
+from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
 from loki_py.model.checkpoints import checkpoint
@@ -306,7 +307,7 @@ class Flusher:
         record = FlushRecord(
             ulid=ulid,
             tenant=tenant,
-            generations=tuple(local.generation for local in files),
+            files=tuple(local.file.id for local in files),
             packs=tuple(pack.key for pack in packs),
             flushed_ns=clock.now_ns(),
             duplicates=merge.duplicates,

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from loki_py.ingester.head import Head, Runs
 from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
+from loki_py.model.segment_refs import SegmentRef
 
 SEALED_MAX = 2
 """Sealed generations that may wait for their cut; beyond it, pushes wait."""
@@ -23,14 +24,18 @@ class Generation:
 
     Attributes:
         number: counts generations over all runs of the process.
-        segment_last: the newest WAL segment with its entries; None while open.
+        segments: the WAL segments whose entries are all in it.
+        partial_segments: replayed segments that end in it, and were damaged or began
+            in an earlier generation. They go after its cut, but its block file does not
+            name them.
         created_ns: wall clock at its first append; 0 while it is empty.
         heads: by tenant.
         bytes: what the heads hold together.
     """
 
     number: int
-    segment_last: int | None = None
+    segments: list[SegmentRef] = field(default_factory=list)
+    partial_segments: list[SegmentRef] = field(default_factory=list)
     created_ns: int = 0
     heads: dict[str, Head] = field(default_factory=dict)
     bytes: int = 0

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from loki_py.errors import LokiError
-from loki_py.ingester.blockstore import FlushRecord, LocalFile
+from loki_py.ingester.blockstore import LocalFile
+from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch
@@ -119,7 +120,7 @@ def record_of(tenant: str, files: Sequence[LocalFile], now_ns: int) -> FlushReco
     return FlushRecord(
         ulid=new_ulid(now_ns),
         tenant=tenant,
-        generations=tuple(local.generation for local in files),
+        files=tuple(local.file.id for local in files),
         packs=(),
         flushed_ns=now_ns,
         duplicates=DUPLICATES_UNCOUNTED,

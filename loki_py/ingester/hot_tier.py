@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterable
 
 from loki_py.config.schema import IngesterConfig
 from loki_py.config.units import DAY_NS
-from loki_py.ingester.blockstore import BlockStore, FlushRecord, LocalFile
+from loki_py.ingester.blockstore import BlockStore, LocalFile
+from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.generation import IngesterState
 from loki_py.runtime.clock import Clock
 
@@ -94,11 +95,14 @@ class HotTier:
         if bytes_max is None:
             bytes_max, retain_ns = config.hot_tier_bytes_max, config.chunk_retain_ns
         size_bytes, count = self.size_bytes(), len(self._blocks.hot_files())
-        for record in sorted(records.values(), key=lambda each: each.generations[-1]):
+        generations_of = self._blocks.generations_of
+        for record in sorted(
+            records.values(), key=lambda each: max(generations_of(each))
+        ):
             age_ns = now_ns - self._seen_ns[record.ulid]
             is_over = size_bytes > bytes_max or count > count_max
             is_due = age_ns >= retain_ns and (is_over or self._is_stale(record))
-            is_evicted = not self._evicted.isdisjoint(record.generations)
+            is_evicted = not self._evicted.isdisjoint(generations_of(record))
             if age_ns >= self._index_lag_ns and (is_due or is_evicted):
                 for local in self._drop(record):
                     size_bytes -= local.file.file_bytes

@@ -1,4 +1,4 @@
-"""Replay the WAL after a start: records in, heads out.
+"""Replay the WAL after a start, less the segments that block files hold.
 
 Blocking; runs on a worker thread before the ingester serves. Lines are not copied: they
 stay in the mapped segments until they are cut. Memory stays bounded, because full heads
@@ -7,14 +7,18 @@ are sealed as while serving, and no more of them may wait for their cut.
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from pathlib import Path
 
 import numpy as np
 
+from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.head import runs_of
 from loki_py.ingester.stream_table import Refs, StreamTable, grown
 from loki_py.model.batch import EntryBatch
 from loki_py.wal.records import EntriesRecord, SeriesRecord
+from loki_py.wal.replay import Replayed
+from loki_py.wal.segment_file import delete_covered, is_covered
 
 UNCUT_HEADS_MAX = 2
 """A segment with more full heads than this was written with other settings; it is
@@ -23,15 +27,27 @@ sealed in parts."""
 _UNKNOWN = np.iinfo(np.uint32).max
 
 
+def delete_cut_segments(wal_folder: Path, files: Iterable[LocalFile]) -> None:
+    """Delete the segments that an intact block file names; all others are replayed.
+
+    They exist only after a crash that followed a cut, or in a backup. Raises: OSError.
+    """
+    for local in files:
+        refs = [
+            ref for ref in local.file.header.segments if is_covered(wal_folder, ref)
+        ]
+        if refs and local.file.is_intact():
+            delete_covered(wal_folder, refs)
+
+
 @dataclass(slots=True)
 class Replay:
     """Puts records back into heads.
 
     Attributes:
         generation: the open generation; the caller's `full` may replace it.
-        full: seals a full generation and returns the next one. It gets the last segment
-            that was replayed completely. Generations normally end with a segment, so
-            that the segment need not be replayed again.
+        full: seals a full generation and returns the next one. Generations normally end
+            with a segment, so that the segment need not be replayed again.
         entries: entries replayed.
         orphans: entries that were dropped because their series record was damaged.
     """
@@ -39,28 +55,31 @@ class Replay:
     generation: Generation
     tables: dict[str, StreamTable]
     head_bytes_max: int
-    full: Callable[[Generation, int], Generation]
+    full: Callable[[Generation], Generation]
     now_ns: int
     entries: int = 0
     orphans: int = 0
 
-    def run(
-        self, records: Iterable[tuple[int, SeriesRecord | EntriesRecord]]
-    ) -> Generation:
-        """Replay (segment, record) pairs in order; return the open generation."""
-        segment = -1
+    def run(self, records: Iterable[Replayed]) -> Generation:
+        """Replay the records in order; return the open generation."""
         refs: dict[str, Refs] = {}
-        for number, record in records:
-            if number != segment:
-                if self.generation.bytes >= self.head_bytes_max:
-                    self.generation = self.full(self.generation, segment)
-                segment, refs = number, {}
+        began_in = None  # the generation with the first entries of the segment
+        for record in records:
             if isinstance(record, SeriesRecord):
                 self._add_series(record, refs)
-            else:
+            elif isinstance(record, EntriesRecord):
+                heads = 1 if began_in is None else UNCUT_HEADS_MAX
+                if self.generation.bytes >= heads * self.head_bytes_max:
+                    self.generation = self.full(self.generation)
+                began_in = began_in or self.generation
                 self._add_entries(record, refs)
-            if self.generation.bytes >= UNCUT_HEADS_MAX * self.head_bytes_max:
-                self.generation = self.full(self.generation, segment - 1)
+            else:
+                last = self.generation
+                is_whole = record.is_intact and (began_in or last) is last
+                (last.segments if is_whole else last.partial_segments).append(
+                    record.ref
+                )
+                refs, began_in = {}, None
         return self.generation
 
     def _add_series(self, record: SeriesRecord, refs: dict[str, Refs]) -> None:

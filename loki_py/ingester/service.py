@@ -38,7 +38,7 @@ from loki_py.ingester.head import runs_of
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache, Snapshot
-from loki_py.ingester.recovery import Replay
+from loki_py.ingester.recovery import Replay, delete_cut_segments
 from loki_py.ingester.selection import fragments_of_head, skipped_of_head, wanted_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.ingester.tails import Tails
@@ -59,11 +59,14 @@ from loki_py.runtime.tasks import end_task
 from loki_py.storage.abc import ObjectStore
 from loki_py.wal.log import Log, LogSettings
 from loki_py.wal.records import encode_entries, encode_series
-from loki_py.wal.replay import ReplayStats, replay
+from loki_py.wal.replay import ReplayStats, quarantined_copies, replay
 from loki_py.wal.segment_file import Disk
 
 BACKFILL_STREAMS_MAX = 500_000
 """Bounds a tenant's streams in memory, since its own limit counts only live ones."""
+
+WAL_WARNINGS_MAX = 10
+"""Quarantined parts of the WAL that a response names."""
 
 TICK_SECONDS = 1.0
 """How often the age of the heads and the free disk space are checked."""
@@ -138,6 +141,7 @@ class Ingester:
         self._known_refs: dict[str, npt.NDArray[np.bool_]] = {}
         self._known_segment = -1
         self._disk_trouble = ""
+        self._wal_missing: tuple[str, ...] = ()
         self._ticks: asyncio.Task[None] | None = None
         self._serving = self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
@@ -175,6 +179,11 @@ class Ingester:
         """Whether the settings require a flush at shutdown."""
         return self._config.flush_on_shutdown
 
+    @property
+    def missing(self) -> tuple[str, ...]:
+        """Warnings about local files whose entries cannot be read."""
+        return self._blocks.missing + self._wal_missing
+
     def close_to_pushes(self) -> None:
         """Refuse pushes from now on; reads and flushes continue."""
         self._serving = False
@@ -197,7 +206,7 @@ class Ingester:
         started_ns = self._clock.monotonic_ns()
         segment_max = await asyncio.to_thread(self._recover)
         self._wal.start(segment_min=segment_max + 1)
-        await asyncio.to_thread(self._wal.delete_through, segment_max)
+        await self._cutter.delete_cut_segments()
         self._cutter.start()
         self._flushes.start()
         self._ticks = asyncio.create_task(self._tick_forever(), name="ingester-ticks")
@@ -282,7 +291,8 @@ class Ingester:
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what is held for a scan; see `IngesterClient.select`."""
-        return select(tenant, scan, self._state, self._blocks, self._digests)
+        found = select(tenant, scan, self._state, self._blocks, self._digests)
+        return replace(found, missing=self.missing) if self.missing else found
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
@@ -478,7 +488,7 @@ class Ingester:
             listener(tenant, key, data)
 
     def _recover(self) -> int:
-        """Open block files and replay the WAL; return the highest segment covered.
+        """Open block files and replay the WAL; return their highest `segment_max`.
 
         Blocking; nothing else runs yet, so the state may be changed here.
         """
@@ -489,6 +499,8 @@ class Ingester:
         for local in list(self._blocks.files.values()):
             register(local, self._blocks, self._state, is_recovered=True)
             segment_max = max(segment_max, local.file.header.segment_max)
+        wal_folder = self._settings.wal_folder
+        delete_cut_segments(wal_folder, self._blocks.files.values())
         for tenant, part in self._blocks.settle_records():
             self._state.tables[tenant].holders[part.refs] -= 1
         self._state.open = Generation(self._blocks.next_generation())
@@ -500,8 +512,10 @@ class Ingester:
             self._cutter.seal_replayed,
             self._clock.now_ns(),
         )
-        self._state.open = replayed.run(
-            replay(self._settings.wal_folder, stats, segment_min=segment_max + 1)
+        self._state.open = replayed.run(replay(wal_folder, stats))
+        self._wal_missing = tuple(
+            f"the WAL had damaged bytes, now in {path.name}: entries may be missing"
+            for path in quarantined_copies(wal_folder)[:WAL_WARNINGS_MAX]
         )
         for tenant in self._state.tables:
             self._state.appended_ns.setdefault(tenant, self._clock.now_ns())
@@ -530,7 +544,7 @@ def select(
     """Return what matches the scan; see `IngesterClient.select`."""
     table = state.tables.get(tenant)
     if table is None:
-        return Selection([], missing=blocks.missing)
+        return Selection([])
     wanted = wanted_of(table, scan)
     files = list(blocks.parts_of(tenant))
     size = fragment_size_of(scan)
@@ -549,7 +563,6 @@ def select(
         fragments,
         blocks.packs_covered(tenant),
         chunks,
-        blocks.missing,
         streams=wanted.streams,
         range_digests=partial(digests.range_digests_of, held),
         are_digests_cached=digests.has_cached(held),

@@ -22,7 +22,7 @@ import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
@@ -30,15 +30,16 @@ from typing import Literal, NamedTuple
 
 from loki_py.encoding.checksum import Buffer
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.wal.records import Record
-from loki_py.wal.segment import SegmentHeader, encode_record
+from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_record
 from loki_py.wal.segment_file import (
     Disk,
     SegmentFile,
+    delete_covered,
     make_folder,
     segment_numbers,
     segment_path,
-    sync_folder,
 )
 
 Sync = Literal["always", "interval", "never"]
@@ -216,12 +217,14 @@ class Log:
         self._in_hand: list[_Append] = []
         self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
         # Guarded by _changed, numbers may be read without it:
         self._changed = threading.Condition()
         self._queue: deque[_Append] = deque()
         self._queued_bytes = 0
         self._header = SegmentHeader(0, 0, settings.ingester)
         self._bytes_by_segment: dict[int, int] = {}
+        self._released: set[SegmentRef] = set()
         self._stopping = False
 
     def start(self, *, segment_min: int = 1) -> None:
@@ -322,35 +325,44 @@ class Log:
                 self._queue.append(item)
                 self._queued_bytes += item.bytes
                 self._changed.notify()
+                ref = self._appended.get(segment)
+                size_bytes = item.bytes + (
+                    ref.size_bytes if ref else SEGMENT_HEADER_BYTES
+                )
+                self._appended[segment] = SegmentRef(segment, header.seed, size_bytes)
         return done
 
-    def rotate(self) -> int:
-        """Begin a new segment; return the number of the one before.
+    def rotate(self) -> list[SegmentRef]:
+        """Begin a new segment; return those with the appends since the last call.
 
-        Appends made before go to segments up to that number, those after to
-        higher ones. Cheap: the thread does the work.
+        There are several if a write failed. Cheap: the thread does the work.
         """
         with self._changed:
-            before = self._header.number
-            self._header = self._new_header(before + 1)
+            self._header = self._new_header(self._header.number + 1)
             self._changed.notify()
-        return before
+        appended, self._appended = self._appended, {}
+        return list(appended.values())
 
-    def delete_through(self, number: int) -> None:
-        """Delete the segments up to and including `number`, oldest first; durably.
+    def release(self, refs: Iterable[SegmentRef]) -> None:
+        """Note segments whose entries are durable elsewhere; any thread."""
+        with self._changed:
+            self._released.update(refs)
 
-        Blocking; called on a worker thread.
+    def delete_released(self) -> None:
+        """Durably delete the released segments. Blocking; called on a worker thread.
 
-        Raises: OSError; what is not deleted stays listed and can be tried again.
+        Raises: OSError; the next call tries again.
         """
-        assert number < self.segment
-        doomed = [n for n in self.segments() if n <= number]
-        for each in doomed:
-            segment_path(self._folder, each).unlink(missing_ok=True)
-            with self._changed:
-                self._bytes_by_segment.pop(each, None)
-        if doomed:
-            sync_folder(self._folder)
+        with self._changed:
+            refs = sorted(self._released)
+            # The writer thread may not even have created these yet.
+            pending = {item.header.number for item in (*self._in_hand, *self._queue)}
+        delete_covered(self._folder, refs)
+        with self._changed:
+            for ref in refs:
+                if ref.number not in pending:
+                    self._released.discard(ref)
+                    self._bytes_by_segment.pop(ref.number, None)
 
     async def stop(self) -> None:
         """Write and sync what is queued, close the file, end the thread."""

@@ -9,23 +9,27 @@ Guarantees:
 - Changed bytes are copied to `quarantine/` in the folder, the rest is replayed.
   A torn tail, which was never acknowledged, is cut off.
 - Replaying twice gives the same records twice.
+- A segment is deleted here only if it has no readable header, and so no record.
 """
 
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import NamedTuple, TypeAlias
 
 import pyarrow as pa
 
+from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.framing import Damaged
 from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.system import (
     sync_file,
 )
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.records import EntriesRecord, RecordKind, SeriesRecord
-from loki_py.wal.segment import decode, iter_records_or_damage
+from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
 from loki_py.wal.segment_file import (
     make_folder,
     segment_numbers,
@@ -60,10 +64,22 @@ class ReplayStats:
     reasons: list[str] = field(default_factory=list)
 
 
-def replay(
-    folder: Path, stats: ReplayStats, *, segment_min: int = 0
-) -> Iterator[tuple[int, SeriesRecord | EntriesRecord]]:
-    """Yield (segment number, record) of segments from `segment_min` on, ascending.
+class SegmentEnd(NamedTuple):
+    """Follows the last record of a segment.
+
+    Attributes:
+        is_intact: false if some of its bytes were quarantined.
+    """
+
+    ref: SegmentRef
+    is_intact: bool
+
+
+Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentEnd
+
+
+def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
+    """Yield the records and the end of each segment, in the order of their numbers.
 
     Columns of a record point into the mapped segment, which stays mapped as long as one
     of them is in use, even after the file was deleted.
@@ -75,17 +91,32 @@ def replay(
         OSError: a file cannot be opened, or damage cannot be quarantined.
     """
     for number in segment_numbers(folder):
-        if number < segment_min:
-            continue
-        for record in _replay_segment(folder, number, stats):
-            yield number, record
+        path, quarantined = segment_path(folder, number), stats.quarantined
+        segment = _mapped(path)
+        seed = _seed_of(segment)  # first, since a torn end is cut off the mapped file
+        yield from _records_of(path, segment, stats)
+        if seed is None:
+            path.unlink()
+        else:
+            ref = SegmentRef(number, seed, path.stat().st_size)
+            yield SegmentEnd(ref, is_intact=stats.quarantined == quarantined)
 
 
-def _replay_segment(
-    folder: Path, number: int, stats: ReplayStats
+def quarantined_copies(folder: Path) -> list[Path]:
+    """Return the files with damaged bytes that replays of this folder have found."""
+    return sorted((folder / QUARANTINE_FOLDER).glob("*.bytes"))
+
+
+def _seed_of(segment: "pa.Buffer") -> int | None:
+    try:
+        return decode_header(segment).seed
+    except CorruptData:
+        return None
+
+
+def _records_of(
+    path: Path, segment: "pa.Buffer", stats: ReplayStats
 ) -> Iterator[SeriesRecord | EntriesRecord]:
-    path = segment_path(folder, number)
-    segment = _mapped(path)
     stats.segments += 1
     stats.bytes += len(segment)
     copied = None
@@ -131,10 +162,11 @@ def _quarantine(
         stats.reasons.append(f"{path}: {damage.reason}")
     folder = path.parent / QUARANTINE_FOLDER
     make_folder(folder)
-    # Named by where it was: replaying again makes no second copy.
-    copy = folder / f"{path.stem}-{damage.offset}.bytes"
+    # Replaying again makes no second copy, and other damage never overwrites this one.
+    damaged = segment.slice(damage.offset, length)
+    copy = folder / f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
     with copy.open("wb") as file:
-        file.write(segment.slice(damage.offset, length))
+        file.write(damaged)
         file.flush()
         sync_file(file.fileno())
     sync_folder(folder)

@@ -6,17 +6,24 @@ disk refuses, is the job of `wal.log`.
 
 import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from loki_py.encoding.checksum import Buffer
+from loki_py.errors import CorruptData
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.system import (
     drop_cached,
     sync_data,
     sync_file,
 )
-from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_header
+from loki_py.wal.segment import (
+    SEGMENT_HEADER_BYTES,
+    SegmentHeader,
+    decode_header,
+    encode_header,
+)
 
 SEGMENT_SUFFIX = ".wal"
 
@@ -52,6 +59,29 @@ def segment_numbers(folder: Path) -> list[int]:
     paths = [p for p in folder.glob(f"*{SEGMENT_SUFFIX}") if p.stem.isdecimal()]
     numbers = sorted(int(path.stem) for path in paths)
     return [n for n in numbers if segment_path(folder, n) in paths]
+
+
+def is_covered(folder: Path, ref: SegmentRef) -> bool:
+    """Return whether the file with the ref's number is that segment, and no longer."""
+    try:
+        with segment_path(folder, ref.number).open("rb") as file:
+            header = decode_header(file.read(SEGMENT_HEADER_BYTES))
+            size_bytes = os.fstat(file.fileno()).st_size
+    except (FileNotFoundError, CorruptData):
+        return False
+    return header.seed == ref.seed and size_bytes <= ref.size_bytes
+
+
+def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
+    """Durably delete the segments that are `is_covered`; other files stay.
+
+    Raises: OSError.
+    """
+    covered = [ref.number for ref in refs if is_covered(folder, ref)]
+    for number in covered:
+        segment_path(folder, number).unlink(missing_ok=True)
+    if covered:
+        sync_folder(folder)
 
 
 def make_folder(folder: Path) -> None:

@@ -179,10 +179,10 @@ def test_longer_file_is_refused():
 
 
 def test_unknown_version_is_refused():
-    preamble = blocks._PREAMBLE.pack(blocks.MAGIC, 4)
+    preamble = blocks._PREAMBLE.pack(blocks.MAGIC, 5)
     crc = blocks._U32.pack(blocks.crc32c(preamble))
 
-    with pytest.raises(UnknownVersion, match="version 4; known is 3"):
+    with pytest.raises(UnknownVersion, match="version 5; known is 4"):
         opened(preamble + crc + SMALL[blocks.PREAMBLE_BYTES :])
 
 

@@ -6,8 +6,15 @@ from fakes.format_pages import hex_example
 
 from loki_py.chunks import blocks, pack_format
 from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.model.segment_refs import SegmentRef
 
-HEADER = BlockFileHeader("ingester-0", generation=7, segment_max=42)
+HEADER = BlockFileHeader(
+    "ingester-0",
+    generation=7,
+    segment_max=42,
+    file_id="01M7XPMZ4KB3T6Q9V2W5X8YDEF",
+    segments=(SegmentRef(number=42, seed=0x01020304, size_bytes=1000),),
+)
 
 
 def test_head_of_a_block_file_is_what_the_writer_makes():

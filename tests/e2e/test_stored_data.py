@@ -31,7 +31,8 @@ def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
             answer = api.request("POST", "/compactor/run", params={"closed": "true"})
         done = json.loads(answer.body)
         assert {day["tenant"] for day in done["days"]} == set(TENANTS)
-        assert {day["duplicates"] for day in done["days"]} == {len(APPS) * LINES}
+        # The retry, and the block file whose flush record has only its number.
+        assert {day["duplicates"] for day in done["days"]} == {2 * len(APPS) * LINES}
         assert {day["problem"] for day in done["days"]} == {""}
         assert done["set_aside"] == []
         assert without_patterns(answers_of(server)) == without_patterns(wanted)

@@ -5,13 +5,14 @@ import re
 import pytest
 from fakes.format_pages import FORMATS
 
+from loki_py.encoding.checksum import crc32c
 from loki_py.errors import CorruptData, UnknownVersion
-from loki_py.ingester.blockstore import FlushRecord, decode_record, encode_record
+from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_record
 
 RECORD = FlushRecord(
     ulid="01M7XPNWDXTCNT8JC1JFZFNTVA",
     tenant="fake",
-    generations=(1, 2),
+    files=("01M7XPMZ4KB3T6Q9V2W5X8YDEF",),
     packs=("fake/packs/2026-11-21/01M7XPNWDXCCTT1YKC6MFPM5V9-a.parquet",),
     flushed_ns=1_795_219_452_349_289_675,
     duplicates=0,
@@ -45,8 +46,14 @@ def test_changed_byte_is_noticed(place):
 def test_unknown_version_is_refused():
     """A record of another version is not guessed."""
     other = FlushRecord(
-        **{**{f: getattr(RECORD, f) for f in RECORD.__struct_fields__}, "version": 2}
+        **{**{f: getattr(RECORD, f) for f in RECORD.__struct_fields__}, "version": 3}
     )
 
     with pytest.raises(UnknownVersion):
         decode_record(encode_record(other))
+
+
+def test_record_of_version_1_proves_nothing():
+    body = b'{"version":1,"ulid":"u","tenant":"t","generations":[1],"packs":[]}'
+
+    assert decode_record(b"%08x %s\n" % (crc32c(body), body)) is None

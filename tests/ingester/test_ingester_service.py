@@ -399,7 +399,7 @@ async def test_damaged_block_is_named_and_others_are_read(tmp_path):
     path.write_bytes(data.replace(b"needle", b"noodle"))
 
     async with cell.ingester() as ingester:
-        with pytest.raises(DataUnreadable, match=r"block 0 of 0000000001\.blocks"):
+        with pytest.raises(DataUnreadable, match=r"block 0 of 0000000001-\w+\.blocks"):
             await rows_of(ingester)
 
 

@@ -5,49 +5,71 @@ import pyarrow as pa
 
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.recovery import UNCUT_HEADS_MAX, Replay
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.wal.records import EntriesRecord, SeriesRecord
+from loki_py.wal.replay import SegmentEnd
 
 LINE_BYTES = 1_000
 HEAD_BYTES_MAX = 2 * LINE_BYTES
 SERIES = SeriesRecord("t", np.zeros(1, np.uint32), ['{app="a"}'])
 
 
-def segment(number, entries_count):
-    """Yield a segment's records, with their number."""
-    yield number, SERIES
+def segment(number, entries_count, *, is_intact=True):
+    """Yield what a replay finds in a segment."""
+    yield SERIES
     for second in range(entries_count):
         line = pa.array(["x" * LINE_BYTES], pa.large_string())
         refs, times = np.zeros(1, np.uint32), np.array([second], np.int64)
-        yield number, EntriesRecord("t", refs, times, line, {}, None)
+        yield EntriesRecord("t", refs, times, line, {}, None)
+    yield SegmentEnd(SegmentRef(number, 0, 0), is_intact)
 
 
-def sealed_by(*segments):
-    """Return (entries, last whole segment) of each sealed generation, and the rest."""
+def generations_of(*segments):
+    """Return of each generation its entries, its whole and its partial segments."""
     sealed = []
 
-    def full(generation, segment_last):
-        sealed.append((generation.heads["t"].rows, segment_last))
+    def full(generation):
+        sealed.append(generation)
         return Generation(generation.number + 1)
 
     replayed = Replay(Generation(1), {}, HEAD_BYTES_MAX, full, now_ns=1)
     rest = replayed.run(record for each in segments for record in each)
-    return sealed, rest.heads["t"].rows
+    return [
+        (
+            each.heads["t"].rows,
+            [ref.number for ref in each.segments],
+            [ref.number for ref in each.partial_segments],
+        )
+        for each in (*sealed, rest)
+    ]
 
 
 def test_a_full_generation_ends_with_its_segment():
     """Cut, it covers the segment, and nothing of that is replayed another time."""
-    assert sealed_by(segment(4, 2), segment(5, 3), segment(6, 1)) == (
-        [(2, 4), (3, 5)],
-        1,
-    )
+    assert generations_of(segment(4, 2), segment(5, 3), segment(6, 1)) == [
+        (2, [4], []),
+        (3, [5], []),
+        (1, [6], []),
+    ]
 
 
 def test_small_segments_share_a_generation():
-    assert sealed_by(segment(1, 1), segment(2, 1), segment(3, 1)) == ([(2, 2)], 1)
+    assert generations_of(segment(1, 1), segment(2, 1), segment(3, 1)) == [
+        (2, [1, 2], []),
+        (1, [3], []),
+    ]
 
 
 def test_a_segment_of_larger_heads_is_left_behind_in_parts():
-    """It is not covered before it ends: after a crash all of it is replayed again."""
+    """No block file names it: after a crash all of it is replayed again."""
     each = UNCUT_HEADS_MAX * 2
 
-    assert sealed_by(segment(1, 2 * each + 1)) == ([(each, 0), (each, 0)], 1)
+    assert generations_of(segment(1, 2 * each + 1)) == [
+        (each, [], []),
+        (each, [], []),
+        (1, [], [1]),
+    ]
+
+
+def test_a_damaged_segment_does_not_count_as_whole():
+    assert generations_of(segment(1, 1, is_intact=False)) == [(1, [], [1])]

@@ -11,7 +11,7 @@ from fakes.entry_batches import batch_of
 
 from loki_py.wal.log import Log, LogSettings
 from loki_py.wal.records import encode_entries
-from loki_py.wal.replay import ReplayStats, replay
+from loki_py.wal.replay import ReplayStats, SegmentEnd, replay
 
 TESTS = Path(__file__).parent.parent
 WRITERS = 4
@@ -58,7 +58,8 @@ def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
     stats = ReplayStats()
     found = [
         line
-        for _, record in replay(tmp_path, stats)
+        for record in replay(tmp_path, stats)
+        if not isinstance(record, SegmentEnd)
         for line in record.line.to_pylist()
     ]
 

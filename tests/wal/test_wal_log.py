@@ -10,7 +10,7 @@ from fakes.entry_batches import batch_of
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
 from loki_py.wal.log import RETRY_NS_MIN, Log, LogSettings
 from loki_py.wal.records import EntriesRecord, encode_entries
-from loki_py.wal.replay import ReplayStats, replay
+from loki_py.wal.replay import ReplayStats, SegmentEnd, replay
 from loki_py.wal.segment_file import segment_path
 
 IO_ERROR = OSError(errno.EIO, "Input/output error")
@@ -23,10 +23,12 @@ def record_of(line):
 
 def lines_on_disk(folder):
     """Return {segment: lines} that a restart would find."""
-    found = {}
-    for number, record in replay(folder, ReplayStats()):
+    found, lines = {}, []
+    for record in replay(folder, ReplayStats()):
         if isinstance(record, EntriesRecord):
-            found.setdefault(number, []).extend(record.line.to_pylist())
+            lines += record.line.to_pylist()
+        elif isinstance(record, SegmentEnd) and lines:
+            found[record.ref.number], lines = lines, []
     return found
 
 
@@ -155,7 +157,7 @@ async def test_half_written_group_is_cut_off(bench):
         await bench.append("x" * 100)
 
     stats = ReplayStats()
-    assert len(list(replay(bench.folder, stats))) == 1
+    assert len(list(replay(bench.folder, stats))) == 2  # a record, and the end
     assert (stats.torn_bytes, stats.quarantined) == (0, 0)
 
 
@@ -212,9 +214,9 @@ async def test_failed_disk_is_left_alone_for_a_while(bench):
 
 async def test_rotate_divides_what_was_called_before_from_what_after(bench):
     appends = await bench.append_while_syncing("before")
-    assert bench.log.rotate() == 1
+    [first] = bench.log.rotate()
     appends.append(bench.append("between"))
-    assert bench.log.rotate() == 2
+    [second] = bench.log.rotate()
     appends.append(bench.append("after"))
     bench.disk.gate.set()
     await asyncio.gather(*appends)
@@ -225,6 +227,8 @@ async def test_rotate_divides_what_was_called_before_from_what_after(bench):
         3: ["after"],
     }
     assert bench.log.segments() == [1, 2, 3]
+    ends = [r for r in replay(bench.folder, ReplayStats()) if isinstance(r, SegmentEnd)]
+    assert [end.ref for end in ends[:2]] == [first, second]
 
 
 async def test_failure_in_an_old_segment_spares_the_new_one(bench):
@@ -245,16 +249,46 @@ async def test_failure_in_an_old_segment_spares_the_new_one(bench):
 
 async def test_deleted_segments_are_gone_and_others_stay(bench):
     await bench.append("a")
-    bench.log.rotate()
+    bench.log.release(bench.log.rotate())
     await bench.append("b")
-    old = bench.log.rotate()
+    bench.log.release(bench.log.rotate())
     await bench.append("c")
     size = segment_path(bench.folder, 3).stat().st_size
-    await asyncio.to_thread(bench.log.delete_through, old)
+    await asyncio.to_thread(bench.log.delete_released)
 
     assert bench.log.segments() == [3]
     assert bench.log.size_bytes == size
     assert lines_on_disk(bench.folder) == {3: ["c"]}
+
+
+async def test_segment_that_is_written_after_its_release_is_deleted_later(bench):
+    appends = await bench.append_while_syncing("before")
+    bench.log.rotate()
+    appends.append(bench.append("late"))
+    bench.log.release(bench.log.rotate())
+    bench.log.delete_released()
+    bench.disk.gate.set()
+    await asyncio.gather(*appends)
+    await bench.log.stop()
+
+    bench.log.delete_released()
+
+    assert lines_on_disk(bench.folder) == {1: ["first", "before"]}
+
+
+async def test_other_file_under_the_name_of_a_released_segment_stays(bench, tmp_path):
+    """That is the case when a volume is mounted over the folder."""
+    other = LogBench(tmp_path / "volume")
+    other.log.start()
+    await other.append("other")
+    await other.log.stop()
+    await bench.append("a longer line")
+    bench.log.release(bench.log.rotate())
+    segment_path(other.folder, 1).replace(segment_path(bench.folder, 1))
+
+    bench.log.delete_released()
+
+    assert lines_on_disk(bench.folder) == {1: ["other"]}
 
 
 async def test_log_starts_behind_the_segments_that_are_there(bench, tmp_path):

@@ -51,14 +51,16 @@ def segment_of(number, *lines):
 def replayed(folder):
     """Return ([(segment, line)], stats), all entries behind their series."""
     stats = ReplayStats()
-    known, lines = set(), []
-    for number, record in replay(folder, stats):
+    known, own, lines = set(), [], []
+    for record in replay(folder, stats):
         if isinstance(record, SeriesRecord):
-            known |= {(number, ref) for ref in record.ref.tolist()}
+            known |= set(record.ref.tolist())
+        elif isinstance(record, EntriesRecord):
+            assert known >= set(record.ref.tolist())
+            own += record.line.to_pylist()
         else:
-            assert isinstance(record, EntriesRecord)
-            assert known >= {(number, ref) for ref in record.ref.tolist()}
-            lines += [(number, line) for line in record.line.to_pylist()]
+            lines += [(record.ref.number, line) for line in own]
+            known, own = set(), []
     return lines, stats
 
 
@@ -100,6 +102,19 @@ def test_segment_that_was_never_finished_does_not_block_the_others(tmp_path, len
     segment_path(tmp_path, 2).write_bytes(segment_of(2, "next")[0])
 
     assert replayed(tmp_path)[0] == [(2, "next")]
+    assert not segment_path(tmp_path, 1).exists()
+
+
+def test_segment_without_a_readable_header_is_moved_to_the_quarantine(tmp_path):
+    contents = [b"?" * 300 + segment_of(1, line)[0][300:] for line in ("one", "other")]
+
+    for data in contents:
+        segment_path(tmp_path, 1).write_bytes(data)
+        assert replayed(tmp_path)[0] == []
+
+    copies = (tmp_path / QUARANTINE_FOLDER).iterdir()
+    assert {copy.read_bytes() for copy in copies} == set(contents)
+    assert not segment_path(tmp_path, 1).exists()
 
 
 def test_changed_record_is_set_aside_and_the_rest_replayed(tmp_path):
@@ -115,6 +130,7 @@ def test_changed_record_is_set_aside_and_the_rest_replayed(tmp_path):
         (copy,) = (tmp_path / QUARANTINE_FOLDER).iterdir()
         assert copy.read_bytes() == changed[start:end]
         assert path.read_bytes() == changed
+        copy.unlink()
     assert stats.reasons == [
         f"{path}: frame at byte {start} has checksum "
         + stats.reasons[0].partition("has checksum ")[2]
@@ -169,7 +185,7 @@ def test_columns_outlive_the_deletion_of_their_segment(tmp_path):
     data, _ = segment_of(1, "kept")
     path = segment_path(tmp_path, 1)
     path.write_bytes(data)
-    *_, (_, record) = replay(tmp_path, ReplayStats())
+    *_, record, _ = replay(tmp_path, ReplayStats())
     path.unlink()
 
     assert record.line.to_pylist() == ["kept"]

@@ -1,0 +1,70 @@
+"""Flush records: which block files of a tenant are in which packs.
+
+Format (docs/formats/flushed.md, version 2):
+
+    file := crc:hex[8] " " JSON newline
+
+Pure; `blockstore` has the files.
+"""
+
+import msgspec
+
+from loki_py.encoding.checksum import crc32c
+from loki_py.errors import BadChecksum, Undecodable, UnknownVersion
+from loki_py.model.json_types import decoder_of
+
+VERSION = 2
+VERSION_OF_NUMBERS = 1
+"""Its records have the numbers of block files, which other files may have by now."""
+
+
+class FlushRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A flush that is durable in the object store.
+
+    Attributes:
+        ulid: identity, ordered by time.
+        tenant: whose entries.
+        files: the ids of the block files whose entries of the tenant were flushed.
+        packs: object keys of the packs that hold them.
+        flushed_ns: wall clock at which pack and index were durable.
+        duplicates: entries that several of the files had.
+    """
+
+    version: int = VERSION
+    ulid: str
+    tenant: str
+    files: tuple[str, ...]
+    packs: tuple[str, ...]
+    flushed_ns: int
+    duplicates: int
+
+
+class _Versioned(msgspec.Struct):
+    version: int
+
+
+def encode_record(record: FlushRecord) -> bytes:
+    """Return the bytes of the record's file."""
+    body = msgspec.json.encode(record)
+    return b"%08x %s\n" % (crc32c(body), body)
+
+
+def decode_record(data: bytes) -> FlushRecord | None:
+    """Return the record that a file holds; None if it is too old to prove anything.
+
+    Raises: BadChecksum, UnknownVersion, Undecodable.
+    """
+    checksum, _, body = data.removesuffix(b"\n").partition(b" ")
+    if checksum != b"%08x" % crc32c(body):
+        raise BadChecksum(f"flush record of {len(data)} bytes changed")
+    try:
+        version = decoder_of(_Versioned).decode(body).version
+        if version == VERSION_OF_NUMBERS:
+            return None
+        if version != VERSION:
+            raise UnknownVersion(
+                f"flush record has version {version}; known is {VERSION}"
+            )
+        return decoder_of(FlushRecord).decode(body)
+    except msgspec.MsgspecError as error:
+        raise Undecodable(f"invalid flush record: {error}") from error
