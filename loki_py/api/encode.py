@@ -92,7 +92,14 @@ def encode_batches(
     yield end + (b"}\n" if isinstance(data, Streams) else b"}")
 
 
-def encode_names(names: Sequence[str]) -> bytes:
+def with_warnings(
+    response: Mapping[str, Any], warnings: Sequence[str]
+) -> Mapping[str, Any]:
+    """Return a response with the field `warnings`, if there are any."""
+    return {**response, "warnings": warnings} if warnings else response
+
+
+def encode_names(names: Sequence[str], warnings: Sequence[str] = ()) -> bytes:
     """Return the response to a labels or label values request.
 
     As in Loki, there is no `data` if there are no values.
@@ -100,12 +107,12 @@ def encode_names(names: Sequence[str]) -> bytes:
     response: dict[str, Any] = {"status": "success"}
     if names:
         response["data"] = list(names)
-    return encode_json(response) + b"\n"
+    return encode_json(with_warnings(response, warnings)) + b"\n"
 
 
-def encode_series(series: Iterable[LabelSet]) -> bytes:
-    shown = [labels.as_dict for labels in series]
-    return encode_json({"status": "success", "data": shown}) + b"\n"
+def encode_series(series: Iterable[LabelSet], warnings: Sequence[str] = ()) -> bytes:
+    response = {"status": "success", "data": [labels.as_dict for labels in series]}
+    return encode_json(with_warnings(response, warnings)) + b"\n"
 
 
 def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:

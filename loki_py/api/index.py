@@ -7,6 +7,7 @@ from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
 from loki_py.api.dependencies import Index, Limits, Tenant, Tenants
+from loki_py.api.encode import with_warnings
 from loki_py.api.labels import Name
 from loki_py.api.parameters import (
     LIMIT_DEFAULT,
@@ -121,7 +122,8 @@ FieldsParams = Annotated[FieldsRequest, Depends(fields_request)]
 @router.api_route("/index/stats", methods=GET_POST)
 async def stats(tenant: Tenants, index: Index, params: Selected) -> EncodedResponse:
     """Streams, chunks, bytes and entries of a selector."""
-    return json_response(asdict(await index.stats(tenant, params)))
+    found, warnings = await index.stats(tenant, params)
+    return json_response(with_warnings(asdict(found), warnings))
 
 
 @router.api_route("/index/volume", methods=GET_POST)
@@ -129,8 +131,10 @@ async def volume(
     tenant: Tenants, index: Index, params: VolumeParams
 ) -> EncodedResponse:
     """Bytes by label set or label."""
-    data, cost = await index.volume(tenant, params)
-    return EncodedResponse(await encoded_result(data, stats_of(cost)))
+    found = await index.volume(tenant, params)
+    return EncodedResponse(
+        await encoded_result(found.result.data, stats_of(found.cost), found.warnings)
+    )
 
 
 @router.api_route("/index/volume_range", methods=GET_POST)
@@ -157,10 +161,11 @@ async def shards(
     """How a query would be split; always one shard."""
     if not size:
         raise ValidationFailed("targetBytesPerShard must be a positive value")
-    found = await index.stats(tenant, params)
+    found, warnings = await index.stats(tenant, params)
     bounds = {"min": 0, "max": _FINGERPRINT_MAX}
     shard = {"bounds": bounds, "stats": asdict(found)}
-    return json_response({"shards": [shard], "statistics": stats_of(QueryCost())})
+    response = {"shards": [shard], "statistics": stats_of(QueryCost())}
+    return json_response(with_warnings(response, warnings))
 
 
 @router.api_route("/detected_labels", methods=GET_POST)
@@ -168,9 +173,9 @@ async def detected_labels(
     tenant: Tenants, index: Index, params: Selected
 ) -> EncodedResponse:
     """Labels that are useful for filtering."""
-    found = await index.detected_labels(tenant, params)
+    found, warnings = await index.detected_labels(tenant, params)
     shown = [{"label": name, "cardinality": found[name]} for name in sorted(found)]
-    return json_response({"detectedLabels": shown})
+    return json_response(with_warnings({"detectedLabels": shown}, warnings))
 
 
 @router.api_route("/detected_fields", methods=GET_POST)
@@ -178,9 +183,10 @@ async def detected_fields(
     tenant: Tenants, index: Index, params: FieldsParams
 ) -> EncodedResponse:
     """Fields of a query's newest lines, and their types."""
-    found = await index.detected_fields(tenant, params)
+    found, warnings = await index.detected_fields(tenant, params)
     shown = [_shown_field(name, each) for name, each in found.items()]
-    return json_response({"fields": shown, "limit": params.limit})
+    response = {"fields": shown, "limit": params.limit}
+    return json_response(with_warnings(response, warnings))
 
 
 @router.api_route("/detected_field/{name}/values", methods=GET_POST)
@@ -188,8 +194,9 @@ async def detected_field_values(
     tenant: Tenants, index: Index, name: Name, params: FieldsParams
 ) -> EncodedResponse:
     """Values of one field in a query's newest lines."""
-    values = await index.detected_field_values(tenant, name, params)
-    return json_response({"values": list(values), "limit": params.limit})
+    values, warnings = await index.detected_field_values(tenant, name, params)
+    response = {"values": list(values), "limit": params.limit}
+    return json_response(with_warnings(response, warnings))
 
 
 @router.api_route("/drilldown-limits", methods=GET_POST)
@@ -248,7 +255,5 @@ async def select_patterns(
         }
         for each in found.patterns
     ]
-    response: dict[str, object] = {"status": "success", "data": shown}
-    if found.missing:
-        response["warnings"] = list(found.missing)
-    return json_response(response)
+    response = {"status": "success", "data": shown}
+    return json_response(with_warnings(response, found.missing))

@@ -8,6 +8,7 @@ from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
 from loki_py.api.dependencies import Tenants, component
+from loki_py.api.encode import with_warnings
 from loki_py.api.parameters import (
     INT64_MIN,
     POSITIVE,
@@ -149,5 +150,5 @@ def _sizes_of(sample: Sample) -> dict[str, Any]:
 
 
 def _response(found: Insight, **data: Any) -> EncodedResponse:
-    warnings = {"warnings": found.warnings} if found.warnings else {}
-    return json_response({"status": "success", "data": data, **warnings})
+    response = {"status": "success", "data": data}
+    return json_response(with_warnings(response, found.warnings))

@@ -29,7 +29,7 @@ async def labels(
     tenant: Tenants, queries: Queries, times: AnyTimes, query: Selector = ""
 ) -> EncodedResponse:
     """Names of labels."""
-    return await _names(await queries.labels(tenant, _request_of(times, query)))
+    return await _names(*await queries.labels(tenant, _request_of(times, query)))
 
 
 @router.api_route("/loki/api/v1/label/{name}/values", methods=GET_POST)
@@ -39,7 +39,7 @@ async def label_values(
 ) -> EncodedResponse:
     """Values of one label."""
     return await _names(
-        await queries.label_values(tenant, name, _request_of(times, query))
+        *await queries.label_values(tenant, name, _request_of(times, query))
     )
 
 
@@ -59,9 +59,9 @@ async def series(
     if len(selectors) > SELECTORS_MAX:
         raise ValidationFailed(f"{len(selectors)} selectors; limit is {SELECTORS_MAX}")
     params = MetadataRequest(*times, tuple(dict.fromkeys(selectors)))
-    found = await queries.series(tenant, params)
+    found, warnings = await queries.series(tenant, params)
     return EncodedResponse(
-        await encoded(lambda: encode_series(found), values_count=len(found))
+        await encoded(lambda: encode_series(found, warnings), values_count=len(found))
     )
 
 
@@ -69,7 +69,7 @@ def _request_of(times: AnyTimes, query: str) -> MetadataRequest:
     return MetadataRequest(*times, (query,) if query else ())
 
 
-async def _names(names: Sequence[str]) -> EncodedResponse:
+async def _names(names: Sequence[str], warnings: Sequence[str]) -> EncodedResponse:
     return EncodedResponse(
-        await encoded(lambda: encode_names(names), values_count=len(names))
+        await encoded(lambda: encode_names(names, warnings), values_count=len(names))
     )

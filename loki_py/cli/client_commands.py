@@ -72,7 +72,10 @@ def _look(*, coloured: bool = False) -> Look:
 
 def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> Any:
     runner = QueryRunner(connection.client(), _look(), quiet)
-    return msgspec.json.decode(runner.get(f"{API}/{route}", params))
+    response = msgspec.json.decode(runner.get(f"{API}/{route}", params))
+    for warning in response.get("warnings", ()):
+        say(f"warning: {warning}")
+    return response
 
 
 def compact(

@@ -3,6 +3,7 @@
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
+from warnings import warn
 
 import msgspec
 
@@ -85,6 +86,7 @@ class _TailFrame(msgspec.Struct):
 
 class _List(msgspec.Struct):
     data: list[Any] = []
+    warnings: list[str] = []
 
 
 @dataclass(slots=True)
@@ -215,5 +217,11 @@ def decode_samples(body: bytes) -> SampleAnswer:
 
 
 def decode_list(body: bytes) -> list[Any]:
-    """Return the names, values or label sets of a response."""
-    return _LIST.decode(body).data
+    """Return the names, values or label sets of a response.
+
+    A list has no place for the store's warnings, so they are issued as Python's.
+    """
+    response = _LIST.decode(body)
+    for text in response.warnings:
+        warn(text, stacklevel=3)
+    return response.data

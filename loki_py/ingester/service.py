@@ -49,6 +49,7 @@ from loki_py.model.components import (
     PatternCounter,
     PushAnswer,
     Selection,
+    Warned,
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -296,13 +297,13 @@ class Ingester:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[LabelSet]:
+    ) -> Warned[Sequence[LabelSet]]:
         """Return matching label sets; see `IngesterClient.series`."""
         table = self._state.tables.get(tenant)
         if table is None:
-            return ()
+            return Warned((), self.missing)
         refs = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
-        return table.labels_of(refs)
+        return Warned(table.labels_of(refs), self.missing)
 
     async def labels(
         self,
@@ -312,15 +313,16 @@ class Ingester:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Sequence[str]:
+    ) -> Warned[Collection[str]]:
         """Return label names, or values of one label; see `LabelledSource.labels`."""
         table = self._state.tables.get(tenant)
         if table is None:
-            return ()
+            return Warned((), self.missing)
         some = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
         refs = None if len(some) == len(table) else some
         index = table.index
-        return index.names(refs) if name is None else index.values(name, refs)
+        found = index.names(refs) if name is None else index.values(name, refs)
+        return Warned(found, self.missing)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int

@@ -4,9 +4,9 @@ Ingesters store, answer and are followed; the distributor and the querier see on
 them, or an object that stands for all, through these protocols.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from loki_py.errors import LokiError, Unavailable
 from loki_py.model.batch import EntryBatch
@@ -16,6 +16,8 @@ from loki_py.model.matchers import Matcher
 from loki_py.model.pattern_rows import NO_ROWS, PatternRows
 from loki_py.model.range_digests import RangeDigests
 from loki_py.model.scan import NOTHING_SKIPPED, Scan, Skipped
+
+T_co = TypeVar("T_co", covariant=True)
 
 
 class InstanceLost(Unavailable):
@@ -83,6 +85,18 @@ class Selection:
     skipped: Skipped = NOTHING_SKIPPED
 
 
+class Warned(NamedTuple, Generic[T_co]):
+    """A result, and warnings about entries that it may lack."""
+
+    value: T_co
+    warnings: Sequence[str] = ()
+
+
+def warnings_of(results: Iterable[Warned[object]]) -> tuple[str, ...]:
+    """Return the warnings of all results, each once."""
+    return tuple(dict.fromkeys(text for each in results for text in each.warnings))
+
+
 class EntrySink(Protocol):
     """One ingester, or all of them, as a distributor sees it."""
 
@@ -103,7 +117,7 @@ class EntrySource(Protocol):
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[LabelSet]:
+    ) -> Warned[Sequence[LabelSet]]:
         """Return the label sets of matching streams with entries in the interval.
 
         No matchers select every stream.
@@ -122,7 +136,7 @@ class LabelledSource(EntrySource, Protocol):
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Collection[str]:
+    ) -> Warned[Collection[str]]:
         """Return the label names of the streams that `series` returns.
 
         Args:

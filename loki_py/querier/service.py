@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain
 from typing import NamedTuple, TypeVar
 
 from loki_py.config.limits import Overrides
@@ -15,6 +16,7 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.model.components import Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
 from loki_py.model.scan import ReadStats, Skipped
@@ -160,7 +162,9 @@ class Querier:
         query = _Query(spec, expr, is_too_old=span is None, shared=request.shared)
         return await self._response(tenant, query, explain=request.explain)
 
-    async def labels(self, tenant: str, request: MetadataRequest) -> Sequence[str]:
+    async def labels(
+        self, tenant: str, request: MetadataRequest
+    ) -> Warned[Sequence[str]]:
         """Return the names of labels on streams with entries, sorted.
 
         Raises: RequestRejected, Unavailable.
@@ -169,31 +173,37 @@ class Querier:
 
     async def label_values(
         self, tenant: str, name: str | None, request: MetadataRequest
-    ) -> Sequence[str]:
+    ) -> Warned[Sequence[str]]:
         """Return the values of a label on streams with entries, sorted.
 
         Raises: RequestRejected, Unavailable.
         """
         span = self._metadata_span(tenant, request)
         times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
-        values: list[str] = []
-        for matchers in matcher_groups(request.selectors):
-            values += await self._sources.labels(tenant, matchers, name=name, **times)
-        return list(dict.fromkeys(sorted(values)))  # sorted runs are merged quickly
+        found = [
+            await self._sources.labels(tenant, matchers, name=name, **times)
+            for matchers in matcher_groups(request.selectors)
+        ]
+        values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
+        return Warned(list(dict.fromkeys(values)), warnings_of(found))
 
-    async def series(self, tenant: str, request: MetadataRequest) -> Sequence[LabelSet]:
+    async def series(
+        self, tenant: str, request: MetadataRequest
+    ) -> Warned[Sequence[LabelSet]]:
         """Return the label sets of streams with entries, sorted by their text.
 
         Raises: RequestRejected, Unavailable.
         """
         groups = matcher_groups(request.selectors)
         span = self._metadata_span(tenant, request)
-        found: set[LabelSet] = set()
+        times = {"start_ns": span.start_ns, "end_ns": span.end_ns + 1}
+        series: set[LabelSet] = set()
+        warnings: list[str] = []
         for matchers in groups:
-            found |= await self._sources.series(
-                tenant, matchers, start_ns=span.start_ns, end_ns=span.end_ns + 1
-            )
-        return sorted(found, key=lambda labels: labels.text)
+            found = await self._sources.series(tenant, matchers, **times)
+            series |= found.value
+            warnings += (text for text in found.warnings if text not in warnings)
+        return Warned(sorted(series, key=lambda labels: labels.text), warnings)
 
     def _metadata_span(self, tenant: str, request: MetadataRequest) -> rules.Span:
         return rules.metadata_span(

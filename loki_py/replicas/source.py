@@ -12,13 +12,19 @@ without it, so that a repeated query does not fail again.
 
 import asyncio
 from asyncio import FIRST_COMPLETED
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Protocol, TypeVar
 
 from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
-from loki_py.model.components import HeldPatterns, InstanceLost, ReadSource, Selection
+from loki_py.model.components import (
+    HeldPatterns,
+    InstanceLost,
+    ReadSource,
+    Selection,
+    Warned,
+)
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
@@ -126,23 +132,22 @@ class ReplicatedSource:
             fragments,
             covered,
             once(sum(each.chunks_matched for each in found)),
-            tuple(
-                f"ingester {n}: {warning}"
-                for n in responses
-                for warning in responses[n].missing
-            ),
+            _by_ingester({name: each.missing for name, each in responses.items()}),
             ingesters_count=len(found),
             skipped=Skipped(*[*map(once, skipped), left_out]),
         )
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[LabelSet]:
+    ) -> Warned[Sequence[LabelSet]]:
         """Return the label sets that any ingester has."""
         found = await self._responses(
             lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
         )
-        return tuple({labels for each in found.values() for labels in each})
+        return Warned(
+            tuple({labels for each in found.values() for labels in each.value}),
+            _by_ingester({name: each.warnings for name, each in found.items()}),
+        )
 
     async def labels(
         self,
@@ -152,12 +157,14 @@ class ReplicatedSource:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Collection[str]:
+    ) -> Warned[Collection[str]]:
         """Return the label names, or values of one label, that any ingester has."""
-        found = await self.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+        found, warnings = await self.series(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
         if name is None:
-            return {name for labels in found for name, _ in labels.pairs}
-        return {labels.get(name) for labels in found} - {""}
+            return Warned({n for labels in found for n, _ in labels.pairs}, warnings)
+        return Warned({labels.get(name) for labels in found} - {""}, warnings)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
@@ -267,3 +274,9 @@ def _note(
         tracker.fail(name, error)
     else:
         tracker.answer(name)
+
+
+def _by_ingester(warnings: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+    return tuple(
+        f"ingester {name}: {text}" for name, own in warnings.items() for text in own
+    )

@@ -25,6 +25,7 @@ from loki_py.model.components import (
     InstanceLost,
     PushAnswer,
     Selection,
+    Warned,
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -162,11 +163,11 @@ class GrpcIngester:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[LabelSet]:
+    ) -> Warned[Sequence[LabelSet]]:
         request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
-            _, payload = await self._unary("Series", request, wire.SeriesResponse)
-            return decode_labels(payload, self._labels)
+            header, payload = await self._unary("Series", request, wire.SeriesResponse)
+            return Warned(decode_labels(payload, self._labels), header.missing)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int

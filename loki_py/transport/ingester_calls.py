@@ -101,13 +101,14 @@ class IngesterCalls(ReadCalls):
             self._pushes_bytes -= len(data)
 
     async def series(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
-        found = await self._ingester.series(
+        found, missing = await self._ingester.series(
             request.tenant,
             request.matchers,
             start_ns=request.start_ns,
             end_ns=request.end_ns,
         )
-        return encode_message(wire.SeriesResponse(len(found)), [encode_labels(found)])
+        header = wire.SeriesResponse(len(found), list(missing))
+        return encode_message(header, [encode_labels(found)])
 
     async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
         held = await self._ingester.patterns(

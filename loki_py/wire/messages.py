@@ -306,9 +306,14 @@ class SeriesRequest(msgspec.Struct):
 
 
 class SeriesResponse(msgspec.Struct):
-    """Payload: label strings."""
+    """Payload: label strings.
+
+    Attributes:
+        missing: warnings about data that the ingester can no longer read.
+    """
 
     streams: int
+    missing: list[str] = []
 
 
 class TailRequest(msgspec.Struct):

@@ -10,11 +10,12 @@ from fakes.listener import Part, new_server
 from loki_py.api import index as module
 from loki_py.api.context import ApiContext, Tenancy
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.model.results import Vector
+from loki_py.model.components import Warned
+from loki_py.model.results import Result, Vector
 from loki_py.patterns.querier import Pattern, PatternAnswer
 from loki_py.querier.metadata.detected_fields import Field
 from loki_py.querier.metadata.service import FieldsRequest, IndexStats, VolumeRequest
-from loki_py.querier.requests import MetadataRequest, QueryCost
+from loki_py.querier.requests import MetadataRequest, QueryCost, QueryResponse
 from loki_py.runtime.clock import ManualClock
 from loki_py.runtime.metrics import RequestMetrics, new_registry
 
@@ -30,27 +31,29 @@ class FakeIndex:
 
     async def stats(self, tenant, request):
         self.asked.append((tenant, request))
-        return IndexStats(1, 2, 3, 4)
+        return Warned(IndexStats(1, 2, 3, 4))
 
     async def volume(self, tenant, request):
         self.asked.append((tenant, request))
         labels = [(("app", "<a>"),)]
-        return Vector(labels, request.end_ns, np.array([7.0])), QueryCost()
+        vector = Vector(labels, request.end_ns, np.array([7.0]))
+        return QueryResponse(Result(vector), QueryCost())
 
     async def detected_labels(self, tenant, request):
         self.asked.append((tenant, request))
-        return {"b": 2, "a": 1}
+        return Warned({"b": 2, "a": 1})
 
     async def detected_fields(self, tenant, request):
         self.asked.append((tenant, request))
-        return {
+        fields = {
             "m": Field("int", [], {"1": None}),
             "j": Field("string", ["json"], {"x": None, "y": None}, ("a", "b")),
         }
+        return Warned(fields)
 
     async def detected_field_values(self, tenant, name, request):
         self.asked.append((tenant, request))
-        return [name]
+        return Warned([name])
 
 
 class Asked:

@@ -1,5 +1,6 @@
 """Damaged files: noticed, the rest is served, and nothing wrong is returned."""
 
+import json
 import random
 import re
 import shutil
@@ -8,6 +9,8 @@ from pathlib import Path
 
 import pytest
 from harness import Api, Server, until
+
+from loki_py.client import Client
 
 FLIPS = 6
 FLIPS_NIGHTLY = 100
@@ -183,3 +186,49 @@ def last_written(path: Path):
 def last_record_bytes():
     """Return a length that the last push's record surely has."""
     return sum(len(line) for _, line in WRITTEN[STREAMS[-1], PUSHES - 1])
+
+
+WARNING_ROUTES = (
+    "query_range",
+    "labels",
+    "label/app/values",
+    "series",
+    "index/stats",
+    "index/volume",
+    "index/volume_range",
+    "index/shards",
+    "detected_labels",
+    "detected_fields",
+    "detected_field/level/values",
+)
+
+
+@pytest.mark.parametrize(
+    ("tenant", "retention"), [("a", "0s"), ("a|b", "0s"), ("a", "10m")]
+)
+def test_every_route_warns_of_a_quarantined_block_file(tenant, retention):
+    settings = {
+        "auth_enabled": "true",
+        "querier.multi_tenant_queries_enabled": "true",
+        "limits_config.retention_period": retention,
+    }
+    selector = '{app="api"}'
+    params = {"query": selector, "match[]": selector, "targetBytesPerShard": "1MB"}
+    with Server(settings) as server:
+        (server.data / "blocks").mkdir(parents=True)
+        (server.data / "blocks" / "0000000001.blocks").write_bytes(b"cut")
+        server.start()
+        with Api(server.port, tenant) as api:
+            responses = {
+                route: json.loads(api.get(f"/loki/api/v1/{route}", **params).body)
+                for route in WARNING_ROUTES
+            }
+        with (
+            Client(server.url, tenant=tenant) as client,
+            pytest.warns(UserWarning, match="0000000001.blocks.damaged"),
+        ):
+            assert client.labels() == []
+
+    for route, response in responses.items():
+        [warning] = response["warnings"]
+        assert warning.startswith("0000000001.blocks.damaged cannot be read"), route

@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Arrivals, PushAnswer, Selection
+from loki_py.model.components import Arrivals, PushAnswer, Selection, Warned
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
@@ -93,12 +93,13 @@ class FakeIngester:
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
         await self._trouble()
-        return [
+        found = [
             labels
             for owner, batch in self.batches
             for labels in batch.streams
             if owner == tenant and selects(matchers, labels)
         ]
+        return Warned(found, self.missing)
 
     async def flush(self):
         await self._trouble()

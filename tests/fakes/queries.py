@@ -5,6 +5,7 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
+from loki_py.model.components import Warned
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
 from loki_py.querier.requests import QueryCost, QueryResponse
@@ -43,12 +44,12 @@ class FakeQueries:
 
     async def labels(self, tenant, request):
         self.asked.append((tenant, request))
-        return ["a"]
+        return Warned(["a"])
 
     async def label_values(self, tenant, name, request):
         self.asked.append((tenant, request))
-        return [name]
+        return Warned([name])
 
     async def series(self, tenant, request):
         self.asked.append((tenant, request))
-        return [LabelSet.of({"a": "b"})]
+        return Warned([LabelSet.of({"a": "b"})])

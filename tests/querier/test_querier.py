@@ -10,7 +10,7 @@ import pytest
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Selection
+from loki_py.model.components import Selection, Warned
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
@@ -18,7 +18,7 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.requests import InstantRequest, MetadataRequest, RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
-from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.catalog import Sources, labels_in
 from loki_py.querier.sources.packs import StoreSelection
 from loki_py.runtime.clock import ManualClock
 
@@ -59,13 +59,11 @@ class FakeIngester:
         return Selection(units if mask.any() else [], self.covered, 1, self.missing)
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
-        return [s for s in self.batch.streams if selects(matchers, s)]
+        return Warned([s for s in self.batch.streams if selects(matchers, s)])
 
     async def labels(self, tenant, matchers, *, name, **times):
-        found = await self.series(tenant, matchers, **times)
-        if name is None:
-            return {name for labels in found for name, _ in labels.pairs}
-        return {labels.get(name) for labels in found} - {""}
+        found, _ = await self.series(tenant, matchers, **times)
+        return Warned(labels_in(found, name))
 
 
 @dataclass
@@ -290,17 +288,21 @@ def asked(*selectors):
 async def test_labels_and_values_are_sorted_and_unique(make):
     querier = make(FakeIngester(BATCH), FakeIngester(BATCH))
 
-    assert await querier.labels("t", asked()) == ["app", "env"]
-    assert await querier.label_values("t", "app", asked()) == ["api", "web"]
-    assert await querier.label_values("t", "app", asked('{env="dev"}')) == ["web"]
-    assert await querier.label_values("t", "nope", asked()) == []
+    assert (await querier.labels("t", asked())).value == ["app", "env"]
+    assert (await querier.label_values("t", "app", asked())).value == ["api", "web"]
+    assert (await querier.label_values("t", "app", asked('{env="dev"}'))).value == [
+        "web"
+    ]
+    assert (await querier.label_values("t", "nope", asked())).value == []
 
 
 async def test_series_are_the_union_of_the_selectors(make):
     querier = make(FakeIngester(BATCH))
 
-    assert await querier.series("t", asked('{app="web"}', '{env="dev"}')) == [WEB]
-    assert await querier.series("t", asked("{ }")) == [API, WEB]
+    assert (await querier.series("t", asked('{app="web"}', '{env="dev"}'))).value == [
+        WEB
+    ]
+    assert (await querier.series("t", asked("{ }"))).value == [API, WEB]
 
 
 @pytest.mark.parametrize(

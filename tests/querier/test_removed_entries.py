@@ -60,7 +60,8 @@ class Setup:
         return [line for batch in batches for line in batch.line.to_pylist()]
 
     async def series(self):
-        return await self.sources.series("t", ANY, start_ns=NOW - 3600 * S, end_ns=NOW)
+        found = await self.sources.series("t", ANY, start_ns=NOW - 3600 * S, end_ns=NOW)
+        return found.value
 
 
 @pytest.mark.parametrize("query", [None, '{app="other"} |= "x"'])
@@ -110,8 +111,8 @@ async def test_series_without_entries_are_gone():
     setup.requests.mark("t", first.id, RequestState.CANCELLED)
     setup.in_force.changed("t")
     assert await setup.series() == {WEB}
-    names = await setup.sources.labels("t", ANY, name=None, start_ns=0, end_ns=NOW)
-    values = await setup.sources.labels("t", ANY, name="app", start_ns=0, end_ns=NOW)
+    names, _ = await setup.sources.labels("t", ANY, name=None, start_ns=0, end_ns=NOW)
+    values, _ = await setup.sources.labels("t", ANY, name="app", start_ns=0, end_ns=NOW)
     assert (names, values) == (["app", "env"], ["web"])
 
 

@@ -8,7 +8,7 @@ from test_store_reader import NOW, Bucket, S
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
-from loki_py.model.components import InstanceLost, Selection
+from loki_py.model.components import InstanceLost, Selection, Warned
 from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import selects
 from loki_py.querier.exec.executor import QueryExecutor
@@ -71,7 +71,7 @@ class Head:
         return Selection([BatchFragment(batch.filter(mask))] if mask.any() else [])
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
-        return [s for s in self.batch.streams if selects(matchers, s)]
+        return Warned([s for s in self.batch.streams if selects(matchers, s)])
 
 
 @pytest.fixture(params=["memory", "packs", "both"])
@@ -91,7 +91,9 @@ def ask(request):
         sources = Sources(heads, reader)
         querier = Querier(sources, executor, overrides, clock)
         index = IndexQuerier(querier, executor, overrides, clock)
-        return asyncio.run(getattr(index, name)("t", *arguments))
+        found = asyncio.run(getattr(index, name)("t", *arguments))
+        assert not found.warnings
+        return (found.result.data, found.cost) if name == "volume" else found.value
 
     yield ask
     executor.close()
@@ -251,8 +253,8 @@ def ask_lossy():
         querier = Querier(sources, executor, overrides, clock)
         index = IndexQuerier(querier, executor, overrides, clock)
         request = VolumeRequest('{env="prod"}', NOW, NOW + 200 * S, 10)
-        data, cost = asyncio.run(index.volume("t", request))
-        return data.values.sum(), cost.ingesters_reached
+        found = asyncio.run(index.volume("t", request))
+        return found.result.data.values.sum(), found.cost.ingesters_reached
 
     yield ask
     executor.close()

@@ -336,13 +336,15 @@ async def test_reading_from_an_instance_that_went_away_says_which_one():
 async def test_series_and_flush_are_passed_on():
     ingester = FakeIngester()
     await ingester.push("t", batch_of([(A, 1, "a"), (B, 2, "b")]))
+    ingester.missing = ("a file is damaged",)
     async with served(ingester) as (client, _):
-        found = await client.series("t", EVERY_APP, start_ns=0, end_ns=9)
-        none = await client.series("nobody", EVERY_APP, start_ns=0, end_ns=9)
+        found, warnings = await client.series("t", EVERY_APP, start_ns=0, end_ns=9)
+        none, _ = await client.series("nobody", EVERY_APP, start_ns=0, end_ns=9)
         await client.flush()
 
     assert list(found) == [LabelSet.of(A), LabelSet.of(B)]
     assert list(none) == []
+    assert warnings == ["a file is damaged"]
     assert ingester.flushed == 1
 
 

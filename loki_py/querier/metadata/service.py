@@ -15,9 +15,10 @@ from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.literals import TextInvalid, parse_float
 from loki_py.logql.parser import parse
+from loki_py.model.components import Warned
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.results import Matrix, Streams, Vector
+from loki_py.model.results import Matrix, Result, Streams, Vector
 from loki_py.model.scan import Columns, Scan
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
@@ -34,6 +35,7 @@ from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.requests import (
     MetadataRequest,
     QueryCost,
+    QueryResponse,
     RangeRequest,
     matcher_groups,
 )
@@ -115,21 +117,22 @@ class IndexQuerier:
         self._overrides = overrides
         self._clock = clock
 
-    async def stats(self, tenant: str, request: MetadataRequest) -> IndexStats:
+    async def stats(self, tenant: str, request: MetadataRequest) -> Warned[IndexStats]:
         """Return the totals of the selected streams."""
         [matchers] = matcher_groups(request.selectors)
         edges_ns = np.array([request.start_ns])
-        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
-        return IndexStats(
+        volumes, cost, warnings = await self._volumes(
+            tenant, matchers, request, edges_ns
+        )
+        totals = IndexStats(
             len(volumes.used),
             cost.read.chunks_matched,
             int(volumes.size_bytes.sum()),
             int(volumes.entries.sum()),
         )
+        return Warned(totals, warnings)
 
-    async def volume(
-        self, tenant: str, request: VolumeRequest
-    ) -> tuple[Vector | Matrix, QueryCost]:
+    async def volume(self, tenant: str, request: VolumeRequest) -> QueryResponse:
         """Return bytes by series, for the whole range or for each interval."""
         limits = self._overrides.limits_of(tenant)
         if not limits.volume_enabled:
@@ -145,7 +148,9 @@ class IndexQuerier:
                 end_ns=request.end_ns,
                 step_ns=request.step_ns,
             )
-        volumes, cost = await self._volumes(tenant, matchers, request, edges_ns)
+        volumes, cost, warnings = await self._volumes(
+            tenant, matchers, request, edges_ns
+        )
         found = await self._executor.call(
             lambda: series_volumes(
                 volumes,
@@ -158,38 +163,41 @@ class IndexQuerier:
         labels, sizes = found.labels[: request.limit], found.size_bytes[: request.limit]
         if request.step_ns is None or not labels:
             total = sizes.sum(axis=1).astype(np.float64)
-            return Vector(labels, request.end_ns, total), cost
+            vector = Vector(labels, request.end_ns, total)
+            return QueryResponse(Result(vector), cost, warnings)
         times_ns = np.append(edges_ns[1:] - SPLIT_GAP_NS, request.end_ns)
-        return Matrix.of_grid(
-            labels, times_ns, sizes.astype(np.float64), sizes > 0
-        ), cost
+        matrix = Matrix.of_grid(labels, times_ns, sizes.astype(np.float64), sizes > 0)
+        return QueryResponse(Result(matrix), cost, warnings)
 
     async def detected_labels(
         self, tenant: str, request: MetadataRequest
-    ) -> Mapping[str, int]:
+    ) -> Warned[Mapping[str, int]]:
         """Return how many values each label has that is useful for filtering."""
-        series = await self._querier.series(tenant, request)
-        return await self._executor.call(lambda: _counts_of(series), tenant=tenant)
+        series, warnings = await self._querier.series(tenant, request)
+        counts = await self._executor.call(lambda: _counts_of(series), tenant=tenant)
+        return Warned(counts, warnings)
 
     async def detected_fields(
         self, tenant: str, request: FieldsRequest
-    ) -> Mapping[str, Field]:
+    ) -> Warned[Mapping[str, Field]]:
         """Return the fields of the newest lines of a query."""
-        sample = await self._sample(tenant, request)
-        return await self._executor.call(
+        sample, warnings = await self._sample(tenant, request)
+        found = await self._executor.call(
             lambda: fields_of(sample, count_max=request.limit), tenant=tenant
         )
+        return Warned(found, warnings)
 
     async def detected_field_values(
         self, tenant: str, name: str, request: FieldsRequest
-    ) -> Sequence[str]:
+    ) -> Warned[Sequence[str]]:
         """Return the values that a field has in the newest lines of a query."""
-        sample = await self._sample(tenant, request)
-        return await self._executor.call(
+        sample, warnings = await self._sample(tenant, request)
+        found = await self._executor.call(
             lambda: values_of(sample, name, count_max=request.limit), tenant=tenant
         )
+        return Warned(found, warnings)
 
-    async def _sample(self, tenant: str, request: FieldsRequest) -> Streams:
+    async def _sample(self, tenant: str, request: FieldsRequest) -> Warned[Streams]:
         if not isinstance(parse(request.query), ast.LogQuery):
             raise QueryInvalid("only log selector is supported")
         response = await self._querier.query_range(
@@ -204,7 +212,7 @@ class IndexQuerier:
             ),
         )
         assert isinstance(response.result.data, Streams)
-        return response.result.data
+        return Warned(response.result.data, response.warnings)
 
     async def _volumes(
         self,
@@ -212,8 +220,8 @@ class IndexQuerier:
         matchers: Sequence[Matcher],
         request: MetadataRequest | VolumeRequest,
         edges_ns: "np.typing.NDArray[np.int64]",
-    ) -> tuple[Volumes, QueryCost]:
-        """Return the volumes of [start, end), and what reading them cost."""
+    ) -> tuple[Volumes, QueryCost, tuple[str, ...]]:
+        """Return the volumes of [start, end), what reading them cost, and warnings."""
         limits = self._overrides.limits_of(tenant)
         start_ns, end_ns = request.start_ns, request.end_ns
         rules.check_labels(limits, matchers)
@@ -228,10 +236,9 @@ class IndexQuerier:
             outcome = await self._querier.scan(context, LeafScan(scan, counter))
             return await self._executor.call(counter.volumes), [outcome]
 
-        volumes, cost, _ = await self._querier.run(tenant, attempt)
-        return volumes, replace(
-            cost, streams_matched=len(volumes.used), bytes_estimated=0
-        )
+        volumes, cost, warnings = await self._querier.run(tenant, attempt)
+        cost = replace(cost, streams_matched=len(volumes.used), bytes_estimated=0)
+        return volumes, cost, warnings
 
 
 def _counts_of(series: Sequence[LabelSet]) -> dict[str, int]:

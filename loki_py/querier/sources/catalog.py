@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.errors import DataUnreadable, PackGone
-from loki_py.model.components import InstanceLost, LabelledSource
+from loki_py.model.components import InstanceLost, LabelledSource, Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.removals import NO_REMOVALS, Removals
@@ -174,7 +174,7 @@ class Sources:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> set[LabelSet]:
+    ) -> Warned[set[LabelSet]]:
         """Return the label sets of matching streams with entries in [start, end).
 
         Raises: Unavailable.
@@ -190,7 +190,7 @@ class Sources:
         stored = await self.store.series(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
-        return set(stored).union(*found)
+        return Warned(set(stored).union(*(e.value for e in found)), warnings_of(found))
 
     async def labels(
         self,
@@ -200,7 +200,7 @@ class Sources:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> list[str]:
+    ) -> Warned[list[str]]:
         """Return the label names of such streams, or the values of one label.
 
         Those of each source are sorted, and may repeat those of another.
@@ -210,25 +210,26 @@ class Sources:
         removals, start_ns = await self._removals(tenant, start_ns, end_ns)
         if removals:
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
-            return labels_in(live, name)
+            return Warned(labels_in(live.value, name), live.warnings)
         times = {"start_ns": start_ns, "end_ns": end_ns}
         calls = [
             each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
         ]
         found = await _all_of(calls)
         stored = await self.store.labels(tenant, matchers, name=name, **times)
-        return list(chain(stored, *found))
+        return Warned([*chain(stored, *(e.value for e in found))], warnings_of(found))
 
     async def _live_series(
         self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
-    ) -> set[LabelSet]:
+    ) -> Warned[set[LabelSet]]:
         """Return the label sets with entries that are neither deleted nor expired."""
         scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
         found = await Sources.select(self, tenant, scan)
         if found.missing:
             raise DataUnreadable("; ".join(found.missing))
         async with self._series_slots:
-            return await asyncio.to_thread(live_streams, found.tenants[0])
+            live = await asyncio.to_thread(live_streams, found.tenants[0])
+        return Warned(live, found.gone)
 
 
 async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:

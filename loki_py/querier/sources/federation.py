@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from loki_py.config.limits import Limits, Overrides
+from loki_py.model.components import Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.scan import Scan, Skipped
@@ -101,7 +102,7 @@ class FederatedSources(Sources):
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> set[LabelSet]:
+    ) -> Warned[set[LabelSet]]:
         if SEPARATOR not in tenant:
             return await Sources.series(
                 self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -113,11 +114,12 @@ class FederatedSources(Sources):
                 for one in tenants
             )
         )
-        return {
+        series = {
             labels_of(one, labels)
             for one, each in zip(tenants, found, strict=True)
-            for labels in each
+            for labels in each.value
         }
+        return Warned(series, warnings_of(found))
 
     async def labels(
         self,
@@ -126,10 +128,11 @@ class FederatedSources(Sources):
         *,
         name: str | None,
         **times: int,
-    ) -> list[str]:
+    ) -> Warned[list[str]]:
         if SEPARATOR not in tenant:
             return await Sources.labels(self, tenant, matchers, name=name, **times)
-        return labels_in(await self.series(tenant, matchers, **times), name)
+        series, warnings = await self.series(tenant, matchers, **times)
+        return Warned(labels_in(series, name), warnings)
 
 
 @dataclass(frozen=True, slots=True)
