@@ -93,7 +93,7 @@ class FlushScheduler:
         """
         for tenant in list(self._state.tables):
             await self.flush(tenant, FlushReason.FORCED, successors)
-        await self.keep_bounds()
+        await self._keep_bounds()
 
     async def _run(self) -> None:
         while True:
@@ -107,7 +107,7 @@ class FlushScheduler:
         """Flush the tenants that are due; failed flushes are counted and repeated."""
         for tenant in list(self._state.tables):
             await self._flush_if_due(tenant)
-        await self.keep_bounds()
+        await self._keep_bounds()
 
     async def _flush_if_due(self, tenant: str) -> None:
         """Flush a tenant if it is due; a failure does not affect other tenants."""
@@ -216,9 +216,12 @@ class FlushScheduler:
             log.warning("flush failed", tenant=tenant, reason=str(error))
             raise Unavailable(f"flush failed: {error}") from error
 
-    async def keep_bounds(self) -> None:
-        """Trim the hot tier and forget idle streams."""
+    async def _keep_bounds(self) -> None:
         await self._hot_tier.trim()
+        self.forget_idle_streams()
+
+    def forget_idle_streams(self) -> None:
+        """Remove the idle streams of which no head or block file has entries."""
         idle_ns = self._clock.now_ns() - self._config.chunk_idle_ns
         for tenant, table in self._state.tables.items():
             removed = table.remove_unused(appended_before_ns=idle_ns)

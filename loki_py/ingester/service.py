@@ -28,6 +28,7 @@ from loki_py.ingester.cutter import Cutter, register
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.eviction import Eviction
 from loki_py.ingester.flush_scheduler import (
+    FlushReason,
     FlushScheduler,
     OnFlushed,
 )
@@ -64,7 +65,7 @@ from loki_py.wal.replay import ReplayStats, quarantined_copies, replay
 from loki_py.wal.segment_file import Disk
 
 BACKFILL_STREAMS_MAX = 500_000
-"""Bounds a tenant's streams in memory, since its own limit counts only live ones."""
+"""Bounds a tenant's idle streams in memory; its own limit counts only active ones."""
 
 WAL_WARNINGS_MAX = 10
 """Quarantined parts of the WAL that a response names."""
@@ -237,14 +238,38 @@ class Ingester:
 
     async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store imported entries; see `ServedIngester.backfill`."""
-        held = len(self._state.tables.get(tenant, ()))
-        if held >= BACKFILL_STREAMS_MAX:
+        if self._idle_streams_count(tenant) >= BACKFILL_STREAMS_MAX:
+            # A flush that outlasts the request continues, so that a retry succeeds.
+            await asyncio.shield(self._release_streams(tenant))
+        if (count := self._idle_streams_count(tenant)) >= BACKFILL_STREAMS_MAX:
             raise Overloaded(
-                f"an ingester holds {held} streams of '{tenant}'; backfills wait for a "
-                f"flush from {BACKFILL_STREAMS_MAX} on"
+                f"an ingester holds {count} imported or idle streams of '{tenant}' "
+                f"until queriers know of their flush; limit is {BACKFILL_STREAMS_MAX}"
             )
         rules = replace(self._rules(tenant), is_backfill=True)
         return await self._take(tenant, batch, rules, notifies_tails=False)
+
+    def _idle_streams_count(self, tenant: str) -> int:
+        """Return the streams that do not count against the tenant's own limit."""
+        table = self._state.tables.get(tenant)
+        if table is None:
+            return 0
+        since_ns = self._clock.now_ns() - self._config.chunk_idle_ns
+        return len(table) - table.active_count(appended_since_ns=since_ns)
+
+    async def _release_streams(self, tenant: str) -> None:
+        """Flush a tenant and drop its hot parts, so that idle streams are forgotten.
+
+        Retries that wait for the hot parts to go flush nothing more.
+        """
+        unflushed = [head.refs() for _, head in self._state.heads_of(tenant)]
+        unflushed += [f.parts[tenant].refs for f in self._blocks.unflushed(tenant)]
+        if sum(map(len, unflushed)) >= BACKFILL_STREAMS_MAX // 2:
+            self._cutter.seal()
+            await self._cutter.drained()
+            await self._flushes.flush(tenant, FlushReason.FULL)
+        await self._eviction.drop_replaced(tenant, self._blocks.packs_covered(tenant))
+        self._flushes.forget_idle_streams()
 
     async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store another ingester's chunks; see `ServedIngester.take_over`.

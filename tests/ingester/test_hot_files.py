@@ -42,7 +42,7 @@ async def test_what_was_dropped_is_not_flushed_again_after_a_restart(tmp_path):
     for second in range(3):
         async with cell.ingester() as ingester:
             await ingester._flushes.flush("t", FlushReason.FULL)
-            await ingester._flushes.keep_bounds()
+            await ingester._flushes._keep_bounds()
             assert entries_flushed(cell) == 3 + second
             assert len(list((tmp_path / "blocks").glob("*.blocks"))) == 1
             await ingester.push("t", cell.batch((0, second, "more")))

@@ -1,0 +1,63 @@
+"""The bound on streams that imports bring holds, and stops no import for good."""
+
+import pytest
+from test_ingester_service import SECOND, Cell
+
+from loki_py.errors import Overloaded
+from loki_py.ingester import service
+from loki_py.model.labels import LabelSet
+
+STREAMS_MAX = 10
+
+
+@pytest.fixture(autouse=True)
+def _low_limit(monkeypatch):
+    monkeypatch.setattr(service, "BACKFILL_STREAMS_MAX", STREAMS_MAX)
+
+
+def full_batch(cell, name):
+    streams = [LabelSet.of({"app": f"{name}-{n}"}) for n in range(STREAMS_MAX)]
+    return cell.batch(*((n, 0, "line") for n in range(STREAMS_MAX)), streams=streams)
+
+
+def packs_count(cell):
+    return len(list(cell.store.list("t/packs/")))
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+async def test_backfill_at_the_limit_makes_room_and_goes_on(tmp_path, is_flushed):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        for part in range(3):
+            await ingester.backfill("t", full_batch(cell, part))
+            if is_flushed:
+                await ingester.flush()
+
+        assert len(ingester._state.tables["t"]) == STREAMS_MAX
+        assert packs_count(cell) == 2 + is_flushed
+
+
+async def test_retries_wait_for_queriers_without_flushing_again(tmp_path):
+    cell = Cell(tmp_path)
+    cell.settings["index_lag_ns"] = 30 * SECOND
+    async with cell.ingester() as ingester:
+        await ingester.backfill("t", full_batch(cell, "first"))
+        for retry in range(3):
+            await ingester.push("t", cell.batch((0, retry, "live")))
+            with pytest.raises(Overloaded, match="10 imported or idle streams"):
+                await ingester.backfill("t", full_batch(cell, "second"))
+        cell.clock.advance(30 * SECOND)
+
+        response = await ingester.backfill("t", full_batch(cell, "second"))
+
+        assert (response.rejected, packs_count(cell)) == ({}, 1)
+
+
+async def test_live_streams_do_not_count(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.push("t", full_batch(cell, "live"))
+
+        response = await ingester.backfill("t", full_batch(cell, "old"))
+
+        assert (response.rejected, packs_count(cell)) == ({}, 0)
