@@ -72,11 +72,20 @@ class IngestionRateExceeded(LimitExceeded):
 
     Attributes:
         retry_after_ns: when the same push may succeed; None if never.
+        entries_count, size_bytes: what the push would have taken of the limit.
     """
 
-    def __init__(self, message: str, *, retry_after_ns: int | None) -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        retry_after_ns: int | None,
+        entries_count: int = 0,
+        size_bytes: int = 0,
+    ) -> None:
         super().__init__(message)
         self.retry_after_ns = retry_after_ns
+        self.entries_count, self.size_bytes = entries_count, size_bytes
 
 
 class BodyTooLarge(RequestRejected):

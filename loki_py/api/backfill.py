@@ -10,6 +10,7 @@ from loki_py.api.context import ApiContext
 from loki_py.api.errors import failure_of
 from loki_py.api.push import Acceptor, Dialect, PushCaps, PushRoute, text_of
 from loki_py.distributor.backfill import FORMAT, Backfill
+from loki_py.distributor.rate_limits import BodyKey
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
 from loki_py.model.batch import EntryBatch
 from loki_py.wire.push import PushDecoder
@@ -26,7 +27,7 @@ class _Destination:
     backfill: Backfill
     is_verbatim: bool
 
-    def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None:
+    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None:
         """Accept any rate."""
 
     async def push(self, tenant: str, batch: EntryBatch, **_: object) -> bytes:

@@ -210,9 +210,7 @@ class FlightService:
         call.right.check()
         with Holding(caps.inflight, call.tenant) as holding:
             holding.add(size_bytes)
-            await distributor.push(
-                call.tenant, decoded.batch, push_format=FORMAT, body_bytes=size_bytes
-            )
+            await distributor.push(call.tenant, decoded.batch, push_format=FORMAT)
 
     def _exported(
         self, call: _Call, ticket: _Ticket, schema: "pa.Schema"

@@ -20,6 +20,7 @@ from loki_py.api.context import REFUSED, ApiContext
 from loki_py.api.errors import Failure, failure_of
 from loki_py.api.large_bodies import Decoder, LargeBodies
 from loki_py.distributor.metrics import FORMAT
+from loki_py.distributor.rate_limits import BodyKey
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded
 from loki_py.model.batch import EntryBatch
@@ -33,10 +34,10 @@ PUSH_ROUTES = {
 LEGACY_PATH = "/api/prom/push"
 
 REFUSED_BYTES_PER_S = 16 << 20
-"""How fast a connection may send bodies that are refused unread."""
+"""How fast a connection may send lines that are over the rate limit."""
 
 REFUSED_S_MAX = 2.0
-"""The longest delay of the response to a body that is refused unread."""
+"""The longest delay of the response to such a push."""
 
 _NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
 _EMPTY = {"type": "http.response.body", "body": b""}
@@ -71,10 +72,15 @@ ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
 class Destination(Protocol):
     """What stores decoded pushes; see `Distributor`."""
 
-    def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None: ...
+    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None: ...
 
     async def push(
-        self, tenant: str, batch: EntryBatch, *, push_format: str, body_bytes: int
+        self,
+        tenant: str,
+        batch: EntryBatch,
+        *,
+        push_format: str,
+        body: BodyKey | None = None,
     ) -> bytes | None:
         """Return the JSON of the response, if it has a body."""
         ...
@@ -101,13 +107,26 @@ class Acceptor:
     ) -> bytes | None:
         """Read, decode and store one push; return what `Destination.push` does.
 
+        A refusal for the rate is delayed, longer for a larger push. The client may send
+        again at once, and reading and decoding that would delay other tenants.
+
         Raises: as `read`, `Distributor.check_rate`, the decoder and `Distributor.push`.
         """
+        try:
+            return await self._stored(tenant, read, path)
+        except IngestionRateExceeded as error:
+            # Its traceback would keep the decoded entries in memory meanwhile.
+            refusal = error.with_traceback(None)
+        await asyncio.sleep(
+            min(refusal.size_bytes / REFUSED_BYTES_PER_S, REFUSED_S_MAX)
+        )
+        raise refusal
+
+    async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
         with Holding(self.caps.inflight, tenant) as holding:
             pushed = await read(holding)
-            body_bytes = len(pushed.body)
-            # Not every request says its length before it is read.
-            self.distributor.check_rate(tenant, body_bytes, push_format=self.format)
+            key = BodyKey.of(pushed.body)
+            self.distributor.check_rate(tenant, key, push_format=self.format)
             decoded = await self.caps.large.decode(
                 self.decoder,
                 tenant,
@@ -120,7 +139,7 @@ class Acceptor:
             del pushed  # so that its memory is free while the entries are stored
             holding.add(decoded.body_bytes)
             return await self.distributor.push(
-                tenant, decoded.batch, push_format=decoded.format, body_bytes=body_bytes
+                tenant, decoded.batch, push_format=decoded.format, body=key
             )
 
 
@@ -190,9 +209,6 @@ class PushRoute:
         tenant = acceptor.context.caller_of(scope["headers"], self.dialect.gate).tenant
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
-        await check_rate(
-            acceptor.distributor, tenant, declared, push_format=acceptor.format
-        )
 
         async def read(holding: Holding) -> PushedBody:
             bytes_max = acceptor.caps.body_bytes_max
@@ -205,24 +221,6 @@ class PushRoute:
             )
 
         return await acceptor.take(tenant, read, path=scope["path"])
-
-
-async def check_rate(
-    distributor: Destination, tenant: str, length: int, *, push_format: str
-) -> None:
-    """Refuse a body unread if its tenant is over its rate limit.
-
-    The response is delayed, longer for a larger body. The client goes on sending
-    in the meantime and may repeat the push at once; we have to read all of that, which
-    delays other tenants.
-
-    Raises: IngestionRateExceeded.
-    """
-    try:
-        distributor.check_rate(tenant, length, push_format=push_format)
-    except IngestionRateExceeded:
-        await asyncio.sleep(min(length / REFUSED_BYTES_PER_S, REFUSED_S_MAX))
-        raise
 
 
 def _note_refused(

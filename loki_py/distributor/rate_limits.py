@@ -1,42 +1,57 @@
 """How many bytes a tenant may push per second: one token bucket for each."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S
+from loki_py.encoding.checksum import crc32c
 from loki_py.errors import IngestionRateExceeded
 from loki_py.runtime.lru import Lru
 
 TENANTS_MAX = 100_000
 """Only this many tenants, the last to push, keep a bucket; an idle one is full."""
 
+REFUSED_BODIES_MAX = 32
+"""Refused bodies of a tenant that are remembered; retries of others are decoded."""
 
-UNREAD_NS_MAX = 10 * NS_PER_S
-"""The longest time that bodies are refused undecoded, since limits change."""
+REMEMBERED_NS = 10 * NS_PER_S
+"""How long: changed limits may make the same body yield fewer entries."""
+
+
+class BodyKey(NamedTuple):
+    """Recognizes a request body that is sent again."""
+
+    length: int
+    crc: int
+
+    @classmethod
+    def of(cls, body: bytes) -> "BodyKey":
+        return cls(len(body), crc32c(body))
+
+
+class _Refused(NamedTuple):
+    entries_count: int
+    size_bytes: int
+    until_ns: int
 
 
 @dataclass(slots=True)
 class _Bucket:
-    """What a tenant may push now.
-
-    Attributes:
-        refused_bytes, refused_until_ns: a body of this size was refused, and would be
-            until then; so would larger ones.
-    """
+    """What a tenant may push now, and what its last refused bodies held."""
 
     bytes_left: float
     updated_ns: int
-    refused_bytes: int = 0
-    refused_until_ns: int = 0
+    refused: dict[BodyKey, _Refused] = field(default_factory=dict)
 
 
 class RateLimiter:
     """Token buckets that fill at the tenant's rate up to its burst.
 
-    A push passes as a whole or not at all. Once one was refused, those that are no
-    smaller are refused by their size alone until it would pass. With the strategy
-    `global` a distributor grants its share of the rate, never of the burst.
+    A push passes as a whole or not at all, and a refusal affects no other push: the
+    size of a body says nothing about the size of its lines. With the strategy `global`
+    a distributor grants its share of the rate, never of the burst.
     """
 
     def __init__(self) -> None:
@@ -57,70 +72,71 @@ class RateLimiter:
 
         Raises: IngestionRateExceeded; then nothing was taken.
         """
-        rate_bytes = self._rate_of(limits)
-        burst_bytes = limits.ingestion_burst_bytes
-        bucket = self._bucket(tenant, burst_bytes, now_ns)
-        elapsed_ns = max(now_ns - bucket.updated_ns, 0)
-        filled = bucket.bytes_left + elapsed_ns * rate_bytes / NS_PER_S
-        bucket.bytes_left = min(filled, burst_bytes)
-        bucket.updated_ns = now_ns
-        if size_bytes <= bucket.bytes_left:
-            bucket.bytes_left -= size_bytes
-            return
-        lacking = size_bytes - bucket.bytes_left
-        never = size_bytes > burst_bytes or not rate_bytes
-        wait_ns = None if never else int(lacking * NS_PER_S / rate_bytes) + 1
-        what = f"'{entries_count}' lines totaling '{size_bytes}' bytes"
-        raise _exceeded(tenant, what, rate_bytes, wait_ns=wait_ns)
+        bucket = self._filled(tenant, limits, now_ns)
+        if size_bytes > bucket.bytes_left:
+            raise self._exceeded(tenant, limits, bucket, entries_count, size_bytes)
+        bucket.bytes_left -= size_bytes
 
     def note_refused(
-        self,
-        tenant: str,
-        body_bytes: int,
-        error: IngestionRateExceeded,
-        *,
-        now_ns: int,
+        self, tenant: str, body: BodyKey, error: IngestionRateExceeded, *, now_ns: int
     ) -> None:
-        """Remember the size of a body that was refused for its lines."""
-        bucket = self._buckets.get(tenant)
-        if bucket is not None:
-            wait_ns = error.retry_after_ns or UNREAD_NS_MAX
-            bucket.refused_bytes = body_bytes
-            bucket.refused_until_ns = now_ns + min(wait_ns, UNREAD_NS_MAX)
+        """Remember what a body held that `take` has just refused."""
+        if (bucket := self._buckets.get(tenant)) is not None:
+            bucket.refused.pop(body, None)
+            if len(bucket.refused) >= REFUSED_BODIES_MAX:
+                del bucket.refused[next(iter(bucket.refused))]
+            bucket.refused[body] = _Refused(
+                error.entries_count, error.size_bytes, now_ns + REMEMBERED_NS
+            )
 
     def check_body(
-        self, tenant: str, limits: Limits, body_bytes: int, *, now_ns: int
+        self, tenant: str, limits: Limits, body: BodyKey, *, now_ns: int
     ) -> None:
-        """Refuse a body that is as large as one that was just refused.
+        """Refuse the retry of a body, without decoding it, if `take` would do so.
 
         Raises: IngestionRateExceeded; nothing is taken in either case.
         """
         bucket = self._buckets.get(tenant)
-        if bucket is None or now_ns >= bucket.refused_until_ns:
+        known = None if bucket is None else bucket.refused.get(body)
+        if known is None or now_ns >= known.until_ns:
             return
-        if body_bytes >= bucket.refused_bytes:
-            wait_ns = bucket.refused_until_ns - now_ns
-            what = f"a body of '{body_bytes}' bytes"
-            raise _exceeded(tenant, what, self._rate_of(limits), wait_ns=wait_ns)
+        bucket = self._filled(tenant, limits, now_ns)
+        if known.size_bytes > bucket.bytes_left:
+            raise self._exceeded(
+                tenant, limits, bucket, known.entries_count, known.size_bytes
+            )
 
     def _rate_of(self, limits: Limits) -> int:
         if limits.ingestion_rate_strategy == "global":
             return limits.ingestion_rate_bytes // max(self.distributors_count(), 1)
         return limits.ingestion_rate_bytes
 
-    def _bucket(self, tenant: str, burst_bytes: int, now_ns: int) -> _Bucket:
+    def _filled(self, tenant: str, limits: Limits, now_ns: int) -> _Bucket:
+        burst_bytes = limits.ingestion_burst_bytes
         bucket = self._buckets.get(tenant)
         if bucket is None:
             self._buckets.put(tenant, bucket := _Bucket(burst_bytes, now_ns))
+        elapsed_ns = max(now_ns - bucket.updated_ns, 0)
+        filled = bucket.bytes_left + elapsed_ns * self._rate_of(limits) / NS_PER_S
+        bucket.bytes_left, bucket.updated_ns = min(filled, burst_bytes), now_ns
         return bucket
 
-
-def _exceeded(
-    tenant: str, what: str, rate_bytes: int, *, wait_ns: int | None
-) -> IngestionRateExceeded:
-    return IngestionRateExceeded(
-        f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
-        f"bytes/sec) while attempting to ingest {what}, reduce log volume or contact "
-        "your Loki administrator to see if the limit can be increased",
-        retry_after_ns=wait_ns,
-    )
+    def _exceeded(
+        self,
+        tenant: str,
+        limits: Limits,
+        bucket: _Bucket,
+        entries_count: int,
+        size_bytes: int,
+    ) -> IngestionRateExceeded:
+        rate_bytes, lacking = self._rate_of(limits), size_bytes - bucket.bytes_left
+        never = size_bytes > limits.ingestion_burst_bytes or not rate_bytes
+        return IngestionRateExceeded(
+            f"ingestion rate limit exceeded for user {tenant} (limit: {rate_bytes} "
+            f"bytes/sec) while attempting to ingest '{entries_count}' lines totaling "
+            f"'{size_bytes}' bytes, reduce log volume or contact your Loki "
+            "administrator to see if the limit can be increased",
+            retry_after_ns=None if never else int(lacking * NS_PER_S / rate_bytes) + 1,
+            entries_count=entries_count,
+            size_bytes=size_bytes,
+        )

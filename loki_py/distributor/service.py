@@ -16,7 +16,7 @@ from loki_py.distributor import refusals
 from loki_py.distributor.groups import PushGroups, is_small
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
 from loki_py.distributor.preparation import Preparation, parts_count, parts_of
-from loki_py.distributor.rate_limits import RateLimiter
+from loki_py.distributor.rate_limits import BodyKey, RateLimiter
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.validation import Verdict
 from loki_py.errors import (
@@ -64,19 +64,21 @@ class Distributor:
         self.rate_limiter = RateLimiter()
         self.pushes_count = 0
 
-    def check_rate(self, tenant: str, body_bytes: int, *, push_format: str) -> None:
-        """Refuse a body before it is decoded, if its tenant is over its rate limit.
+    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None:
+        """Refuse a body before it is decoded, if it is known to exceed the rate limit.
 
         Raises: IngestionRateExceeded.
         """
         limits = self._overrides.limits_of(tenant)
         now_ns = self._clock.monotonic_ns()
         try:
-            self.rate_limiter.check_body(tenant, limits, body_bytes, now_ns=now_ns)
-        except IngestionRateExceeded:
+            self.rate_limiter.check_body(tenant, limits, body, now_ns=now_ns)
+        except IngestionRateExceeded as error:
             sender = Sender(tenant, push_format, limits.retention_period_ns)
-            unread = Discard(refusals.RATE_LIMITED, 0, body_bytes)
-            self._metrics.discarded(sender, unread)
+            known = Discard(
+                refusals.RATE_LIMITED, error.entries_count, error.size_bytes
+            )
+            self._metrics.discarded(sender, known)
             raise
 
     async def push(
@@ -85,7 +87,7 @@ class Distributor:
         batch: EntryBatch,
         *,
         push_format: str = FORMAT,
-        body_bytes: int = 0,
+        body: BodyKey | None = None,
     ) -> None:
         """Store the entries of one request.
 
@@ -93,7 +95,7 @@ class Distributor:
             tenant: a valid tenant id.
             batch: the entries as decoded, not yet validated.
             push_format: the protocol, as metrics name it.
-            body_bytes: size of the request as received; 0 if unknown.
+            body: the request as received, for `check_rate`.
 
         Raises:
             RequestRejected: some or all entries were refused.
@@ -106,23 +108,23 @@ class Distributor:
         if is_small(batch):
             await self._groups.push(sender, batch)
         else:
-            await self._push_large(sender, batch, body_bytes)
+            await self._push_large(sender, batch, body)
         latency_ns = limits.simulated_push_latency_ns
         if latency_ns:  # stored at once, acknowledged late to test clients
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
     async def _push_large(
-        self, sender: Sender, batch: EntryBatch, body_bytes: int
+        self, sender: Sender, batch: EntryBatch, body: BodyKey | None
     ) -> None:
         self._metrics.received(sender, batch)
         try:
             await self._push_alone(sender, batch)
         except IngestionRateExceeded as error:
-            if body_bytes:
+            if body is not None:
                 now_ns = self._clock.monotonic_ns()
                 self.rate_limiter.note_refused(
-                    sender.tenant, body_bytes, error, now_ns=now_ns
+                    sender.tenant, body, error, now_ns=now_ns
                 )
             raise
 

@@ -1,28 +1,66 @@
-"""A tenant over its rate sends what is refused no faster than others can bear."""
+"""A push over the rate limit slows its own client, and fails no other."""
 
-import asyncio
+import gzip
+import json
 import time
 
+import httpx
 import pytest
+from fakes.pushes import Pushes
 
-from loki_py.api.push import REFUSED_BYTES_PER_S, check_rate
+from bench.server import Server
+from loki_py.api import push
+from loki_py.api.bodies import BytesInFlight
+from loki_py.api.push import Acceptor, PushCaps, PushedBody
 from loki_py.errors import IngestionRateExceeded
+from loki_py.wire.push import PushDecoder
+
+JSON = "application/json"
 
 
-class FullPusher:
-    """Refuses every body."""
+def body_of(lines):
+    values = [[str(time.time_ns() + n), line] for n, line in enumerate(lines)]
+    return json.dumps(
+        {"streams": [{"stream": {"app": "a"}, "values": values}]}
+    ).encode()
 
-    def check_rate(self, tenant, body_bytes, *, push_format):
-        raise IngestionRateExceeded("over the rate", retry_after_ns=None)
 
+@pytest.mark.parametrize(("size_mib", "delay_s"), [(8, 0.5), (100, 2)])
+async def test_refusal_is_delayed_by_its_size_and_holds_no_memory(
+    monkeypatch, size_mib, delay_s
+):
+    error = IngestionRateExceeded("no", retry_after_ns=None, size_bytes=size_mib << 20)
+    caps, delays = PushCaps(1000, 1000, BytesInFlight(1000)), []
+    acceptor = Acceptor(PushDecoder(), Pushes(error), None, caps, "", lambda *_: {})
 
-def test_a_refused_body_is_answered_the_later_the_larger_it_is():
-    """Its client can send the next one only after the answer."""
-    began_s = time.monotonic()
+    async def sleep(seconds):
+        delays.append((seconds, caps.inflight.take("t", 1000, own=0)))
 
+    async def read(holding):
+        holding.add(500)
+        return PushedBody(body_of(["line"]), JSON, "")
+
+    monkeypatch.setattr(push.asyncio, "sleep", sleep)
     with pytest.raises(IngestionRateExceeded):
-        asyncio.run(
-            check_rate(FullPusher(), "t", REFUSED_BYTES_PER_S // 50, push_format="loki")
-        )
+        await acceptor.take("t", read)
 
-    assert time.monotonic() - began_s >= 0.02
+    assert delays == [(delay_s, True)]
+
+
+@pytest.mark.slow
+def test_batch_beyond_the_burst_does_not_get_larger_bodies_refused():
+    oversized = gzip.compress(body_of(["x" * 1000] * 1200))
+    ordinary = body_of([f"line {n}" for n in range(2000)])
+    assert len(oversized) < len(ordinary)
+    with Server({"limits_config.ingestion_burst_size_mb": "1"}) as server:
+        server.start()
+        statuses = [
+            httpx.post(
+                f"{server.url}/loki/api/v1/push",
+                content=body,
+                headers={"Content-Type": JSON, "Content-Encoding": encoding},
+            ).status_code
+            for body, encoding in [(oversized, "gzip"), (ordinary, "")] * 2
+        ]
+
+    assert statuses == [429, 204, 429, 204]

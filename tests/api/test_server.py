@@ -45,7 +45,7 @@ class FakePushes:
         self.pushed = []
         self.error = None
 
-    def check_rate(self, tenant, body_bytes, *, push_format):
+    def check_rate(self, tenant, body, *, push_format):
         pass
 
     async def push(self, tenant, batch, *, push_format, **_):

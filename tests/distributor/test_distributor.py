@@ -10,6 +10,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
+from loki_py.distributor.rate_limits import BodyKey
 from loki_py.distributor.service import Distributor
 from loki_py.errors import (
     IngestionRateExceeded,
@@ -581,26 +582,27 @@ def test_a_large_push_over_the_rate_is_refused_whole():
     assert (status, store.ingester.batches) == (429, [])
 
 
-def test_bodies_as_large_as_a_refused_one_are_refused_unread():
-    """Until the refused one would pass; smaller ones are looked at."""
+def test_retry_of_a_refused_body_is_refused_undecoded_until_it_would_pass():
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=2, max_line_size=0)
     pushed = batch_of(({"app": "a"}, [(NOW_NS, "x" * (3 << 19))]))
-    distributor = store.distributor
+    distributor, key = store.distributor, BodyKey.of(b"small")
 
-    def check(size, tenant="t"):
-        distributor.check_rate(tenant, size, push_format="loki")
+    def check(body, tenant="t"):
+        distributor.check_rate(tenant, BodyKey.of(body), push_format="loki")
 
-    check(900)
-    asyncio.run(distributor.push("t", pushed, body_bytes=900))
-    check(900)
-    with pytest.raises(IngestionRateExceeded):
-        asyncio.run(distributor.push("t", pushed, body_bytes=900))
-    check(899)
-    check(900, tenant="other")
-    with pytest.raises(IngestionRateExceeded, match="ingest a body of '900' bytes"):
-        check(900)
-    store.clock.advance(2_000_000_000)
-    check(900)
+    asyncio.run(distributor.push("t", pushed, body=key))
+    check(b"small")
+    with pytest.raises(IngestionRateExceeded) as decoded:
+        asyncio.run(distributor.push("t", pushed, body=key))
+    for other in (b"equal", b"much larger" * 1000):
+        check(other)
+    check(b"small", tenant="other")
+    with pytest.raises(IngestionRateExceeded) as undecoded:
+        check(b"small")
+    assert vars(undecoded.value) == vars(decoded.value)
+    assert str(undecoded.value) == str(decoded.value)
+    store.clock.advance(decoded.value.retry_after_ns)
+    check(b"small")
 
 
 def test_a_push_without_entries_is_fine_and_stores_nothing():

@@ -8,7 +8,7 @@ class Pushes:
         self.error = error
         self.taken = []
 
-    def check_rate(self, tenant, body_bytes, *, push_format):
+    def check_rate(self, tenant, body, *, push_format):
         pass
 
     async def push(self, tenant, batch, *, push_format, **_):
