@@ -56,12 +56,14 @@ class Delivery:
     """A bounded queue and the thread that empties it."""
 
     def __init__(self, server: Server, bounds: Bounds) -> None:
+        self._server = server
         self._connections = Connections(server)
         self._bounds = bounds
         self._changed = threading.Condition()
         self._queue: deque[Queued] = deque()
         self._queued_bytes = 0
-        self._in_hand = 0
+        self._in_hand: list[Item] = []
+        self._undelivered: list[Item] = []
         self._is_flushing = False
         self._flushes = 0
         self._is_closed = False
@@ -116,13 +118,26 @@ class Delivery:
             self._is_closed = True
             self._changed.notify_all()
             thread, self._thread = self._thread, None
-            left = len(self._queue) + self._in_hand
+            left = [*self._in_hand, *(item for item, _ in self._queue)]
             self._queue.clear()
-            self._in_hand = 0
-            self.counts.undelivered += left
+            self._in_hand = []
+            self._undelivered += left
+            self.counts.undelivered += len(left)
         if thread is not None and not left:
             thread.join(self._bounds.close_s)
         self._connections.close()
+
+    @property
+    def is_closed(self) -> bool:
+        return self._is_closed
+
+    def reopened(self) -> "Delivery":
+        """Return a successor of a closed delivery, with its counts and what it left."""
+        successor = Delivery(self._server, self._bounds)
+        successor.counts, self.counts.undelivered = self.counts, 0
+        for item in self._undelivered:
+            successor.offer(item)
+        return successor
 
     def _has_work(self) -> bool:
         return bool(self._queue or self._in_hand)
@@ -150,7 +165,7 @@ class Delivery:
                 item, size = self._queue.popleft()
                 self._queued_bytes -= size
                 batch.append(item)
-            self._in_hand = len(batch)
+            self._in_hand = batch.copy()
             return batch
 
     def _deliver(self, body: bytes, count: int) -> None:
@@ -192,5 +207,5 @@ class Delivery:
         else:
             self.last_error = error
             self.counts.refused += count
-        self._in_hand -= count
+        del self._in_hand[:count]
         self._changed.notify_all()

@@ -42,6 +42,9 @@ class LokiHandler(logging.Handler):
     the end of the program wait for the store for a limited time. After a fork, the
     child has its own queue.
 
+    A record that comes after `close` opens the handler again: `logging.config`, which
+    uvicorn and Django call when they start, closes all handlers but detaches few.
+
     Equal records of the same microsecond get timestamps a nanosecond apart, so that
     each is stored.
     """
@@ -89,6 +92,8 @@ class LokiHandler(logging.Handler):
         self._metadata = metadata
         self._bounds = bounds
         self._newest_ns = 0
+        self._was_closed = False
+        self._stand_in: _StandIn | None = None
         self._start_delivery()
 
     def _start_delivery(self) -> None:
@@ -107,6 +112,10 @@ class LokiHandler(logging.Handler):
             if os.getpid() != self._pid:
                 # The thread and its queue exist only in the parent.
                 self._start_delivery()
+            elif self._delivery.is_closed:
+                self._delivery, self._has_reported = self._delivery.reopened(), False
+            if self._was_closed:
+                self._was_closed, self._stand_in = False, _StandIn(self)
             line = _storable(self.format(record))
             metadata = {
                 name: _storable(value) for name, value in self._metadata(record).items()
@@ -123,7 +132,8 @@ class LokiHandler(logging.Handler):
             self._delivery.flush()
 
     def close(self) -> None:
-        """Flush and stop; later records are dropped and counted."""
+        """Flush, and end the thread and the connections."""
+        self._was_closed = True
         if os.getpid() == self._pid:
             self._delivery.close()
             self._report_once()
@@ -146,6 +156,24 @@ class LokiHandler(logging.Handler):
             # The text may come from the server, and must not control the terminal.
             reason = why if why.isprintable() else ascii(why)
             sys.stderr.write(f"loki_py: log records are lost: {reason}\n")
+
+
+class _StandIn(logging.Handler):
+    """Has `logging.shutdown`, and so the end of the program, close another handler.
+
+    `logging.config` makes `logging` forget the handlers that exist, and only a new one
+    registers itself.
+    """
+
+    def __init__(self, handler: logging.Handler) -> None:
+        super().__init__()
+        self._handler = handler
+
+    def close(self) -> None:
+        assert self._handler.lock is not None
+        with self._handler.lock:
+            self._handler.close()
+        super().close()
 
 
 def _storable(text: str) -> str:

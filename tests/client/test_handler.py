@@ -1,11 +1,15 @@
 """The logging handler: batches, repeats, bounds; it never fails or delays a program."""
 
+import json
 import logging
 import os
+import subprocess
+import sys
 import threading
 
 import pytest
 from client.fake_store import answering
+from fakes.http_receiver import HttpReceiver
 
 from loki_py.client import LokiHandler, RequestFailed
 from loki_py.client.connection import Connections
@@ -160,11 +164,70 @@ def test_closing_without_a_store_ends_and_counts(store, handler, logger, capsys)
     logger.info("one")
     logger.info("two")
     handler.close()
-    logger.info("late")
 
     counts = handler.counts
-    assert (counts.undelivered, counts.dropped, counts.sent) == (2, 1, 0)
+    assert (counts.undelivered, counts.dropped, counts.sent) == (2, 0, 0)
     assert "no answer" in capsys.readouterr().err
+
+
+def test_record_after_closing_is_sent_with_those_that_were_not(store, handler, logger):
+    store.answers = [RequestFailed("no answer")] * 1000
+    logger.info("early")
+    handler.close()
+    store.answers = []
+    store.requests.clear()
+
+    logger.info("late")
+    handler.close()
+
+    assert {line for _, line, _ in values(store)} == {"early", "late"}
+    assert (handler.counts.undelivered, handler.counts.sent) == (0, 2)
+
+
+PROGRAM = """
+import io, logging, logging.config, sys, uvicorn
+from loki_py.client import LokiHandler
+logger = logging.getLogger("shop")
+logger.addHandler(LokiHandler(sys.argv[1], dict(app="shop")))
+for line in ("first", "second"):
+    logger.error(line)
+    {}
+logger.error("last")
+"""
+INI = """
+[loggers]
+keys=root
+[handlers]
+keys=
+[formatters]
+keys=
+[logger_root]
+handlers=
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "configure",
+    [
+        "logging.config.dictConfig(dict(version=1, disable_existing_loggers=False))",
+        f"logging.config.fileConfig(io.StringIO({INI!r}), None, False)",
+        "uvicorn.Config('app')",
+        "logging.shutdown()",
+    ],
+)
+def test_records_are_sent_through_reconfiguration_and_at_the_exit(configure):
+    with HttpReceiver() as receiver:
+        command = [sys.executable, "-c", PROGRAM.format(configure), receiver.url]
+        done = subprocess.run(command, capture_output=True, text=True, check=True)
+
+    pushed = [json.loads(body)["streams"][0]["values"] for body in receiver.bodies()]
+    assert [value[1] for each in pushed for value in each] == [
+        "first",
+        "second",
+        "last",
+    ]
+    assert done.stderr == ""
 
 
 def test_half_characters_do_not_stop_a_batch(store, handler, logger):
