@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import date
 from typing import Any
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import numpy as np
 import pyarrow as pa
@@ -69,6 +70,7 @@ SELECT toString(Day), groupUniqArray(Digest) FROM {TABLE}
 WHERE Tenant = %(tenant)s AND _part_offset = 0 GROUP BY Day
 """  # noqa: S608  # a constant
 
+_NO = frozenset({"false", "0", "no", "off"})
 _PARTITION = "PARTITION (%(tenant)s, %(day)s)"
 
 
@@ -85,7 +87,7 @@ def sync_tenant(space: Workspace, dsn: str, tenant: str) -> int:
         raise Unavailable(f"tenant {tenant!r} has no readable snapshot")
     days = {name: day for name, day in current[1].table.days.items() if day.files}
     try:
-        with closing(clickhouse_connect.get_client(dsn=dsn)) as client:
+        with closing(clickhouse_connect.get_client(**options_of(dsn))) as client:
             client.command(_CREATE)
             rows = client.query(_DIGESTS, {"tenant": tenant}).result_rows
             found = {row[0]: row[1] for row in rows}
@@ -99,6 +101,23 @@ def sync_tenant(space: Workspace, dsn: str, tenant: str) -> int:
     except ClickHouseError as error:
         raise Unavailable(str(error)) from None
     return len(gone) + len(changed)
+
+
+def options_of(dsn: str) -> dict[str, Any]:
+    """Return the driver's arguments for a DSN.
+
+    The driver ignores the scheme and `secure` in it: it chooses TLS by the port.
+    """
+    parts = urlsplit(dsn)
+    if parts.scheme == "chdb":
+        return {"dsn": dsn}
+    pairs = parse_qsl(parts.query)
+    asked = (text.lower() not in _NO for name, text in pairs if name == "secure")
+    query = urlencode([pair for pair in pairs if pair[0] != "secure"])
+    return {
+        "dsn": parts._replace(query=query).geturl(),
+        "secure": parts.scheme == "https" or any(asked),
+    }
 
 
 def _replace(client: Any, space: Workspace, tenant: str, name: str, day: Day) -> None:

@@ -2,11 +2,14 @@
 
 import contextlib
 import json
+import socketserver
+import threading
 import time
 from dataclasses import replace
 
 import clickhouse_connect
 import pytest
+from clickhouse_connect.driver.exceptions import ClickHouseError
 from fakes.compactors import NOON
 from fakes.flushes import flush
 from fakes.lakes import (
@@ -24,7 +27,9 @@ from bench.ports import free_port
 from bench.server import Server
 from loki_py.config.loader import parse_config, print_config
 from loki_py.errors import ConfigInvalid
-from loki_py.lake.clickhouse import sync_tenant
+from loki_py.lake.clickhouse import options_of, sync_tenant
+
+TLS_HANDSHAKE = 0x16
 
 
 def rows_in(dsn, query):
@@ -100,6 +105,34 @@ def test_target_that_is_down_delays_nothing_and_is_shown(tmp_path):
         " count() FROM otel_logs GROUP BY ALL",
     )
     assert counts_of(counted) == expected_counts(entries)
+
+
+@pytest.mark.parametrize(
+    ("dsn", "is_encrypted"),
+    [
+        ("https://u:hush@{}/logs", True),
+        ("HTTPS://u:hush@{}/logs?secure=false", True),
+        ("clickhouse://u:hush@{}/logs?secure=True&connect_timeout=5", True),
+        ("http://u:hush@{}/logs", False),
+    ],
+)
+def test_dsn_decides_about_tls_on_any_port(dsn, is_encrypted):
+    first_bytes = []
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            first_bytes.append(self.request.recv(4096))
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        options = options_of(dsn.format(f"127.0.0.1:{server.server_address[1]}"))
+        try:
+            with pytest.raises(ClickHouseError):
+                clickhouse_connect.get_client(**options)
+        finally:
+            server.shutdown()
+
+    assert {data[0] == TLS_HANDSHAKE for data in first_bytes} == {is_encrypted}
 
 
 def test_settings_take_one_dsn_and_hide_it():
