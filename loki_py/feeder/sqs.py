@@ -118,17 +118,13 @@ class SqsConsumer(TaskService):
 
 
 def _new_client(queue_url: str, s3: S3Config) -> Any:
-    import boto3  # noqa: PLC0415  # slow to import
-    from botocore.config import Config  # noqa: PLC0415
+    from botocore.config import Config  # noqa: PLC0415  # slow to import
+
+    from loki_py.storage.aws_credentials import session_of  # noqa: PLC0415
 
     url = urlsplit(queue_url)
     named = _REGION.search(url.netloc)
-    session = boto3.session.Session(
-        aws_access_key_id=s3.access_key_id or None,
-        aws_secret_access_key=s3.secret_access_key.get_secret_value() or None,
-        aws_session_token=s3.session_token.get_secret_value() or None,
-        region_name=named[1] if named else s3.region or None,
-    )
+    session = session_of(s3, named[1] if named else s3.region)
     return session.client(
         "sqs",
         region_name=session.region_name or "us-east-1",

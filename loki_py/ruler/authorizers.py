@@ -61,18 +61,24 @@ class SigV4:
         from botocore import credentials as aws  # noqa: PLC0415
         from botocore.session import Session  # noqa: PLC0415
 
+        from loki_py.storage.aws_credentials import FoundCredentials  # noqa: PLC0415
+
         config = self._config
-        session = Session(profile=config.profile or None)
-        region = config.region or session.get_config_variable("region")
+
+        def new_session() -> Any:
+            session = Session(profile=config.profile or None)
+            if config.region:
+                session.set_config_variable("region", config.region)
+            if config.access_key:
+                secret = config.secret_key.get_secret_value()
+                session.set_credentials(config.access_key, secret)
+            return session
+
+        session = new_session()
+        region = session.get_config_variable("region")
         if not region:
             raise RequestFailed("sigv4: no region is set")
-        session.set_config_variable("region", region)
-        if config.access_key:
-            secret = config.secret_key.get_secret_value()
-            session.set_credentials(config.access_key, secret)
-        own = session.get_credentials()
-        if own is None:
-            raise RequestFailed("sigv4: no AWS credentials were found")
+        own = FoundCredentials(lambda: new_session().get_credentials())
         if not config.role_arn:
             return own, region
         if config.use_fips_sts_endpoint:

@@ -20,7 +20,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
-import boto3
 from boto3.s3.transfer import TransferConfig
 from botocore.config import Config as BotoConfig
 from botocore.exceptions import BotoCoreError, ClientError
@@ -35,6 +34,7 @@ from loki_py.runtime.logs import logger_of
 from loki_py.runtime.metrics import Metrics
 from loki_py.runtime.tasks import backoff_s
 from loki_py.storage.abc import StoreRefused, check_key, check_prefix, is_key
+from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.ranges import RangeInput
 
 PART_BYTES = 8 * 1024 * 1024
@@ -415,7 +415,6 @@ def new_client(config: S3Config) -> Any:
     Raises: Unavailable if the settings do not make a client.
     """
     http = config.http
-    secret = config.secret_access_key.get_secret_value()
     options = BotoConfig(
         signature_version="s3v4",
         # Later defaults add checksums in forms that look-alikes do not know, and
@@ -432,12 +431,7 @@ def new_client(config: S3Config) -> Any:
         user_agent="loki_py",
     )
     try:
-        session = boto3.session.Session(
-            aws_access_key_id=config.access_key_id or None,
-            aws_secret_access_key=secret or None,
-            aws_session_token=config.session_token.get_secret_value() or None,
-            region_name=config.region or None,
-        )
+        session = session_of(config, config.region)
         region = session.region_name
         if config.endpoint and not region:
             region = REGION_OF_LOOKALIKES

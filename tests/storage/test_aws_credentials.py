@@ -1,0 +1,79 @@
+"""Keys that a sidecar writes after the start, or rotates, are used."""
+
+import os
+
+import pytest
+from fakes.http_receiver import HttpReceiver
+from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
+from prometheus_client import CollectorRegistry
+
+from loki_py.config.ruler_schema import SigV4Config
+from loki_py.config.storage_schema import S3Config
+from loki_py.errors import Unavailable
+from loki_py.feeder import sqs
+from loki_py.ruler.authorizers import SigV4
+from loki_py.storage import aws_credentials
+from loki_py.storage.s3 import S3Metrics, S3Store
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def write_keys(tmp_path, monkeypatch):
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "keys"))
+    for name in ("AWS_CONFIG_FILE", "BOTO_CONFIG"):
+        monkeypatch.setenv(name, str(tmp_path / "none"))
+    monkeypatch.setattr(aws_credentials, "LOOKUP_S", 0)
+
+    def write(key, secret="secret"):
+        text = f"[default]\naws_access_key_id = {key}\n"
+        text += f"aws_secret_access_key = {secret}\n" if secret else ""
+        (tmp_path / "keys").write_text(text)
+
+    return write
+
+
+def test_store_follows_the_file_of_keys(tmp_path, write_keys):
+    server = RcloneServer(tmp_path)
+    config = server.config(access_key_id="", secret_access_key="")
+    (tmp_path / config.bucket).mkdir()
+    store = S3Store(config, S3Metrics(CollectorRegistry()))
+    try:
+        store.start()
+        with pytest.raises(Unavailable, match="credentials"):
+            store.put("a/1", b"late")
+        write_keys("EXPIRED")
+        with pytest.raises(Unavailable, match="403"):
+            store.put("a/1", b"late")
+
+        write_keys(ACCESS_KEY, SECRET_KEY)
+        store.put("a/1", b"late")
+
+        write_keys("HALF-WRITTEN", "")
+        assert store.get("a/1") == b"late"
+    finally:
+        store.close()
+        server.stop()
+
+
+def test_queue_client_follows_it(write_keys):
+    with HttpReceiver() as receiver:
+        url = f"{receiver.url}/1/events"
+        client = sqs._new_client(url, S3Config.model_validate({}))
+        for key in ("FIRST", "SECOND"):
+            write_keys(key)
+            client.delete_message(QueueUrl=url, ReceiptHandle="r")
+            assert f"Credential={key}/" in receiver.taken[-1].headers["Authorization"]
+        client.close()
+
+
+def test_signer_of_remote_writes_follows_it(write_keys):
+    signer = SigV4(SigV4Config.model_validate({"region": "eu-west-1"}))
+
+    for key in ("FIRST", "SECOND"):
+        write_keys(key)
+        headers = signer.headers("http://127.0.0.1/write", b"", {})
+        assert f"Credential={key}/" in headers["Authorization"]
