@@ -18,6 +18,7 @@ class FileSummary:
     Attributes:
         oldest_ns, newest_ns: bounds of its entries, both included; 0 if it has none.
         has_duplicates: whether two of its packs may hold the same entry.
+        flushed_ns: the least of its packs; see `PackRef`.
     """
 
     key: str
@@ -28,6 +29,7 @@ class FileSummary:
     merge: MergeRecord | None = None
     deletes_applied: frozenset[str] = frozenset()
     has_duplicates: bool = False
+    flushed_ns: int = 0
 
     @classmethod
     def of(cls, key: str, file: IndexFile) -> "FileSummary":
@@ -41,6 +43,7 @@ class FileSummary:
             file.merge,
             file.deletes_applied,
             file.writer == _OVERLAPPING_WRITER and len(file.packs) > 1,
+            file.flushed_ns,
         )
 
     @property

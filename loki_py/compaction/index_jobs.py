@@ -65,6 +65,7 @@ def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSumm
         tenant=file.tenant,
         writer=file.writer,
         deletes_applied=file.deletes_applied,
+        flushed_ns=file.flushed_ns,
     )
     # The copy keeps the time of the original, because it brings the day nothing new.
     ulid = new_ulid(0, after=key)

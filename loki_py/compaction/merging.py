@@ -12,6 +12,7 @@ import contextlib
 import shutil
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -38,6 +39,7 @@ class MergeJob:
     """Live index files of a tenant that become new ones.
 
     Attributes:
+        files: in the order of their flushes, which entries with equal timestamps keep.
         known: all index files of the tenant when the job was planned.
         upgrades: rewrite the packs in any case, to get them in the current format.
     """
@@ -217,16 +219,15 @@ def _publish(
     newest_ns = max(file.newest_ns for file in job.files)
     due = job.due.within(oldest_ns=oldest_ns, newest_ns=newest_ns, applied=())
     applied = [each.id for each in due.requests] if due else []
-    siblings = [
-        space.publish(job.tenant, day, packs, deletes_applied=applied)
-        for day, packs in sorted(days.items())
-    ]
-    commit = space.publish(
-        job.tenant,
+    flushed_ns = min(file.flushed_ns for file in job.files)
+    publish = partial(
+        space.publish, job.tenant, deletes_applied=applied, flushed_ns=flushed_ns
+    )
+    siblings = [publish(day, packs) for day, packs in sorted(days.items())]
+    commit = publish(
         job.day,
         last,
         replaces=[file.key for file in job.files],
-        deletes_applied=applied,
         merge=msgspec.structs.replace(
             record, siblings=tuple(file.key for file in siblings)
         ),

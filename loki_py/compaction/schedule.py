@@ -4,10 +4,13 @@ Recent files are merged in size tiers, so that an entry is rewritten a logarithm
 number of times. Copies of replicas are merged at once. When a day is closed, all of its
 files become one.
 
+A group is in the order of its flushes, because entries of one stream and timestamp keep
+the order of the files.
+
 Pure.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import accumulate, combinations
 
 from loki_py.compaction.catalog import FileSummary
@@ -37,7 +40,9 @@ def groups_of(
         closed_ns: a day is closed once it has been over, and has got no new file, for
             this long. None closes all days.
     """
-    groups = list(_batches([file for file in files if not file.is_in_place]))
+    files = sorted(files, key=lambda f: (f.flushed_ns, f.oldest_ns, f.newest_ns, f.key))
+    misplaced = {file.key for file in files if not file.is_in_place}
+    groups = list(_runs(files, misplaced))
     # The days that they add to wait for them, or they would be merged twice.
     spans = [(file.oldest_ns, file.newest_ns) for group in groups for file in group]
     days: dict[str, list[FileSummary]] = {}
@@ -47,16 +52,33 @@ def groups_of(
         if file.is_in_place and not waits:
             days.setdefault(file.day, []).append(file)
     for found in days.values():
-        found.sort(key=lambda file: file.size_bytes)
-        is_closed = closed_ns is None or _is_closed(found, now_ns, closed_ns)
-        batches = _batches(found if is_closed else _due_tier(found))
-        groups += [batch for batch in batches if len(batch) > 1]
+        if closed_ns is None or _is_closed(found, now_ns, closed_ns):
+            runs = _runs(found, {file.key for file in found})
+            groups += [run for run in runs if len(run) > 1]
+        else:
+            groups += filter(_is_due, _runs(found, _smallest_tier(found)))
     return groups
 
 
-def _batches(files: Sequence[FileSummary]) -> Iterator[Group]:
-    for at in range(0, len(files), FILES_AT_ONCE_MAX):
-        yield tuple(files[at : at + FILES_AT_ONCE_MAX])
+def _runs(files: Sequence[FileSummary], chosen: Collection[str]) -> Iterator[Group]:
+    """Yield the chosen files in groups that can be merged without changing any order.
+
+    The result of a merge takes the place of its first source. So a file cannot join a
+    group if that moves it ahead of another with which it may share a timestamp.
+    """
+    run: list[FileSummary] = []
+    skipped: list[FileSummary] = []
+    for file in files:
+        if file.key not in chosen:
+            skipped += [file] if run else []
+            continue
+        overtakes = any(_shared_ns(file, other) >= 0 for other in skipped)
+        if overtakes or len(run) == FILES_AT_ONCE_MAX:
+            yield tuple(run)
+            run, skipped = [], []
+        run.append(file)
+    if run:
+        yield tuple(run)
 
 
 def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> bool:
@@ -66,22 +88,27 @@ def _is_closed(files: Sequence[FileSummary], now_ns: int, closed_ns: int) -> boo
     return is_quiet and end_ns + closed_ns <= now_ns
 
 
-def _due_tier(files: Sequence[FileSummary]) -> Sequence[FileSummary]:
-    """Return the smallest files of a day if they are worth merging; sorted by size."""
+def _smallest_tier(files: Sequence[FileSummary]) -> set[str]:
+    """Return the keys of the smallest files of a day, as far as they are alike."""
+    files = sorted(files, key=lambda file: file.size_bytes)
     sizes = [file.size_bytes for file in files]
     smaller = list(accumulate(sizes, initial=0))
     fitting = [at for at, size in enumerate(sizes) if size <= TIER_RATIO * smaller[at]]
-    tier = files[: max(fitting, default=0) + 1]
-    if len(tier) >= TIER_FILES or any(_overlap(*two) for two in combinations(tier, 2)):
-        return tier
-    return ()
+    return {file.key for file in files[: max(fitting, default=0) + 1]}
+
+
+def _is_due(tier: Group) -> bool:
+    return len(tier) >= TIER_FILES or any(
+        _overlap(*two) for two in combinations(tier, 2)
+    )
 
 
 def _overlap(one: FileSummary, other: FileSummary) -> bool:
     """Return whether half of the shorter file's time lies within the other's."""
-    shared_ns = min(one.newest_ns, other.newest_ns) - max(
-        one.oldest_ns, other.oldest_ns
-    )
-    return 2 * shared_ns >= min(
-        each.newest_ns - each.oldest_ns for each in (one, other)
-    )
+    shorter_ns = min(each.newest_ns - each.oldest_ns for each in (one, other))
+    return 2 * _shared_ns(one, other) >= shorter_ns
+
+
+def _shared_ns(one: FileSummary, other: FileSummary) -> int:
+    """Return how long both have entries: 0 if they touch, less if they are apart."""
+    return min(one.newest_ns, other.newest_ns) - max(one.oldest_ns, other.oldest_ns)

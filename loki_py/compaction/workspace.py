@@ -70,6 +70,7 @@ class Workspace:
         replaces: Sequence[str] = (),
         deletes_applied: Collection[str] = (),
         merge: MergeRecord | None = None,
+        flushed_ns: int = 0,
     ) -> FileSummary:
         """Write a new index file into the folder of a day.
 
@@ -82,6 +83,7 @@ class Workspace:
             replaces=replaces,
             deletes_applied=deletes_applied,
             merge=merge,
+            flushed_ns=flushed_ns,
         )
         return self.put_index(self.new_key(tenant, "index", day), data)
 

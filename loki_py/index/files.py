@@ -9,7 +9,7 @@ Pure: bytes in, bytes out.
 
 import json
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
 import numpy as np
@@ -22,6 +22,7 @@ from loki_py.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.json_types import decoder_of
+from loki_py.model.object_keys import made_ns_of, parts_of_key
 from loki_py.model.removals import Retention
 
 FORMAT_VERSION = 1
@@ -32,6 +33,7 @@ KEY_VERSION = b"loki_py.index.version"
 KEY_REPLACES = b"loki_py.replaces"
 KEY_DELETES_APPLIED = b"loki_py.deletes_applied"
 KEY_MERGE = b"loki_py.merge"
+KEY_FLUSHED = b"loki_py.flushed_ns"
 
 ZSTD_LEVEL = 3
 DICTIONARY_BYTES_MAX = 256 << 20
@@ -72,12 +74,15 @@ class PackRef:
         object_bytes: size of the object.
         footer_bytes: bytes from its end that hold everything but row groups.
         sha256: hex digest of the whole object.
+        flushed_ns: when its first entries were flushed, before any merge. Entries of
+            one stream and timestamp arrived in this order.
     """
 
     key: str
     object_bytes: int
     footer_bytes: int
     sha256: str
+    flushed_ns: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +151,10 @@ class IndexFile:
     merge: MergeRecord | None = None
 
     @property
+    def flushed_ns(self) -> int:
+        return min((pack.flushed_ns for pack in self.packs), default=0)
+
+    @property
     def links(self) -> IndexLinks:
         siblings = self.merge.siblings if self.merge else ()
         return IndexLinks(self.replaces, siblings, tuple(p.key for p in self.packs))
@@ -159,8 +168,13 @@ def encode_index_file(
     replaces: Sequence[str] = (),
     deletes_applied: Collection[str] = (),
     merge: MergeRecord | None = None,
+    flushed_ns: int = 0,
 ) -> bytes:
-    """Return the bytes of one index file, chunks in the order given."""
+    """Return the bytes of one index file, chunks in the order given.
+
+    Args:
+        flushed_ns: see `PackRef`; 0 if the keys of the packs say it.
+    """
     tables = [_table_of(pack) for pack in packs]
     table = pa.concat_tables([SCHEMA.empty_table(), *tables]).unify_dictionaries()
     values = {
@@ -173,6 +187,8 @@ def encode_index_file(
         values[KEY_DELETES_APPLIED] = json.dumps(sorted(deletes_applied))
     if merge is not None:
         values[KEY_MERGE] = msgspec.json.encode(merge).decode()
+    if flushed_ns:
+        values[KEY_FLUSHED] = str(flushed_ns)
     sink = pa.BufferOutputStream()
     pq.write_table(
         table.replace_schema_metadata(values),
@@ -199,7 +215,7 @@ def decode_index_file(data: "pa.Buffer | bytes") -> IndexFile:
     """
     values, merge, table = _decoded(data)
     labels, series = _coded(table["labels"])
-    packs, pack = _packs_of(table)
+    packs, pack = _packs_of(table, int(values.get(KEY_FLUSHED, 0)))
     numbers = {name: table[name].cast(pa.int64()).to_numpy() for name in _NUMBERS}
     return IndexFile(
         values[KEY_TENANT].decode(),
@@ -255,21 +271,29 @@ def _table_of(pack: PackEntry) -> "pa.Table":
         "pack_sha256": pa.repeat(pack.sha256, rows).dictionary_encode(),
     }
     return pa.table(
-        [columns[field.name].cast(field.type) for field in SCHEMA], schema=SCHEMA
+        [columns[each.name].cast(each.type) for each in SCHEMA], schema=SCHEMA
     )
 
 
 def _packs_of(
-    table: "pa.Table",
+    table: "pa.Table", flushed_ns: int
 ) -> "tuple[tuple[PackRef, ...], np.typing.NDArray[np.uint32]]":
     keys, pack = _coded(table["pack"])
     used, first = np.unique(pack, return_index=True)
     rows = table.select(["pack_bytes", "pack_footer_bytes", "pack_sha256"]).take(first)
+    names = [keys[number].as_py() for number in used.tolist()]
     refs = tuple(
-        PackRef(keys[number].as_py(), *row.values())
-        for number, row in zip(used.tolist(), rows.to_pylist(), strict=True)
+        PackRef(key, size, footer, sha256, flushed_ns or _written_ns_of(key))
+        for key, size, footer, sha256 in zip(
+            names, *rows.to_pydict().values(), strict=True
+        )
     )
     return refs, np.searchsorted(used, pack).astype(np.uint32)
+
+
+def _written_ns_of(key: str) -> int:
+    parts = parts_of_key(key)
+    return made_ns_of(parts.ulid) if parts else 0
 
 
 def _coded(

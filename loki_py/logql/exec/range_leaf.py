@@ -218,8 +218,8 @@ class RangeEvaluator:
         self._grouping = grouping = aggregation.grouping
         self._tables = StreamTables()
         self.fields = None
-        promoted, is_ordered = pipeline.promoted, aggregation.function in _ORDERED
-        if promoted is not None and not (promoted.runs_both and is_ordered):
+        promoted, self.is_ordered = pipeline.promoted, aggregation.function in _ORDERED
+        if promoted is not None and not (promoted.runs_both and self.is_ordered):
             self.fields = QueryFields(promoted, self._tables)
         self._label_sets = _LabelSets()
         self._label_bytes = 0

@@ -208,6 +208,8 @@ def scan_of(
         start_ns=windows.start_ns,
         end_ns=windows.end_ns,
         columns=evaluator.columns,
+        # Of samples with equal timestamps, the one that is added last counts as later.
+        newest_first=not evaluator.is_ordered,
         literals=literals_of(query.stages),
         needles=needles_of(query.stages),
         fields=evaluator.fields,

@@ -133,7 +133,7 @@ class LeafRun:
         try:
             self._queue.add_packs(packs)
             for planner in planners:
-                self._queue.add_tasks(planner.recent_tasks(self.stats))
+                self._queue.add_tasks(planner.recent_tasks(self.stats), are_recent=True)
             while (left := self._left_count) and not self._is_enough(self._bound):
                 self._step()
         except BaseException:

@@ -50,16 +50,18 @@ class TaskQueue:
     ) -> None:
         self._leaf, self._context, self._stats = leaf, context, stats
         self._pool_for = pool_for
-        self._tasks: list[tuple[int, int, _Queued]] = []
+        self._tasks: list[tuple[int, bool, int, _Queued]] = []
         self._sequence = count()
         self._packs: deque[UnopenedPack] = deque()
         self._opening: deque[_Opening] = deque()
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
-    def add_tasks(self, tasks: Iterable[_Queued]) -> None:
+    def add_tasks(self, tasks: Iterable[_Queued], *, are_recent: bool = False) -> None:
+        """Add tasks; at equal bounds, those of ingesters count as newer than packs."""
+        follows = are_recent and not self._leaf.scan.newest_first
         for task in tasks:
             bound = self._leaf.bound_of(task.fragment)
-            heapq.heappush(self._tasks, (bound, next(self._sequence), task))
+            heapq.heappush(self._tasks, (bound, follows, next(self._sequence), task))
 
     def add_packs(self, packs: Iterable[UnopenedPack]) -> None:
         """Add packs, while none is queued."""
@@ -85,7 +87,8 @@ class TaskQueue:
         """Whether a pack must be opened before the next task is known."""
         return bool(self._packs) and (
             not self._tasks
-            or self._leaf.bound_of(self._packs[0].fragment) < self._tasks[0][0]
+            or (self._leaf.bound_of(self._packs[0].fragment), False)
+            < self._tasks[0][:2]
         )
 
     @property
@@ -104,7 +107,7 @@ class TaskQueue:
 
     def peek(self) -> _Queued:
         """Return what is next, unless `is_at_pack`."""
-        return self._tasks[0][2]
+        return self._tasks[0][-1]
 
     def pop(self) -> None:
         heapq.heappop(self._tasks)

@@ -12,7 +12,7 @@ The steps, in order; each drops work or makes it cheaper:
 Steps that need a pack's footer run only when the scan gets near the pack.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Protocol
@@ -93,6 +93,11 @@ class LeafScan:
         """Return what fragments are sorted by: their newest or oldest timestamp."""
         return -fragment.max_ns if self.scan.newest_first else fragment.min_ns
 
+    def sorted_packs(self, packs: Iterable[PackFragment]) -> list[PackFragment]:
+        """Return packs by `bound_of`, and equal ones by their flush."""
+        sign = -1 if self.scan.newest_first else 1
+        return sorted(packs, key=lambda p: (self.bound_of(p), sign * p.ref.flushed_ns))
+
 
 class Planner:
     """Plans one tenant's part of a leaf. Blocking; packs are planned on any thread.
@@ -115,7 +120,7 @@ class Planner:
         self._leaf, self._found = leaf, found
         self._tombstones = Tombstones(found.tombstones)
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
-        in_order = sorted(found.packs, key=leaf.bound_of)
+        in_order = leaf.sorted_packs(found.packs)
         self.packs = without_copies(in_order, stats, compared_max=most)
         overlaps = None if duplicates else Overlaps.of([*found.recent, *self.packs])
         self.own_duplicates = DuplicateFilter(overlaps) if overlaps else None
