@@ -8,7 +8,8 @@ for a delay, and then ends in one of two ways:
 - Undone, as soon as a reason no longer holds or a new pack is lost: the sources stay.
 
 Either way the last file is then exchanged for a copy that replaces nothing. So sources
-that are left, or that are restored from a backup later, count again.
+that are left, or that are restored from a backup later, count again. A backup may have
+the last file too; then the merge is open again, and its reasons are checked again.
 
 Blocking; used by one thread at a time.
 """
@@ -85,6 +86,15 @@ class Cleaner:
         others = (file for key, file in catalog.files.items() if key not in sources)
         return [*sources, *sorted(packs & catalog.packs - pack_keys_of(others))]
 
+    def erased(self) -> frozenset[str]:
+        """Return those of `Due.erasing` for which no merge has anything to delete."""
+        waiting = (
+            merge.merge.requests
+            for merge in self.catalog.open_merges()
+            if merge.merge and merge.merge.requests and self.remains_of(merge)
+        )
+        return self.due.erasing.difference(*waiting)
+
     def objection_to(self, merge: FileSummary) -> str:
         """Return why the sources of a merge are needed after all, or ""."""
         record, due = merge.merge, self.due
@@ -93,7 +103,7 @@ class Cleaner:
         if lost := set(record.siblings) - self.catalog.files.keys():
             return f"its index file {min(lost)} is lost"
         in_force = {each.id for each in due.requests} | due.processed
-        lapsed = set(record.requests) - in_force - due.lifted
+        lapsed = set(record.requests) - in_force - due.erasing
         if lapsed := lapsed | set(record.late_requests) - in_force:
             return f"delete request {min(lapsed)} is no longer in force"
         if record.size_limit and merge.day >= self.cutoff.first_day:

@@ -95,11 +95,11 @@ class Policy:
 
         Raises: DataUnreadable, Unavailable.
         """
-        listed, lifted = self.requests.list_with_lifted(tenant)
+        listed, erasing = self.requests.list_with_erasing(tenant)
         done = RequestState.PROCESSED
         processed = frozenset(each.request.id for each in listed if each.state is done)
         if not self.is_enabled or self.holds.reason():
-            return Due((), processed, lifted)
+            return Due((), processed, erasing)
         limits = self.overrides.limits_of(tenant)
         requests = [each.request for each in listed if limits.deletion_mode == REMOVES]
         ages = self._ages.pop(tenant, None) or Ages[str](self.clock)
@@ -111,7 +111,7 @@ class Policy:
             for each in requests
             if each.id in processed or age_ns[each.id] >= self.cancel_ns
         )
-        return self.at_present(Due(due, processed, lifted, retention_of(limits)))
+        return self.at_present(Due(due, processed, erasing, retention_of(limits)))
 
     def at_present(self, due: Due) -> Due:
         """Return the same rules at the latest time that can be trusted."""

@@ -197,6 +197,11 @@ class TenantCompactor:
         if any(work.merges_undone for work in report.days.values()):
             await self._merge_all(kind, report)
         await asyncio.to_thread(self._mark_processed, kind)
+        if erased := self.cleaner(cutoff, report).erased():
+            await asyncio.to_thread(
+                tools.policy.requests.mark_erased, self.tenant, erased
+            )
+            self._due = replace(self._due, erasing=self._due.erasing - erased)
         await self._update_table()
 
     def update_due(self) -> Due:
@@ -409,7 +414,10 @@ class TenantCompactor:
             self._scrubbed = state
         for request in done:
             tools.policy.mark_processed(self.tenant, request.id)
-        self._due = replace(due, processed=due.processed | {r.id for r in done})
+        ids = {request.id for request in done}
+        self._due = replace(
+            due, processed=due.processed | ids, erasing=due.erasing | ids
+        )
 
     def _is_in_no_pack(self, request: DeleteRequest) -> bool:
         def is_clean(file: FileSummary) -> bool:

@@ -17,13 +17,14 @@ class Due:
     Attributes:
         requests: delete requests whose cancel period is over, oldest first.
         processed: ids of the requests that are processed and still in force.
-        lifted: ids of the requests that were processed and then cancelled.
+        erasing: ids of the processed requests whose hidden packs are not known to be
+            destroyed. That goes on if they are cancelled.
         retention, now_ns: entries that these rules have expired by then go too.
     """
 
     requests: tuple[DeleteRequest, ...] = ()
     processed: frozenset[str] = frozenset()
-    lifted: frozenset[str] = frozenset()
+    erasing: frozenset[str] = frozenset()
     retention: Retention = FOR_EVER
     now_ns: int = 0
 

@@ -22,6 +22,7 @@ class RequestState(Enum):
     RECEIVED = "request"
     CANCELLED = "cancelled"
     PROCESSED = "processed"
+    ERASED = "erased"  # only a marker; the request is still listed as processed
 
 
 class DeleteRequest(msgspec.Struct, frozen=True, kw_only=True):

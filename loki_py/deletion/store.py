@@ -3,6 +3,7 @@
     <tenant>/deletes/<ulid>-<id>.request      what is to be deleted
     <tenant>/deletes/<ulid>-<id>.cancelled    it has no effect any more
     <tenant>/deletes/<ulid>-<id>.processed    its entries are in no live file
+    <tenant>/deletes/<ulid>-<id>.erased       the hidden files are destroyed too
 
 Keys ascend with the time of the requests, and a listing shows the state of each.
 
@@ -11,7 +12,7 @@ Blocking; called on worker threads.
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from loki_py.deletion.requests import (
     DeleteRequest,
@@ -30,7 +31,7 @@ REQUESTS_MAX = 10_000
 
 _ID_BYTES = 4
 _ORDER_NS = 1_000_000_000
-_NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed)")
+_NAME = re.compile(r"[0-9A-Z]{26}-[0-9a-f]{8}\.(request|cancelled|processed|erased)")
 
 
 def marker_of(key: str, state: RequestState) -> str:
@@ -101,12 +102,12 @@ class DeleteStore:
 
         Raises: DataUnreadable if a file is damaged; Unavailable.
         """
-        return self.list_with_lifted(tenant)[0]
+        return self.list_with_erasing(tenant)[0]
 
-    def list_with_lifted(
+    def list_with_erasing(
         self, tenant: str
     ) -> tuple[Sequence[ListedRequest], frozenset[str]]:
-        """Return `list`, and the ids of those that were processed and then cancelled.
+        """Return `list`, and the ids for `Due.erasing`.
 
         Requests that size limits of earlier releases made are left out: they would
         hide later pushes, and the compactor applies the limits without them.
@@ -120,14 +121,17 @@ class DeleteStore:
         self._read[tenant] = read
         if not read:
             self._read.pop(tenant, None)
-        lifted = {RequestState.PROCESSED, RequestState.CANCELLED}
         return (
             [
                 ListedRequest(read[k], state)
                 for k, state in live.items()
                 if not read[k].by
             ],
-            frozenset(id_of(key) for key, found in states.items() if found >= lifted),
+            frozenset(
+                id_of(key)
+                for key, found in states.items()
+                if RequestState.PROCESSED in found and RequestState.ERASED not in found
+            ),
         )
 
     def find(self, tenant: str, request_id: str) -> tuple[RequestState, int] | None:
@@ -147,6 +151,12 @@ class DeleteStore:
         for key in self._live(tenant):
             if id_of(key) == request_id:
                 self._store.put(marker_of(key, state), b"")
+
+    def mark_erased(self, tenant: str, request_ids: Collection[str]) -> None:
+        """Mark requests as erased, also those that were cancelled meanwhile."""
+        for key in self._states(tenant):
+            if id_of(key) in request_ids:
+                self._store.put(marker_of(key, RequestState.ERASED), b"")
 
     def _live(self, tenant: str) -> dict[str, RequestState]:
         return _live_of(self._states(tenant))

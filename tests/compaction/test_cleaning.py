@@ -288,6 +288,51 @@ async def test_lifted_request_keeps_its_lines_deleted_but_not_later_pushes(world
     assert len(world.lines_on_disk()) == len(await world.rows()) == 10 + 15
 
 
+@pytest.mark.parametrize("is_merged_again", [False, True])
+@pytest.mark.parametrize(
+    "cause", ["request", "request lifted early", "request of f25f94c5", "age", "size"]
+)
+async def test_lines_stay_that_are_restored_from_an_incremental_backup(
+    world, cause, is_merged_again
+):
+    """The backup ran after every round, so it has the files that hid the lines."""
+    backup = {}
+
+    async def run(**options):
+        await world.run(**options)
+        backup.update(world.backup())
+
+    for hour in (-24, -23, 0):
+        world.flush(hour)
+    await run()
+    limits = {"age": {"retention_period": "36h"}, "size": {"retention_bytes": 1}}
+    world.set_limits(**limits.get(cause, {}))
+    request = None if cause in limits else world.delete('{app="app1"}')
+    await run()
+    if cause == "request lifted early":
+        world.cancel(request)
+    if is_merged_again:
+        world.flush(1)
+    for _ in range(3):
+        await run(after=DELAY)
+    wanted = 45 + 15 * is_merged_again
+    assert len(world.lines_on_disk()) < wanted
+    if cause == "request of f25f94c5":
+        [marker] = [key for key in world.objects("deletes") if key.endswith("erased")]
+        world.store.delete(marker)
+
+    world.set_limits()
+    world.cancel(request)
+    await world.run()
+    world.restore({key: data for key, data in backup.items() if "deletes" not in key})
+    await world.run()
+    assert len({repr(row) for row in await world.rows()}) == wanted
+    await world.settle()
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == len(await world.rows()) == wanted
+
+
 @pytest.mark.parametrize(
     ("bytes_max", "first"), [(60, ""), (59, "2"), (50, "2"), (49, "5"), (1, "5")]
 )
