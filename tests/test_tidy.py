@@ -46,7 +46,7 @@ MAY_DO_IO = {
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
-    "compaction.cleaning", "compaction.external_sort",
+    "compaction.cleaning", "compaction.disk_share", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.merging",
     "compaction.output", "compaction.policy", "compaction.preview",
     "compaction.reports", "compaction.rewrite", "compaction.tenant",

@@ -3,8 +3,9 @@
 from pathlib import Path
 
 from loki_py.app.parts import Brought, Parts
+from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
-from loki_py.compaction.policy import DiskShare, Policy
+from loki_py.compaction.policy import Policy
 from loki_py.compaction.process import MergeProcess
 from loki_py.compaction.reports import CompactorMetrics
 from loki_py.compaction.service import Compactor, HotTier
@@ -85,5 +86,7 @@ def _disk_of(parts: Parts) -> tuple[DiskShare, HotTier] | None:
         raise ConfigInvalid(
             "storage.disk_share_max is for one process that stores on its own disk"
         )
-    folder, objects = Path(config.common.path_prefix), Path(config.chunks_directory)
-    return DiskShare(share_max, folder, objects), parts.own_ingester
+    objects, blocks = Path(config.chunks_directory), Path(config.block_directory)
+    others = config.wal_directory, config.ruler_wal_directory, config.pattern_directory
+    share = DiskShare(share_max, objects, blocks, [*map(Path, others)])
+    return share, parts.own_ingester

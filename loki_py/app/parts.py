@@ -177,7 +177,7 @@ class Parts:
 
     @cached_property
     def _pattern_disk(self) -> FilesystemStore:
-        return FilesystemStore(Path(self.config.common.path_prefix) / "patterns")
+        return FilesystemStore(Path(self.config.pattern_directory))
 
     @cached_property
     def _patterns(self) -> PatternService:

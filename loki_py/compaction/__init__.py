@@ -5,6 +5,6 @@ packs verify and the reason still holds; otherwise the merge is undone.
 
 Reading order: pure: `catalog`, `schedule`, `size_limits`, `plan`, `merge`. In the child
 process of `process`: `external_sort`, `output`, `rewrite`, `workspace`, `merging`,
-`index_jobs`. In the server: `holds`, `policy`, `cleaning`, `reports`, `tenant`,
-`preview`, `service`. For the command line: `verify`.
+`index_jobs`. In the server: `holds`, `disk_share`, `policy`, `cleaning`, `reports`,
+`tenant`, `preview`, `service`. For the command line: `verify`.
 """

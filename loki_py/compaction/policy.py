@@ -3,13 +3,9 @@
 Blocking; used by one thread at a time.
 """
 
-import os
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from shutil import disk_usage
 from typing import Generic, TypeVar
 
 from loki_py.compaction.catalog import Catalog
@@ -46,31 +42,6 @@ class Ages(Generic[K]):
             key: max(wall_ns - (made_ns[key] or seen_ns), monotonic_ns - since_ns)
             for key, (seen_ns, since_ns) in self._first_seen.items()
         }
-
-
-@dataclass(frozen=True, slots=True)
-class DiskShare:
-    """The share of its disk that a single process may use.
-
-    Attributes:
-        share_max: above 0 and up to 1.
-        folder: where everything is.
-        objects: the folder of the object store.
-    """
-
-    share_max: float
-    folder: Path
-    objects: Path
-
-    def bytes_max(self) -> int:
-        return int(disk_usage(self.folder).total * self.share_max)
-
-    def object_bytes(self) -> int:
-        return _bytes_below(self.objects)
-
-    def local_bytes(self) -> int:
-        """Return the size of everything in the folder but the object store."""
-        return _bytes_below(self.folder, skip=self.objects)
 
 
 @dataclass(slots=True)
@@ -135,13 +106,3 @@ def disk_cutoff_of(catalogs: Iterable[Catalog], bytes_max: int) -> Cutoff:
     """Return which days of all tenants must go for their packs to fit the disk."""
     usage = sum(map(usage_of, catalogs), Counter[str]())
     return cutoff_of(usage, bytes_max, "disk_share_max")
-
-
-def _bytes_below(folder: Path, *, skip: Path | None = None) -> int:
-    total = 0
-    for parent, folders, names in os.walk(folder):
-        folders[:] = [name for name in folders if Path(parent, name) != skip]
-        for name in names:
-            with suppress(FileNotFoundError):  # deleted since it was listed
-                total += Path(parent, name).stat().st_size
-    return total

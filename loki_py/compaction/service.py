@@ -15,7 +15,8 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 from loki_py.compaction.catalog import folder_of
-from loki_py.compaction.policy import DiskShare, disk_cutoff_of
+from loki_py.compaction.disk_share import DiskShare
+from loki_py.compaction.policy import disk_cutoff_of
 from loki_py.compaction.preview import Planned, preview_of
 from loki_py.compaction.reports import CompactorMetrics, Report, Work
 from loki_py.compaction.size_limits import Cutoff
@@ -240,17 +241,18 @@ class Compactor:
         if self.disk is None:
             return Cutoff()
         share, hot_tier = self.disk
-        room_bytes = await asyncio.to_thread(self._room_bytes)
-        object_bytes = await asyncio.to_thread(share.object_bytes)
-        await hot_tier.shrink_hot_tier(max(room_bytes - object_bytes, 0))
+        if await asyncio.to_thread(share.has_hot_tier):
+            room_bytes = await asyncio.to_thread(self._room_bytes)
+            object_bytes = await asyncio.to_thread(share.object_bytes)
+            await hot_tier.shrink_hot_tier(max(room_bytes - object_bytes, 0))
         return await asyncio.to_thread(self._disk_cutoff)
 
     def _room_bytes(self) -> int:
         """Return the room for the object store and the hot tier together. Blocking."""
         assert self.disk is not None
         share, hot_tier = self.disk
-        other_bytes = max(share.local_bytes() - hot_tier.hot_tier_bytes(), 0)
-        return share.bytes_max() - other_bytes
+        hot_bytes = hot_tier.hot_tier_bytes() if share.has_hot_tier() else 0
+        return share.bytes_max() - max(share.local_bytes() - hot_bytes, 0)
 
     def _disk_cutoff(self) -> Cutoff:
         if self.disk is None:

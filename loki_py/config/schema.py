@@ -374,5 +374,9 @@ class Config(Section):
     def ruler_wal_directory(self) -> str:
         return self.ruler.wal.directory or self._below_prefix("ruler-wal")
 
+    @property
+    def pattern_directory(self) -> str:
+        return self._below_prefix("patterns")
+
     def _below_prefix(self, name: str) -> str:
         return f"{self.common.path_prefix.rstrip('/')}/{name}"

@@ -383,6 +383,9 @@ class Disk:
     def bytes_max(self):
         return self.room_bytes
 
+    def has_hot_tier(self):
+        return True
+
     def object_bytes(self):
         return sum(map(self.world.store.size, self.world.store.list("")))
 
