@@ -1,20 +1,25 @@
-"""Check an ingester's WAL and block files against their checksums. Blocking.
+"""Check an ingester's WAL and block files by checksums and by decoding. Blocking.
 
 Only reads, so the ingester may be running: a file that it removes meanwhile is no
 finding, and neither is a half-written record at the end of a segment.
 """
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pyarrow as pa
 
+from loki_py.chunks.block_reader import BlockFile
 from loki_py.chunks.inspect import OK, block_file_rows
 from loki_py.compaction.verify import Finding, repair_of
 from loki_py.encoding.framing import Damaged
-from loki_py.errors import CorruptData, TruncatedData
+from loki_py.errors import CorruptData, TruncatedData, Undecodable, UnknownVersion
 from loki_py.ingester.blockstore import BLOCKS_SUFFIX, DAMAGED_SUFFIX
-from loki_py.wal.segment import decode_header, iter_records_or_damage
+from loki_py.ingester.selection import FIRST_NS, LAST_NS
+from loki_py.model.scan import Columns
+from loki_py.wal.replay import quarantined_copies
+from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
 from loki_py.wal.segment_file import SEGMENT_SUFFIX
 
 _RESTORE = (
@@ -24,6 +29,9 @@ _RESTORE = (
 _SET_ASIDE = (
     f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "
     "delete it to give up its entries"
+)
+_MOVE_AWAY = (
+    "stop the store, copy the segment back if a backup has it, and move this file away"
 )
 
 
@@ -36,6 +44,8 @@ def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
         if not path.with_suffix("").exists():
             yield Finding(f"{path} was quarantined as damaged", _SET_ASIDE)
+    for path in quarantined_copies(wal):
+        yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
 
 
 def _checked(path: Path, check: Callable[["pa.Buffer"], None]) -> Iterator[Finding]:
@@ -53,7 +63,10 @@ def _check_segment(buffer: "pa.Buffer") -> None:
     except TruncatedData:
         return  # it is being created, or was during a crash
     for found in iter_records_or_damage(buffer):
-        if isinstance(found, Damaged) and not found.torn:
+        if not isinstance(found, Damaged):
+            with _decoding():
+                decode(found)
+        elif not found.torn:
             raise CorruptData(f"at byte {found.offset}: {found.reason}")
 
 
@@ -61,3 +74,19 @@ def _check_blocks(buffer: "pa.Buffer") -> None:
     for row in block_file_rows(buffer):
         if row.get("state", OK) != OK:
             raise CorruptData(row["state"])
+    file = BlockFile(buffer)
+    with _decoding():
+        for tenant in file.tenants:
+            for part in file.select(tenant, None, start_ns=FIRST_NS, end_ns=LAST_NS):
+                file.read(part, Columns())
+
+
+@contextmanager
+def _decoding() -> Iterator[None]:
+    """Surround the decoding of bytes that match their checksums."""
+    try:
+        yield
+    except UnknownVersion:
+        raise
+    except (CorruptData, pa.ArrowException, LookupError, ValueError) as error:
+        raise Undecodable(str(error)) from error

@@ -541,7 +541,7 @@ class Ingester:
         )
         self._state.open = replayed.run(replay(wal_folder, stats))
         self._wal_missing = tuple(
-            f"the WAL had damaged bytes, now in {path.name}: entries may be missing"
+            f"unreadable bytes of the WAL are in {path.name}: entries may be missing"
             for path in quarantined_copies(wal_folder)[:WAL_WARNINGS_MAX]
         )
         for tenant in self._state.tables:

@@ -8,6 +8,10 @@ import time
 
 from harness import Api, Server
 
+from loki_py.app.local_checks import local_findings
+from loki_py.wal.records import Record, RecordKind
+from loki_py.wal.segment import SegmentHeader, encode_header, encode_record
+
 DAY_NS = 86_400 * 10**9
 SETTINGS = {
     "compactor.compaction_interval": "0s",
@@ -82,9 +86,22 @@ def test_damage_in_wal_and_blocks_is_found(tmp_path):
             path.write_bytes(path.read_bytes().replace(b"in ", b"on "))
 
         damaged = run("verify", "--data-dir", server.data)
+        server.start()
+        quarantined = run("verify", "--data-dir", server.data)
 
-    assert (sound.returncode, damaged.returncode) == (0, 1)
+    assert (sound.returncode, damaged.returncode, quarantined.returncode) == (0, 1, 1)
     assert all(f"{path} is damaged" in damaged.stdout for path in paths)
+    assert "has unreadable bytes of the WAL" in quarantined.stdout
+
+
+def test_intact_record_that_cannot_be_decoded_is_not_called_damaged(tmp_path):
+    header = SegmentHeader(1, 7, "ingester-0")
+    record = encode_record(Record(RecordKind.ENTRIES, [b"no entries"]), header)
+    (tmp_path / "00000001.wal").write_bytes(b"".join([encode_header(header), *record]))
+
+    [finding] = local_findings(tmp_path, tmp_path)
+
+    assert "matches its checksums, but cannot be decoded" in finding.problem
 
 
 def test_directory_without_a_store_is_not_called_sound(tmp_path):
