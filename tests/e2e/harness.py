@@ -109,9 +109,9 @@ class Api:
         assert len(found) < limit or limit < LINES_MAX
         return found
 
-    def total(self, query) -> float:
+    def total(self, query, **params) -> float:
         """Return the sum of an instant metric query's values; 0 where none."""
-        answer = self.get("/loki/api/v1/query", query=query)
+        answer = self.get("/loki/api/v1/query", query=query, **params)
         return sum(float(sample["value"][1]) for sample in answer.data()["result"])
 
     def metric(self, name: str) -> float:

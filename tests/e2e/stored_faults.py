@@ -14,10 +14,11 @@ import json
 import sys
 import tarfile
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 from fakes.moved_clock import MovedClock
-from harness import Server, until
+from harness import Api, Server, until
 from stored import ARCHIVES, NS_PER_S
 from stored_formats import DAY_NS, HOUR_NS, START_NS, compact, line_of, send
 
@@ -64,6 +65,29 @@ ENTRIES = {
     "quiet": QUIET,
     "busy": [*(entry for day in HISTORY for entry in day), *UNFLUSHED],
 }
+
+QUERIES = {
+    '{app=~".+"}': lambda *_: True,
+    '{pod="p3"}': lambda labels, *_: labels.get("pod") == "p3",
+    '{app=~".+"} |= "order="': lambda _, line, __: "order=" in line,
+    '{app=~".+"} | trace_id="t17"': lambda *entry: entry[2].get("trace_id") == "t17",
+    '{app=~".+"} | area="north"': lambda *entry: "area" in entry[2],
+}
+
+
+def check_entries(server):
+    for tenant, entries in ENTRIES.items():
+        with Api(server.port, tenant) as api:
+            for query, matches in QUERIES.items():
+                wanted = [
+                    (timestamp_ns, line)
+                    for labels, timestamp_ns, line, metadata in entries
+                    if matches(labels, line, metadata)
+                ]
+                found = api.lines(query, start_ns=0, end_ns=WRITTEN_NS)
+                assert Counter(found) == Counter(wanted), (tenant, query)
+                count = f"sum(count_over_time({query} | logfmt | drop __error__ [30d]))"
+                assert api.total(count, time=WRITTEN_NS) == len(wanted), (tenant, query)
 
 
 def push(server, tenant, entries):
