@@ -47,7 +47,7 @@ async def plan(compactor: TheCompactor, *, closed: Closed = False) -> EncodedRes
 
 @actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
 async def confirm(compactor: TheCompactor) -> Response:
-    """Accept the clock and the overrides as they are, so that deletion goes on."""
+    """Accept the clock and the retention as they are, so that deletion goes on."""
     await compactor.confirm()
     return Response(status_code=204)
 
@@ -71,9 +71,8 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
 
 
 def _problems(compactor: Compactor) -> dict[str, list[dict[str, Any]]]:
-    held = compactor.held()
     return {
-        "held": [{"reason": held}] if held else [],
+        "held": [{"reason": reason} for reason in compactor.held()],
         "set_aside": [
             {"tenant": tenant, "day": day, "reason": reason}
             for tenant, day, reason in compactor.set_aside()

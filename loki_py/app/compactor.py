@@ -1,20 +1,25 @@
 """Construct the compactor of a process."""
 
+import asyncio
+from functools import partial
 from pathlib import Path
 
+from loki_py.app.installation import id_in_cluster, id_in_directory
 from loki_py.app.parts import Brought, Parts
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
+from loki_py.compaction.installations import Installations
 from loki_py.compaction.policy import Policy
 from loki_py.compaction.process import MergeProcess
 from loki_py.compaction.reports import CompactorMetrics
+from loki_py.compaction.retention_rules import InstallationRules, RulesInForce
 from loki_py.compaction.service import Compactor, HotTier
 from loki_py.compaction.tenant import Tools
+from loki_py.config.limits import RETENTION_LIMITS
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
+from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.lifecycle import Service
-
-_RETENTION_LIMITS = {"retention_period", "retention_stream", "retention_bytes"}
 
 
 def compactor_brings(parts: Parts) -> Brought:
@@ -48,6 +53,7 @@ def compactor_brings(parts: Parts) -> Brought:
     compactor = Compactor(
         tools,
         metrics,
+        partial(_installation_id, parts),
         own.interval_ns,
         owns=(lambda _: True) if ring is None else ring.owns,
         disk=_disk_of(parts),
@@ -63,18 +69,27 @@ def _policy_of(parts: Parts) -> Policy:
     store, overrides, own = parts.store.store, parts.overrides, parts.config.compactor
 
     def has_overrides() -> bool:
-        return any(
-            each.given & _RETENTION_LIMITS for each in overrides.tenants.values()
-        )
+        return any(each.given & RETENTION_LIMITS for each in overrides.tenants.values())
 
+    rules = RulesInForce(overrides, parts.config.storage.disk_share_max)
+    installations = Installations(
+        store, rules if own.retention_enabled else InstallationRules, parts.instance_id
+    )
     return Policy(
         DeleteStore(store),
         overrides,
-        Holds(store, parts.clock, has_overrides),
+        Holds(store, parts.clock, has_overrides, installations),
         parts.clock,
         own.cancel_ns,
         is_enabled=own.retention_enabled,
     )
+
+
+async def _installation_id(parts: Parts) -> str:
+    common, new_id = parts.config.common, new_ulid(parts.clock.now_ns())
+    if parts.cluster is not None:
+        return await id_in_cluster(parts.cluster.kv, common.ring.kvstore.prefix, new_id)
+    return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 
 
 def _disk_of(parts: Parts) -> tuple[DiskShare, HotTier] | None:

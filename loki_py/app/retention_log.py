@@ -3,15 +3,13 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from loki_py.config.limits import Limits
+from loki_py.config.limits import RETENTION_LIMITS, Limits
 from loki_py.config.schema import Config
 from loki_py.config.units import DAY_NS, print_bytes, print_duration
 from loki_py.runtime.logs import logger_of
 
 TENANTS_MAX = 20
 """Tenants that get a log line each; of more, only the number is logged."""
-
-_LIMITS = {"retention_period", "retention_stream", "retention_bytes"}
 
 log = logger_of("retention")
 
@@ -21,7 +19,7 @@ def log_retention(config: Config, tenants: Mapping[str, Limits]) -> None:
     own = {
         f"overrides.{tenant}": limits
         for tenant, limits in sorted(tenants.items())
-        if limits.given & _LIMITS
+        if limits.given & RETENTION_LIMITS
     }
     sections = {"limits_config": config.limits, **own}
     if not config.compactor.retention_enabled:

@@ -87,7 +87,7 @@ def compact(
         bool, option("Only list what would be removed, and why.", "--dry-run")
     ] = False,
     confirm: Annotated[
-        bool, option("Accept the clock or overrides that hold deletion.", "--confirm")
+        bool, option("Accept the clock or retention that holds deletion.", "--confirm")
     ] = False,
     connection: Connection,
 ) -> None:

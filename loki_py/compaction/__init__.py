@@ -3,8 +3,9 @@
 A merge hides the objects that it replaces. They are destroyed after a delay, if the new
 packs verify and the reason still holds; otherwise the merge is undone.
 
-Reading order: pure: `catalog`, `schedule`, `size_limits`, `plan`, `merge`. In the child
-process of `process`: `external_sort`, `output`, `rewrite`, `workspace`, `merging`,
-`index_jobs`. In the server: `holds`, `disk_share`, `policy`, `cleaning`, `reports`,
-`tenant`, `preview`, `service`. For the command line: `verify`.
+Reading order: pure: `catalog`, `schedule`, `size_limits`, `retention_rules`, `plan`,
+`merge`. In the child process of `process`: `external_sort`, `output`, `rewrite`,
+`workspace`, `merging`, `index_jobs`. In the server: `installations`, `holds`,
+`disk_share`, `policy`, `cleaning`, `reports`, `tenant`, `preview`, `service`. For the
+command line: `verify`.
 """

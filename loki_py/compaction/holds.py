@@ -1,4 +1,4 @@
-"""Suspend deletion while the clock or the overrides look wrong.
+"""Suspend deletion while the clock or the retention looks wrong.
 
 Compactors record the time, and whether overrides set retention, in the object store
 (docs/formats/compactor.md):
@@ -6,7 +6,7 @@ Compactors record the time, and whether overrides set retention, in the object s
     @compactor/<ulid>.json
 
 A process compares its clock with that record plus the time that has passed on its
-monotonic clock since it read it.
+monotonic clock since it read it. Holds of single tenants come from `installations`.
 
 Blocking; used by one thread at a time.
 """
@@ -17,10 +17,11 @@ from dataclasses import dataclass
 
 import msgspec
 
+from loki_py.compaction.installations import Installations
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS, print_time
 from loki_py.errors import ObjectNotFound
 from loki_py.model.json_types import decoder_of
-from loki_py.model.object_keys import made_ns_of
+from loki_py.model.object_keys import ULID_PATTERN, made_ns_of
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
@@ -42,7 +43,7 @@ FAR_NS = 100 * DAY_NS
 PROBATION_NS = DAY_NS
 """A smaller difference is accepted once the process has run with it for this long."""
 
-_KEY = re.compile(rf"{PREFIX}[0-7][0-9A-HJKMNP-TV-Z]{{25}}\.json")
+_KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}\.json")
 _CONFIRM = "if that is right, run `loki-py compact --confirm`"
 
 log = logger_of("compactor")
@@ -71,6 +72,7 @@ class Holds:
     store: ObjectStore
     clock: Clock
     has_overrides: Callable[[], bool]
+    installations: Installations
     _record: StoreRecord | None = None
     _trusted: tuple[int, int] = (0, 0)  # a wall time, and the monotonic time then
     _doubted_ns: int | None = None  # monotonic; since when the clock has differed
@@ -80,10 +82,19 @@ class Holds:
         self._started_ns = self.clock.now_ns()
 
     def update(self, *, write: bool = True) -> None:
-        """Read the record if that is needed, and renew it if all is well.
+        """Read the records if that is needed, and renew them.
 
         Raises: Unavailable.
         """
+        self._update_record(write=write)
+        self.update_installations(write=write)
+
+    def update_installations(self, *, write: bool = True) -> None:
+        """Do only the part of `update` that lists no tenant. Raises: Unavailable."""
+        now_ns = self.retention_now_ns() if self._record else self.clock.now_ns()
+        self.installations.update(now_ns=now_ns, write=write)
+
+    def _update_record(self, *, write: bool) -> None:
         if self._record is None or self.reason() or not self._is_near():
             self._read(write=write)  # another compactor may know better by now
         assert self._record is not None
@@ -110,16 +121,22 @@ class Holds:
             self._trust(self.clock.now_ns())
 
     def confirm(self) -> None:
-        """Accept the clock and the overrides as they are.
+        """Accept the clock and the retention as they are.
 
         Raises: Unavailable.
         """
         log.warning("an operator confirmed clock and overrides", held=self.reason())
         self._write(StoreRecord(self.clock.now_ns(), self.has_overrides()))
         self._trust(self.clock.now_ns())
+        self.installations.confirm(now_ns=self.clock.now_ns())
+
+    def reason_of(self, tenant: str) -> str:
+        """Return why nothing of a tenant may be removed now, or ""."""
+        own = self.installations.reason(tenant)
+        return self.reason() or (own and f"{own}; {_CONFIRM}")
 
     def reason(self) -> str:
-        """Return why nothing may be removed now, or ""."""
+        """Return why nothing of any tenant may be removed now, or ""."""
         if self._record is None:
             return ""
         if abs(self._gap_ns()) > FAR_NS:

@@ -69,7 +69,7 @@ class Policy:
         listed, erasing = self.requests.list_with_erasing(tenant)
         done = RequestState.PROCESSED
         processed = frozenset(each.request.id for each in listed if each.state is done)
-        if not self.is_enabled or self.holds.reason():
+        if not self.is_enabled or self.holds.reason_of(tenant):
             return Due((), processed, erasing)
         limits = self.overrides.limits_of(tenant)
         requests = [each.request for each in listed if limits.deletion_mode == REMOVES]
@@ -91,7 +91,7 @@ class Policy:
     def cutoff_of(self, tenant: str, catalog: Catalog, disk: Cutoff) -> Cutoff:
         """Return which days of a tenant the stricter size limit drops."""
         bytes_max = self.overrides.limits_of(tenant).retention_bytes
-        if not self.is_enabled or self.holds.reason():
+        if not self.is_enabled or self.holds.reason_of(tenant):
             return Cutoff()
         if not bytes_max:
             return disk

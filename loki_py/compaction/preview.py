@@ -45,7 +45,7 @@ def preview_of(
 
     Raises: LokiError, OSError.
     """
-    is_held = bool(tools.policy.holds.reason())
+    is_held = bool(tools.policy.holds.reason_of(own.tenant))
     cutoff = tools.policy.cutoff_of(own.tenant, own.catalog, disk)
     rows = [*_hidden_next(own, tools, kind, cutoff)]
     if not is_held:

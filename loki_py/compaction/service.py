@@ -4,18 +4,20 @@ The work follows from the object store alone, so a crash loses nothing. If two
 compactors both think they own a tenant, they waste work but lose no data. One tenant's
 failure is counted, and the others go on.
 
-Owns two tasks, and one more during a round; the work is done on threads and in the
+Owns three tasks, and one more during a round; the work is done on threads and in the
 merge process.
 """
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import Any, Protocol, TypeVar
 
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
+from loki_py.compaction.installations import RENEWAL_NS
 from loki_py.compaction.policy import disk_cutoff_of
 from loki_py.compaction.preview import Planned, preview_of
 from loki_py.compaction.reports import CompactorMetrics, Report, Work
@@ -30,6 +32,9 @@ T = TypeVar("T")
 
 IDLE_ROUNDS = 6
 """An idle tenant is listed in one round of this many, because listings cost money."""
+
+REASONS_MAX = 20
+"""Tenants whose holds are logged and shown."""
 
 LINGER_S = 10
 """The merge process waits this long for more work: starting it takes a second."""
@@ -65,6 +70,7 @@ class Compactor:
     """Works on one tenant at a time.
 
     Attributes:
+        identify: returns the id of this installation, which all its compactors share.
         interval_ns: between rounds; 0 works only on request.
         owns: returns whether this compactor is responsible for a tenant.
         disk: the limit of a single process on its own disk, and what gives way first.
@@ -72,6 +78,7 @@ class Compactor:
 
     tools: Tools
     metrics: CompactorMetrics
+    identify: Callable[[], Awaitable[str]]
     interval_ns: int
     owns: Callable[[str], bool] = lambda _: True
     disk: tuple[DiskShare, HotTier] | None = None
@@ -84,7 +91,7 @@ class Compactor:
     _work: asyncio.Task[Any] | None = None
 
     async def start(self) -> None:
-        for work in (self._run(), self._release_when_idle()):
+        for work in (self._run(), self._renew(), self._release_when_idle()):
             self._tasks.append(asyncio.create_task(work, name="compactor"))
 
     async def stop(self) -> None:
@@ -95,9 +102,18 @@ class Compactor:
             await end_task(self._work)
         await asyncio.to_thread(self.tools.jobs.release, for_good=True)
 
-    def held(self) -> str:
-        """Return why deletion is suspended or lags behind, or ""."""
-        return self.tools.policy.holds.notice()
+    def held(self) -> list[str]:
+        """Return why deletion is suspended or lags behind."""
+        notice = self.tools.policy.holds.notice()
+        return list(dict.fromkeys(filter(None, [notice, *self._reasons()])))
+
+    def _reasons(self) -> list[str]:
+        """Return why deletion is suspended: for all tenants, or for the first few."""
+        holds = self.tools.policy.holds
+        if holds.reason():
+            return [holds.reason()]
+        reasons = filter(None, map(holds.reason_of, self._tenants))
+        return list(islice(reasons, REASONS_MAX))
 
     def set_aside(self) -> list[tuple[str, str, str]]:
         """Return tenant, day and problem of each object that cannot be read."""
@@ -126,13 +142,15 @@ class Compactor:
         Raises: Unavailable.
         """
         kind = Round(True, closed)
+        await self._identify()
         return await self._alone(lambda: asyncio.to_thread(self._preview, kind))
 
     async def confirm(self) -> None:
-        """Accept the clock and the overrides as they are.
+        """Accept the clock and the retention as they are.
 
         Raises: Unavailable.
         """
+        await self._identify()
         await self._alone(lambda: asyncio.to_thread(self.tools.policy.holds.confirm))
         self.metrics.held.set(0)
 
@@ -141,6 +159,12 @@ class Compactor:
         while self.interval_ns:
             await asyncio.sleep(self.interval_ns / 1e9)
             await self._logged(self.run_scheduled())
+
+    async def _renew(self) -> None:
+        """Show other installations that we exist, also if rounds are rare."""
+        while not 0 < self.interval_ns <= RENEWAL_NS:
+            await asyncio.sleep(RENEWAL_NS / 1e9)
+            await self._logged(self._alone(self._update_installations))
 
     async def _logged(self, work: Coroutine[Any, Any, object]) -> None:
         try:
@@ -175,27 +199,44 @@ class Compactor:
 
     async def _record_start(self) -> None:
         """Record the time for the next start, unless that is work for a round."""
-        if not await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
-            await self._check_holds()
+        if await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
+            await self._update_installations()
+        else:
+            await self._update_holds()
+            self._report_holds()
 
-    async def _check_holds(self) -> None:
-        holds = self.tools.policy.holds
-        await asyncio.to_thread(holds.update)
-        self.metrics.held.set(bool(holds.reason()))
-        if holds.reason():
-            log.warning("nothing is removed", reason=holds.reason())
-        elif holds.notice():
-            log.info("the store has been paused", reason=holds.notice())
+    async def _identify(self) -> None:
+        installations = self.tools.policy.holds.installations
+        installations.own_id = installations.own_id or await self.identify()
+
+    async def _update_installations(self) -> None:
+        await self._identify()
+        await asyncio.to_thread(self.tools.policy.holds.update_installations)
+
+    async def _update_holds(self) -> None:
+        await self._identify()
+        await asyncio.to_thread(self.tools.policy.holds.update)
+
+    def _report_holds(self) -> None:
+        reasons = self._reasons()
+        self.metrics.held.set(bool(reasons))
+        for reason in reasons:
+            log.warning("nothing is removed", reason=reason)
+        if not reasons and (notice := self.tools.policy.holds.notice()):
+            log.info("the store has been paused", reason=notice)
 
     async def _round(self, kind: Round) -> list[Work]:
         with self.metrics.running.track_inprogress():
-            await self._check_holds()
+            await self._update_holds()
             await asyncio.to_thread(self._find_tenants)
+            self._report_holds()
             reports = {name: Report(name, self.metrics) for name in self._tenants}
             due = [name for name in self._tenants if self._is_due(name, kind)]
             for at, name in enumerate(due):
                 with self._working_on(reports[name], waiting=due[at + 1 :]):
                     await self._tenants[name].merge(kind, reports[name])
+            if any(report.days for report in reports.values()):
+                await self._update_installations()  # merging may have taken hours
             disk = await self._make_room()
             for name, own in self._tenants.items():
                 # After a failure it is unknown what the tenant's rules and objects are.

@@ -280,7 +280,7 @@ class TenantCompactor:
 
     async def _update_table(self) -> None:
         if (tables := self._tools.tables) is not None:
-            is_held = bool(self._tools.policy.holds.reason())
+            is_held = bool(self._tools.policy.holds.reason_of(self.tenant))
             self._outdated = await asyncio.to_thread(
                 tables.update, self.tenant, self.catalog, may_remove=not is_held
             )
@@ -379,7 +379,7 @@ class TenantCompactor:
     def _clean(self, kind: Round, cutoff: Cutoff, report: Report) -> None:
         # Merging may have taken hours, so requests and limits are read again.
         self.update_due()
-        if self._tools.policy.holds.reason():
+        if self._tools.policy.holds.reason_of(self.tenant):
             return
         ripe = {key for key, left_ns in self.delays_left_ns().items() if not left_ns}
         cleaner = self.cleaner(cutoff, report)
@@ -400,7 +400,7 @@ class TenantCompactor:
     def _mark_processed(self, kind: Round) -> None:
         """Clean the patterns; then mark the requests whose text is in no live file."""
         tools, due = self._tools, self._due
-        if tools.policy.holds.reason():
+        if tools.policy.holds.reason_of(self.tenant):
             return
         done = [
             request

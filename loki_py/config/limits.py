@@ -319,6 +319,12 @@ YAML_NAMES: Mapping[str, str] = {
 """Maps Loki's names to field names."""
 
 
+RETENTION_LIMITS = frozenset(
+    {"retention_period", "retention_stream", "retention_bytes"}
+)
+"""The limits that say how long entries stay."""
+
+
 class Overrides(Protocol):
     """The current limits, which may change between two calls."""
 

@@ -27,7 +27,8 @@ ULID_RANDOM_BYTES = 10
 _ULID_CHARS = 26
 _ULID_TIME_CHARS = 10
 _CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-_KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/[0-7][{_CROCKFORD}]{{{_ULID_CHARS - 1}}}")
+ULID_PATTERN = f"[0-7][{_CROCKFORD}]{{{_ULID_CHARS - 1}}}"
+_KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/{ULID_PATTERN}")
 _SUFFIX = ".parquet"
 
 

@@ -8,6 +8,10 @@ from fakes.format_pages import json_example
 from loki_py.compaction import holds
 
 
+def clock_records(world):
+    return [key for key in world.store.list(holds.PREFIX) if key.count("/") == 1]
+
+
 @pytest.fixture
 async def world(world):
     """Lines of yesterday, a week of retention, and a compactor that has run."""
@@ -26,12 +30,12 @@ async def test_clock_that_is_ahead_expires_nothing(world, days, restarts):
 
     for _ in range(3):
         await world.run(after=DELAY)
-    assert "the clock says" in world.compactor.held()
+    assert "the clock says" in world.compactor.held()[0]
 
     world.clock.error_ns = 0
     await world.settle()
     assert len(await world.rows()) == 15
-    assert world.compactor.held() == ""
+    assert world.compactor.held() == []
 
 
 @pytest.mark.parametrize("days", [365, -365])
@@ -55,7 +59,7 @@ async def test_clock_that_is_far_off_holds_all_deletion_until_confirmed(world, d
 
 async def test_store_without_a_record_goes_by_its_newest_index_file(world):
     """Not by one that this process has just flushed, nor at the next start."""
-    [record] = world.store.list(holds.PREFIX)
+    [record] = clock_records(world)
     world.store.delete(record)
     world.clock.error_ns = 365 * DAY
 
@@ -81,7 +85,7 @@ async def test_store_resumes_by_itself_after_a_holiday(world, sign):
     await world.settle()
 
     assert [row for row in await world.rows() if row[1] < NOON + DAY] == []
-    assert world.compactor.held() == ""
+    assert world.compactor.held() == []
 
 
 async def test_idle_store_that_runs_is_no_surprise(world):
@@ -90,7 +94,7 @@ async def test_idle_store_that_runs_is_no_surprise(world):
         world.restart()
 
     assert world.objects() == []
-    assert len(list(world.store.list(holds.PREFIX))) == 1
+    assert len(clock_records(world)) == 1
 
 
 @pytest.mark.parametrize("end", ["file is back", "confirmed"])
@@ -104,7 +108,7 @@ async def test_overrides_that_are_suddenly_empty_hold_deletion(world, end):
 
     await world.settle()
     assert len(await world.rows()) == 30
-    assert "overrides" in world.compactor.held()
+    assert "overrides" in world.compactor.held()[0]
 
     if end == "confirmed":
         other = World(world.space.folder, world.store)
@@ -115,7 +119,7 @@ async def test_overrides_that_are_suddenly_empty_hold_deletion(world, end):
         world.set_limits()
     await world.settle()
     assert len(world.lines_on_disk()) == (0 if end == "confirmed" else 30)
-    assert world.compactor.held() == ""
+    assert world.compactor.held() == []
 
 
 async def test_work_of_a_clock_that_was_ahead_delays_nothing_for_long(world):
@@ -136,6 +140,6 @@ async def test_work_of_a_clock_that_was_ahead_delays_nothing_for_long(world):
 
 
 async def test_record_is_what_its_page_shows(world):
-    [key] = world.store.list(holds.PREFIX)
+    [key] = clock_records(world)
 
     assert world.store.get(key) == json_example("compactor.md", "record")

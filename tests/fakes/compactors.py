@@ -9,8 +9,10 @@ from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
 from loki_py.compaction.holds import Holds
+from loki_py.compaction.installations import Installations
 from loki_py.compaction.policy import Policy
 from loki_py.compaction.reports import CompactorMetrics
+from loki_py.compaction.retention_rules import RulesInForce
 from loki_py.compaction.service import Compactor
 from loki_py.compaction.tenant import Tools
 from loki_py.compaction.verify import Listing
@@ -88,7 +90,8 @@ class Ingesters:
 class World:
     """A store, and a compactor whose clock says noon of the day after NOON."""
 
-    def __init__(self, folder, store=None, at_step=lambda _: None):
+    def __init__(self, folder, store=None, at_step=lambda _: None, installation=1):
+        self.installation = f"{installation:026}"
         self.store = store or MemoryStore()
         self.clock = SettableClock(NOON + DAY)
         self.space = Workspace(self.store, "c-0", folder, self.clock, at_step)
@@ -96,11 +99,16 @@ class World:
         self.ingesters = Ingesters()
         self.has_overrides = False
         self.set_limits()
-        Holds(self.store, self.clock, lambda: False).update()  # it has been running
+        self.set_overrides()
+        self.restart()
+        self.compactor.tools.policy.holds.update()  # it has been running
         self.restart()
 
     def restart(self, **options):
-        holds = Holds(self.store, self.clock, lambda: self.has_overrides)
+        installations = Installations(
+            self.store, RulesInForce(self), "c-0", self.installation
+        )
+        holds = Holds(self.store, self.clock, lambda: self.has_overrides, installations)
         tools = Tools(
             self.store,
             InProcess(self.space),
@@ -114,16 +122,24 @@ class World:
             tables=self.new_tables(InProcess(self.space)),
         )
         self.registry = CollectorRegistry()
-        self.compactor = Compactor(tools, CompactorMetrics(self.registry), 0, **options)
+        self.compactor = Compactor(
+            tools, CompactorMetrics(self.registry), None, 0, **options
+        )
 
     def new_tables(self, jobs):
         return None
 
     def set_limits(self, **limits):
-        self._limits = Limits.from_mapping(limits)
+        self.defaults = Limits.from_mapping(limits)
+
+    def set_overrides(self, **tenants):
+        self.tenants = {
+            tenant: Limits.from_mapping(given, self.defaults)
+            for tenant, given in tenants.items()
+        }
 
     def limits_of(self, tenant):
-        return self._limits
+        return self.tenants.get(tenant, self.defaults)
 
     def flush(self, *hours, is_fresh=False, **how):
         """Flush the rows of these hours as one pack; return its index file's key."""

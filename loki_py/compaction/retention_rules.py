@@ -1,0 +1,101 @@
+"""How long an installation retains each tenant's entries, and comparisons. Pure."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import msgspec
+
+from loki_py.config.limits import RETENTION_LIMITS, Limits, Overrides
+from loki_py.deletion.retention import retention_of
+from loki_py.model.removals import FOR_EVER, Retention
+
+
+class Rules(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What removes the old entries of one tenant.
+
+    Attributes:
+        bytes_max: `retention_bytes`; 0 is no limit.
+        given: the `RETENTION_LIMITS` that were set, not inherited.
+    """
+
+    retention: Retention = FOR_EVER
+    bytes_max: int = 0
+    given: tuple[str, ...] = ()
+
+    def is_shorter_than(self, other: "Rules") -> bool:
+        """Return whether these may remove an entry that the others retain."""
+        return _is_lower(self.bytes_max, other.bytes_max) or _is_shorter(
+            self.retention, other.retention
+        )
+
+
+class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The rules for all tenants; by default nothing is ever removed.
+
+    Attributes:
+        tenants: those whose overrides set one of the `RETENTION_LIMITS`.
+    """
+
+    defaults: Rules = Rules()
+    tenants: Mapping[str, Rules] = {}
+    disk_share_max: float = 0.0
+
+    def of_tenant(self, tenant: str) -> Rules:
+        return self.tenants.get(tenant, self.defaults)
+
+    def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
+        """Return whether these may remove an entry of the tenant that others retain."""
+        is_shorter = self.of_tenant(tenant).is_shorter_than(other.of_tenant(tenant))
+        return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
+
+    def lost_overrides(self, before: "InstallationRules", tenant: str) -> list[str]:
+        """Return the limits that the tenant no longer sets, if that removes more."""
+        then, now = before.of_tenant(tenant), self.of_tenant(tenant)
+        lost = [name for name in then.given if name not in now.given]
+        return lost if lost and now.is_shorter_than(then) else []
+
+
+@dataclass(slots=True)
+class RulesInForce:
+    """Returns the present rules; they are made again only if the overrides change."""
+
+    overrides: Overrides
+    disk_share_max: float = 0.0
+    _cached: tuple[Limits, Mapping[str, Limits], InstallationRules] | None = None
+
+    def __call__(self) -> InstallationRules:
+        defaults, tenants = self.overrides.defaults, self.overrides.tenants
+        cached = self._cached
+        if cached is None or cached[0] is not defaults or cached[1] is not tenants:
+            rules = InstallationRules(
+                msgspec.structs.replace(_rules_of(defaults), given=()),
+                {
+                    tenant: _rules_of(limits)
+                    for tenant, limits in tenants.items()
+                    if limits.given & RETENTION_LIMITS
+                },
+                self.disk_share_max,
+            )
+            cached = self._cached = defaults, tenants, rules
+        return cached[2]
+
+
+def _rules_of(limits: Limits) -> Rules:
+    given = tuple(sorted(limits.given & RETENTION_LIMITS))
+    return Rules(retention_of(limits), limits.retention_bytes, given)
+
+
+def _is_lower(limit: float, other: float) -> bool:
+    """Compare two limits, of which 0 is none."""
+    return bool(limit) and (not other or limit < other)
+
+
+def _is_shorter(one: Retention, other: Retention) -> bool:
+    """Selectors cannot be compared, so different ones may match any stream."""
+    selectors = [[(r.matchers, r.priority) for r in e.streams] for e in (one, other)]
+    if selectors[0] != selectors[1]:
+        return _is_lower(one.shortest_ns, other.longest_ns)
+    pairs = zip(one.streams, other.streams, strict=True)
+    return _is_lower(one.period_ns, other.period_ns) or any(
+        _is_lower(own.period_ns, others.period_ns) for own, others in pairs
+    )

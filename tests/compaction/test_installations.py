@@ -1,0 +1,227 @@
+"""Retention is held if an override vanishes, or another installation retains longer."""
+
+import pytest
+from fakes.compactors import DAY, World
+from fakes.format_pages import json_example
+from fakes.memory_kv import MemoryKv
+
+from loki_py.app.installation import id_in_cluster, id_in_directory
+from loki_py.compaction import installations
+from loki_py.compaction.retention_rules import RulesInForce
+from loki_py.config.limits import Limits, StaticOverrides
+
+SHORT, LONG = {"retention_period": "48h"}, {"retention_period": "2400h"}
+ALL, RECENT = 30, 15
+
+
+def by_stream(selector, period):
+    return {"retention_stream": [{"selector": selector, "period": period}]}
+
+
+@pytest.fixture
+def world(world):
+    """Two tenants have lines of five days ago, and of yesterday."""
+    for tenant in "tu":
+        world.flush(-96, tenant=tenant)
+        world.flush(0, tenant=tenant)
+    return world
+
+
+def beside(world, installation, **limits):
+    other = World(world.space.folder, world.store, installation=installation)
+    other.clock, other.space = world.clock, world.space
+    other.set_limits(**limits)
+    other.restart()
+    return other
+
+
+def records(world):
+    return list(world.store.list(installations.PREFIX))
+
+
+@pytest.mark.parametrize("start", ["running", "restart", "new disk"])
+@pytest.mark.parametrize(
+    ("defaults", "override"),
+    [
+        (SHORT, LONG),
+        (SHORT, {"retention_period": "0s"}),
+        (SHORT, by_stream('{app=~".+"}', "2400h")),
+        ({"retention_bytes": 1}, {"retention_bytes": "1GB"}),
+    ],
+)
+async def test_vanished_override_holds_its_tenant_only(
+    world, defaults, override, start
+):
+    world.set_limits(**defaults)
+    world.set_overrides(t=override, u=override)
+    await world.run()
+
+    world.set_overrides(
+        t={"max_line_size": 100}, u=override | defaults | {"retention_stream": []}
+    )
+    if start == "new disk":
+        world.installation = f"{2:026}"
+    for _ in range(3):  # in the end, the record of the old disk is abandoned
+        if start != "running":
+            world.restart()
+        await world.run()
+        await world.run(after=4 * DAY)
+
+    assert len(world.lines_on_disk("t")) == len(await world.rows("t")) == ALL
+    assert len(await world.rows("u")) < ALL
+    [reason] = world.compactor.held()
+    assert f"no longer set {next(iter(override))} for 't'" in reason
+    assert world.metric("loki_compactor_deletion_held") == 1
+
+
+@pytest.mark.parametrize("end", ["override is back", "confirmed"])
+async def test_hold_of_a_vanished_override_ends(world, end):
+    world.set_limits(**SHORT)
+    world.set_overrides(t=LONG)
+    await world.run()
+    world.set_overrides()
+    request = world.delete('{app="app0"}')
+    await world.settle()
+    assert (len(world.lines_on_disk()), world.states()) == (ALL, ["received"])
+    world.cancel(request)
+
+    if end == "confirmed":
+        await beside(world, 1, **SHORT).compactor.confirm()  # another of the cluster
+    else:
+        world.set_overrides(t=LONG)
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == (RECENT if end == "confirmed" else ALL)
+    assert world.compactor.held() == []
+    assert world.metric("loki_compactor_deletion_held") == 0
+
+
+async def test_override_that_vanishes_within_the_delay_destroys_nothing(world):
+    world.set_limits(retention_period="1h")
+    world.set_overrides(t=SHORT)
+    await world.run()
+
+    world.set_overrides()
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == ALL
+
+
+async def test_vanished_override_that_was_shorter_holds_nothing(world):
+    world.set_limits(**LONG)
+    world.set_overrides(t=SHORT)
+    await world.run()
+    world.set_overrides()
+    await world.run()
+
+    world.set_limits(**SHORT)
+    await world.settle()
+
+    assert (len(world.lines_on_disk()), world.compactor.held()) == (RECENT, [])
+
+
+@pytest.mark.parametrize("theirs", [{}, LONG, SHORT | by_stream('{a="b"}', "100h")])
+async def test_other_installation_with_a_longer_retention_holds_deletion(world, theirs):
+    production = beside(world, 2, **theirs)
+    world.set_limits(**SHORT)
+
+    for _ in range(3):
+        production.compactor.tools.policy.holds.update()
+        await world.run()
+        await world.run(after=4 * DAY)
+
+    assert len(world.lines_on_disk()) == len(await world.rows()) == ALL
+    assert "another installation (c-0, last seen 2023" in world.compactor.held()[0]
+    assert len(records(world)) == 2
+
+
+async def test_other_installation_holds_only_the_tenants_that_it_retains_longer(world):
+    production = beside(world, 2, **SHORT)
+    production.set_overrides(t=LONG)
+    production.compactor.tools.policy.holds.update()
+    world.set_limits(**SHORT)
+
+    await world.settle()
+
+    assert [len(world.lines_on_disk(tenant)) for tenant in "tu"] == [ALL, RECENT]
+
+
+async def test_installation_that_appears_within_the_delay_is_heeded(world):
+    world.set_limits(**SHORT)
+    await world.run()
+    production = beside(world, 2)
+
+    await world.settle()
+    assert len(world.lines_on_disk()) == ALL
+
+    await production.run()
+    assert len(await world.rows()) == ALL
+
+
+@pytest.mark.parametrize("end", ["confirmed", "abandoned"])
+async def test_installation_that_is_gone_stops_holding(world, end):
+    beside(world, 2)
+    world.set_limits(**SHORT)
+    await world.run()
+
+    if end == "confirmed":
+        await world.compactor.confirm()
+    else:
+        await world.run(after=installations.ABANDONED_NS + DAY)
+    await world.settle()
+
+    assert len(world.lines_on_disk()) < ALL
+    assert (world.compactor.held(), len(records(world))) == ([], 1)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "is_shorter"),
+    [
+        (SHORT, SHORT, False),
+        (LONG, SHORT, False),
+        ({}, SHORT, False),
+        (by_stream('{a="b"}', "48h"), {}, True),
+        (LONG, LONG | by_stream('{a="b"}', "48h"), False),
+        (LONG | by_stream('{a="b"}', "72h"), LONG | by_stream('{a="b"}', "48h"), False),
+        (LONG | by_stream('{a="b"}', "48h"), LONG | by_stream('{a="b"}', "72h"), True),
+        (LONG | by_stream('{a="b"}', "48h"), LONG | by_stream('{a="c"}', "48h"), True),
+        ({"retention_bytes": 5}, {"retention_bytes": 4}, False),
+        ({"retention_bytes": 5}, {}, True),
+    ],
+)
+def test_rules_are_shorter_if_any_stream_may_lose_entries(ours, theirs, is_shorter):
+    own, other = (
+        RulesInForce(StaticOverrides(Limits.from_mapping(each)))()
+        for each in (ours, theirs)
+    )
+
+    assert own.is_shorter_than(other, "t") == is_shorter
+
+
+def test_a_lower_share_of_the_disk_is_shorter():
+    limited, unlimited = (
+        RulesInForce(StaticOverrides(), share)() for share in (0.5, 0)
+    )
+
+    assert limited.is_shorter_than(unlimited, "t")
+    assert not unlimited.is_shorter_than(limited, "t")
+
+
+async def test_record_is_what_its_page_shows(world):
+    world.set_limits(**SHORT)
+    world.set_overrides(t=LONG)
+    await world.run()
+
+    [key] = records(world)
+
+    assert world.store.get(key) == json_example("compactor.md", "installation")
+
+
+async def test_installation_keeps_its_first_id(world, tmp_path):
+    first, second, kv = f"{1:026}", f"{2:026}", MemoryKv(world.clock)
+
+    assert [id_in_directory(tmp_path, each) for each in (first, second)] == [first] * 2
+    assert [await id_in_cluster(kv, "a/", each) for each in (first, second)] == [
+        first
+    ] * 2
+    assert await id_in_cluster(kv, "b/", second) == second
