@@ -376,7 +376,7 @@ async def test_changed_local_file_is_set_aside_and_the_rest_served(tmp_path, pat
         await ingester.flush()
     async with cell.ingester() as ingester:
         await ingester.push("t", cell.batch((0, 2, "second")))
-    path = next((tmp_path / "blocks").glob(pattern))
+    path = min((tmp_path / "blocks").glob(pattern))
     changed = bytearray(path.read_bytes())
     changed[-5] ^= 1
     path.write_bytes(changed)
