@@ -3,6 +3,7 @@
 import logging
 import os
 import sys
+import threading
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
@@ -13,6 +14,9 @@ from loki_py.client.delivery import Bounds, Counts, Delivery
 Metadata: TypeAlias = Callable[[logging.LogRecord], Mapping[str, str]]
 
 TIMEOUT_S = 10.0
+REGISTER_S_MAX = 0.05
+"""How long the first record after `close` waits for a `logging.config` that runs."""
+
 _RECORD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {
     "message",
     "asctime",
@@ -115,7 +119,8 @@ class LokiHandler(logging.Handler):
             elif self._delivery.is_closed:
                 self._delivery, self._has_reported = self._delivery.reopened(), False
             if self._was_closed:
-                self._was_closed, self._stand_in = False, _StandIn(self)
+                self._was_closed = False
+                self._register_again()
             line = _storable(self.format(record))
             metadata = {
                 name: _storable(value) for name, value in self._metadata(record).items()
@@ -138,6 +143,20 @@ class LokiHandler(logging.Handler):
             self._delivery.close()
             self._report_once()
         super().close()
+
+    def _register_again(self) -> None:
+        """Make a `_StandIn`, on a thread that the end of the program waits for.
+
+        That takes the lock of `logging`. Here it could deadlock with a configuration
+        that holds this lock and logs, since `emit` holds the handler's.
+        """
+
+        def register() -> None:
+            self._stand_in = _StandIn(self)
+
+        thread = threading.Thread(target=register, name="loki_py-exit", daemon=False)
+        thread.start()
+        thread.join(REGISTER_S_MAX)
 
     def _timestamp_ns(self, record: logging.LogRecord) -> int:
         created_ns = round(record.created * 1_000_000) * 1000

@@ -230,6 +230,21 @@ def test_records_are_sent_through_reconfiguration_and_at_the_exit(configure):
     assert done.stderr == ""
 
 
+def test_record_does_not_wait_for_a_running_configuration(store, handler, logger):
+    logger.info("first")
+    handler.close()
+    record = logging.makeLogRecord({"name": "shop", "msg": "meanwhile"})
+    thread = threading.Thread(target=handler.handle, args=[record], daemon=True)
+
+    with logging._lock:  # as `dictConfig` holds it
+        thread.start()
+        thread.join(30)
+        assert not thread.is_alive()
+    handler.close()
+
+    assert [line for _, line, _ in values(store)] == ["first", "meanwhile"]
+
+
 def test_half_characters_do_not_stop_a_batch(store, handler, logger):
     logger.info("a\ud800b")
     handler.flush()
