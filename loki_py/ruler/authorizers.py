@@ -78,7 +78,7 @@ class SigV4:
         region = session.get_config_variable("region")
         if not region:
             raise RequestFailed("sigv4: no region is set")
-        own = FoundCredentials(lambda: new_session().get_credentials())
+        own = FoundCredentials(new_session)
         if not config.role_arn:
             return own, region
         if config.use_fips_sts_endpoint:

@@ -8,6 +8,7 @@ imports boto3. Does I/O.
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import boto3
@@ -16,53 +17,57 @@ from botocore.credentials import (
     CredentialProvider,
     CredentialResolver,
     Credentials,
-    RefreshableCredentials,
 )
 from botocore.exceptions import BotoCoreError, NoCredentialsError
 
 from loki_py.config.storage_schema import S3Config
 
 LOOKUP_S = 5.0
-"""The pause between two lookups while credentials are missing, or are fixed keys."""
+"""The pause between two lookups while credentials are missing, or come from a file."""
+
+_FILE_METHODS = frozenset({"shared-credentials-file", "config-file"})
 
 
 class FoundCredentials(Credentials):  # type: ignore[misc]
     """Looks for credentials when a request is signed; for any thread.
 
+    Once they are found, only their file is read again, if they have one.
+
     Args:
-        find: returns what a new session of botocore finds, or None.
+        new_session: returns a new session of botocore.
     """
 
-    def __init__(self, find: Callable[[], Any]) -> None:
+    def __init__(self, new_session: Callable[[], Any]) -> None:
         super().__init__("", "")
-        self._find = find
+        self._new_session = new_session
         self._found: Any = None
+        self._file: Any = None  # the provider that read them
         self._next_s = float("-inf")
         self._lock = threading.Lock()
 
     def get_frozen_credentials(self) -> Any:
         """Return the present keys. Raises: BotoCoreError."""
-        if not isinstance(self._found, RefreshableCredentials):
-            with self._lock:
-                if time.monotonic() >= self._next_s:
+        with self._lock:
+            if time.monotonic() >= self._next_s:
+                try:
                     self._look_up()
+                finally:
+                    self._next_s = time.monotonic() + LOOKUP_S
         if self._found is None:
             raise NoCredentialsError
         return self._found.get_frozen_credentials()
 
     def _look_up(self) -> None:
-        """Keep the known keys while their file is missing or half written."""
-        known = self._found
-        try:
-            found = self._find()
-        except BotoCoreError:
-            if known is None:
-                raise
-            found = None
-        finally:
-            self._next_s = time.monotonic() + LOOKUP_S
-        if found is not None and (known is None or found.method == known.method):
-            self._found = found
+        if self._found is None:
+            session = self._new_session()
+            self._found = found = session.get_credentials()
+            if found is not None and found.method in _FILE_METHODS:
+                providers = session.get_component("credential_provider")
+                self._file = providers.get_provider(found.method)
+        elif self._file is not None:
+            # The known keys stay while the file is missing or half written.
+            with suppress(BotoCoreError):
+                self._found = self._file.load() or self._found
 
 
 class _Provider(CredentialProvider):  # type: ignore[misc]
@@ -83,10 +88,13 @@ def session_of(config: S3Config, region: str) -> Any:
             region_name=region or None,
         )
 
-    def find() -> Any:
-        return boto3.session.Session(region_name=region or None).get_credentials()
+    def new_session() -> Any:
+        session = botocore.session.Session()
+        if region:
+            session.set_config_variable("region", region)
+        return session
 
     core = botocore.session.Session()
-    resolver = CredentialResolver([_Provider(FoundCredentials(find))])
+    resolver = CredentialResolver([_Provider(FoundCredentials(new_session))])
     core.register_component("credential_provider", resolver)
     return boto3.session.Session(botocore_session=core, region_name=region or None)

@@ -3,6 +3,7 @@
 import os
 
 import pytest
+from botocore.session import Session
 from fakes.http_receiver import HttpReceiver
 from fakes.s3_servers import ACCESS_KEY, SECRET_KEY, RcloneServer
 from prometheus_client import CollectorRegistry
@@ -77,3 +78,19 @@ def test_signer_of_remote_writes_follows_it(write_keys):
         write_keys(key)
         headers = signer.headers("http://127.0.0.1/write", b"", {})
         assert f"Credential={key}/" in headers["Authorization"]
+
+
+def test_no_other_source_is_tried_while_the_file_is_gone(tmp_path, write_keys):
+    sessions = []
+
+    def new_session():
+        sessions.append(Session())
+        return sessions[-1]
+
+    credentials = aws_credentials.FoundCredentials(new_session)
+    write_keys("FIRST")
+    credentials.get_frozen_credentials()
+    (tmp_path / "keys").unlink()
+
+    assert credentials.get_frozen_credentials().access_key == "FIRST"
+    assert len(sessions) == 1
