@@ -175,7 +175,7 @@ def encode_header(header: BlockFileHeader) -> tuple[bytes, int]:
             _HEADER.pack(header.generation, header.segment_max),
             *(_U16.pack(len(text)) + text for text in texts),
             _U32.pack(len(header.segments)),
-            *(_SEGMENT.pack(*segment) for segment in header.segments),
+            *(_SEGMENT.pack(s.number, s.seed, s.size_bytes) for s in header.segments),
         ]
     )
     preamble = _PREAMBLE.pack(MAGIC, VERSION)

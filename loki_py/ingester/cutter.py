@@ -229,6 +229,21 @@ class Cutter:
         self._freed = asyncio.Event()
         await self.delete_cut_segments()
 
+    def open_replayed(self, generation: Generation) -> None:
+        """Open the last generation of a replay.
+
+        Without entries it may never be cut, so its segments do not wait for that.
+        """
+        self._state.open = generation
+        if generation.created_ns:
+            return
+        self._state.open = Generation(generation.number)
+        segments = [*generation.segments, *generation.partial_segments]
+        if self._state.sealed:  # one of the segments may have begun there
+            self._state.sealed[-1].partial_segments += segments
+        else:
+            self._wal.release(segments)
+
     def seal_replayed(self, generation: Generation) -> Generation:
         """Seal what a replay filled, as while serving; return the next generation.
 

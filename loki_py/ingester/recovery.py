@@ -75,10 +75,8 @@ class Replay:
                 self._add_entries(record, refs)
             else:
                 last = self.generation
-                is_whole = record.is_intact and (began_in or last) is last
-                (last.segments if is_whole else last.partial_segments).append(
-                    record.ref
-                )
+                is_whole = record.crc is None and (began_in or last) is last
+                (last.segments if is_whole else last.partial_segments).append(record)
                 refs, began_in = {}, None
         return self.generation
 

@@ -539,7 +539,7 @@ class Ingester:
             self._cutter.seal_replayed,
             self._clock.now_ns(),
         )
-        self._state.open = replayed.run(replay(wal_folder, stats))
+        self._cutter.open_replayed(replayed.run(replay(wal_folder, stats)))
         self._wal_missing = tuple(
             f"unreadable bytes of the WAL are in {path.name}: entries may be missing"
             for path in quarantined_copies(wal_folder)[:WAL_WARNINGS_MAX]

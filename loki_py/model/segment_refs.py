@@ -9,8 +9,13 @@ class SegmentRef(NamedTuple):
     Numbers are used again after files were lost, so the random seed in the segment's
     header is part of its identity. The size matters because a backup can hold only the
     beginning of a segment.
+
+    Attributes:
+        crc: of all bytes of a damaged segment, to tell it from an intact copy. Block
+            files name no such segment.
     """
 
     number: int
     seed: int
     size_bytes: int
+    crc: int | None = None

@@ -269,11 +269,6 @@ class Log:
         with self._changed:
             return sum(self._bytes_by_segment.values())
 
-    def segments(self) -> list[int]:
-        """Return the numbers of the existing segment files, ascending."""
-        with self._changed:
-            return sorted(self._bytes_by_segment)
-
     def check(self) -> None:
         """Refuse early, before refs are given out and anything is encoded.
 

@@ -16,7 +16,7 @@ import os
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 import pyarrow as pa
 
@@ -64,18 +64,8 @@ class ReplayStats:
     reasons: list[str] = field(default_factory=list)
 
 
-class SegmentEnd(NamedTuple):
-    """Follows the last record of a segment.
-
-    Attributes:
-        is_intact: false if some of its bytes were quarantined.
-    """
-
-    ref: SegmentRef
-    is_intact: bool
-
-
-Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentEnd
+Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentRef
+"""A ref follows the last record of its segment."""
 
 
 def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
@@ -98,8 +88,12 @@ def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
         if seed is None:
             path.unlink()
         else:
-            ref = SegmentRef(number, seed, path.stat().st_size)
-            yield SegmentEnd(ref, is_intact=stats.quarantined == quarantined)
+            size_bytes, is_intact = (
+                path.stat().st_size,
+                stats.quarantined == quarantined,
+            )
+            crc = None if is_intact else crc32c(segment.slice(0, size_bytes))
+            yield SegmentRef(number, seed, size_bytes, crc)
 
 
 def quarantined_copies(folder: Path) -> list[Path]:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from loki_py.encoding.checksum import Buffer
+from loki_py.encoding.checksum import Buffer, crc32c
 from loki_py.errors import CorruptData
 from loki_py.model.segment_refs import SegmentRef
 from loki_py.system import (
@@ -67,6 +67,9 @@ def is_covered(folder: Path, ref: SegmentRef) -> bool:
         with segment_path(folder, ref.number).open("rb") as file:
             header = decode_header(file.read(SEGMENT_HEADER_BYTES))
             size_bytes = os.fstat(file.fileno()).st_size
+            if ref.crc is not None:
+                file.seek(0)
+                return crc32c(file.read()) == ref.crc
     except (FileNotFoundError, CorruptData):
         return False
     return header.seed == ref.seed and size_bytes <= ref.size_bytes

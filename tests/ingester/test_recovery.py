@@ -7,7 +7,6 @@ from loki_py.ingester.generation import Generation
 from loki_py.ingester.recovery import UNCUT_HEADS_MAX, Replay
 from loki_py.model.segment_refs import SegmentRef
 from loki_py.wal.records import EntriesRecord, SeriesRecord
-from loki_py.wal.replay import SegmentEnd
 
 LINE_BYTES = 1_000
 HEAD_BYTES_MAX = 2 * LINE_BYTES
@@ -21,7 +20,7 @@ def segment(number, entries_count, *, is_intact=True):
         line = pa.array(["x" * LINE_BYTES], pa.large_string())
         refs, times = np.zeros(1, np.uint32), np.array([second], np.int64)
         yield EntriesRecord("t", refs, times, line, {}, None)
-    yield SegmentEnd(SegmentRef(number, 0, 0), is_intact)
+    yield SegmentRef(number, 0, 0, None if is_intact else 1)
 
 
 def generations_of(*segments):

@@ -203,3 +203,28 @@ async def test_copy_of_a_block_file_under_another_name_does_no_harm(tmp_path):
 
     assert len(list(cell.store.list("t/packs/"))) == 1
     assert list((tmp_path / "blocks").iterdir()) == []
+
+
+async def test_intact_segment_that_replaces_a_damaged_one_is_not_deleted(tmp_path):
+    cell = Cell(tmp_path)
+    await crashed_after(cell, "first", "second")
+    segment = only(cell, "wal/*.wal")
+    backup = shutil.copy(segment, tmp_path / "backup")
+    spoil(segment, b"second")
+
+    async with cell.ingester():
+        backup.replace(segment)
+
+    assert await stored_lines(cell) == {"first", "second"}
+
+
+async def test_segment_without_a_readable_entry_goes_at_once(tmp_path):
+    cell = Cell(tmp_path)
+    await crashed_after(cell, "secret")
+    segment = only(cell, "wal/*.wal")
+    spoil(segment, b"sec")
+
+    async with cell.ingester():
+        assert not segment.exists()
+
+    assert b"???ret" in only(cell, "wal/quarantine/*").read_bytes()

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from fakes.entry_batches import batch_of
 
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.wal.log import Log, LogSettings
 from loki_py.wal.records import encode_entries
-from loki_py.wal.replay import ReplayStats, SegmentEnd, replay
+from loki_py.wal.replay import ReplayStats, replay
 
 TESTS = Path(__file__).parent.parent
 WRITERS = 4
@@ -59,7 +60,7 @@ def test_acknowledged_lines_survive_a_kill_once_each(tmp_path, acked_min):
     found = [
         line
         for record in replay(tmp_path, stats)
-        if not isinstance(record, SegmentEnd)
+        if not isinstance(record, SegmentRef)
         for line in record.line.to_pylist()
     ]
 

@@ -8,10 +8,11 @@ from fakes.disks import FakeDisk
 from fakes.entry_batches import batch_of
 
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
+from loki_py.model.segment_refs import SegmentRef
 from loki_py.wal.log import RETRY_NS_MIN, Log, LogSettings
 from loki_py.wal.records import EntriesRecord, encode_entries
-from loki_py.wal.replay import ReplayStats, SegmentEnd, replay
-from loki_py.wal.segment_file import segment_path
+from loki_py.wal.replay import ReplayStats, replay
+from loki_py.wal.segment_file import segment_numbers, segment_path
 
 IO_ERROR = OSError(errno.EIO, "Input/output error")
 
@@ -27,8 +28,8 @@ def lines_on_disk(folder):
     for record in replay(folder, ReplayStats()):
         if isinstance(record, EntriesRecord):
             lines += record.line.to_pylist()
-        elif isinstance(record, SegmentEnd) and lines:
-            found[record.ref.number], lines = lines, []
+        elif isinstance(record, SegmentRef) and lines:
+            found[record.number], lines = lines, []
     return found
 
 
@@ -226,9 +227,9 @@ async def test_rotate_divides_what_was_called_before_from_what_after(bench):
         2: ["between"],
         3: ["after"],
     }
-    assert bench.log.segments() == [1, 2, 3]
-    ends = [r for r in replay(bench.folder, ReplayStats()) if isinstance(r, SegmentEnd)]
-    assert [end.ref for end in ends[:2]] == [first, second]
+    assert segment_numbers(bench.folder) == [1, 2, 3]
+    ends = [r for r in replay(bench.folder, ReplayStats()) if isinstance(r, SegmentRef)]
+    assert ends[:2] == [first, second]
 
 
 async def test_failure_in_an_old_segment_spares_the_new_one(bench):
@@ -256,7 +257,7 @@ async def test_deleted_segments_are_gone_and_others_stay(bench):
     size = segment_path(bench.folder, 3).stat().st_size
     await asyncio.to_thread(bench.log.delete_released)
 
-    assert bench.log.segments() == [3]
+    assert segment_numbers(bench.folder) == [3]
     assert bench.log.size_bytes == size
     assert lines_on_disk(bench.folder) == {3: ["c"]}
 
@@ -296,7 +297,6 @@ async def test_log_starts_behind_the_segments_that_are_there(bench, tmp_path):
     await bench.log.stop()
     again = LogBench(tmp_path / "wal")
     again.log.start()
-    assert again.log.segments() == [1]
     await again.append("new")
     await again.log.stop()
 

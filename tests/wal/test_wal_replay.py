@@ -59,7 +59,7 @@ def replayed(folder):
             assert known >= set(record.ref.tolist())
             own += record.line.to_pylist()
         else:
-            lines += [(record.ref.number, line) for line in own]
+            lines += [(record.number, line) for line in own]
             known, own = set(), []
     return lines, stats
 
