@@ -12,7 +12,7 @@ from loki_py.compaction.installations import Installations
 from loki_py.compaction.policy import Policy
 from loki_py.compaction.process import MergeProcess
 from loki_py.compaction.reports import CompactorMetrics
-from loki_py.compaction.retention_rules import InstallationRules, RulesInForce
+from loki_py.compaction.retention_rules import RulesInForce
 from loki_py.compaction.service import Compactor, HotTier
 from loki_py.compaction.tenant import Tools
 from loki_py.config.limits import RETENTION_LIMITS
@@ -71,10 +71,9 @@ def _policy_of(parts: Parts) -> Policy:
     def has_overrides() -> bool:
         return any(each.given & RETENTION_LIMITS for each in overrides.tenants.values())
 
-    rules = RulesInForce(overrides, parts.config.storage.disk_share_max)
-    installations = Installations(
-        store, rules if own.retention_enabled else InstallationRules, parts.instance_id
-    )
+    share_max = parts.config.storage.disk_share_max
+    rules = RulesInForce(overrides, share_max, own.retention_enabled)
+    installations = Installations(store, rules, parts.instance_id)
     return Policy(
         DeleteStore(store),
         overrides,

@@ -8,13 +8,14 @@ Blocking; `update` and `confirm` are used by one thread at a time.
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import msgspec
 
-from loki_py.compaction.retention_rules import InstallationRules
+from loki_py.compaction.retention_rules import InstallationRules, Rules
 from loki_py.config.units import DAY_NS, HOUR_NS, print_time
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.model.json_types import decoder_of
@@ -33,12 +34,13 @@ RENEWAL_NS = HOUR_NS
 ABANDONED_NS = 7 * DAY_NS
 """An installation whose record is older no longer uses the store."""
 
-OTHERS_MAX = 100
-"""Only the newest records of others are read; each empty disk leaves one behind."""
+RECORDS_MAX = 100
+"""Each empty disk leaves a record behind. Older ones are not read, and are deleted once
+they are abandoned."""
 
 LISTINGS_MAX = 3
 
-_KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}-({ULID_PATTERN})\.json")
+_KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}-{ULID_PATTERN}\.json")
 
 log = logger_of("compactor")
 
@@ -49,12 +51,28 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     Attributes:
         instance: the process that wrote it, for people.
         rules: where an override has vanished, still those from before.
+        dismissed: the keys of other records that an operator has overruled.
     """
 
     instance: str
     now_ns: int
     rules: InstallationRules
+    dismissed: tuple[str, ...] = ()
     version: int = VERSION
+
+
+class _Found(NamedTuple):
+    """The records in the store.
+
+    Attributes:
+        others: by key, oldest first, those that are not abandoned.
+        outdated: the keys to delete once we have written a new record.
+    """
+
+    own: InstallationRecord | None
+    newest: InstallationRecord | None
+    others: Mapping[str, InstallationRecord]
+    outdated: Sequence[str]
 
 
 @dataclass(slots=True)
@@ -72,13 +90,15 @@ class Installations:
     own_id: str = ""
     _own: InstallationRecord | None = None
     _before: InstallationRules = field(default_factory=InstallationRules)
-    _others: Mapping[str, InstallationRecord] = field(default_factory=dict)
+    _others: Sequence[InstallationRecord] = ()  # no two have the same rules
     _cache: dict[str, InstallationRecord | None] = field(default_factory=dict)
 
     def reason(self, tenant: str) -> str:
         """Return why nothing of the tenant may be removed now, or ""."""
         rules = self.rules()
-        for other in self._others.values():
+        if not rules.is_enabled:
+            return ""
+        for other in self._others:
             if rules.is_shorter_than(other.rules, tenant):
                 return (
                     f"another installation ({other.instance}, last seen "
@@ -92,6 +112,11 @@ class Installations:
             )
         return ""
 
+    @property
+    def may_hold(self) -> bool:
+        """Whether `reason` may have one for some tenant."""
+        return bool(self._others or self._held(self.rules()))
+
     def update(self, *, now_ns: int, write: bool = True) -> None:
         """Read the records, and renew our own.
 
@@ -101,35 +126,45 @@ class Installations:
         Raises: Unavailable.
         """
         rules = self.rules()
-        if rules == InstallationRules() and self._is_recorded(rules, now_ns):
+        if rules.is_empty and self._is_recorded(rules, now_ns):
             return  # nothing is removed here, so other records do not matter
-        own_keys, other_keys, records = self._listed()
-        own = [records.pop(key) for key in own_keys[-1:] if key in records]
-        self._own = own[0] if own else None
+        found = self._listed(now_ns)
+        self._own = found.own or self._own
         # With a new disk we have a new id, and the newest record was probably ours.
-        newest = [*records.values(), *own]
-        self._before = newest[-1].rules if newest else InstallationRules()
-        abandoned = [
-            key for key in other_keys if now_ns - _made_ns_of(key) > ABANDONED_NS
-        ]
-        self._others = {k: each for k, each in records.items() if k not in abandoned}
-        held = {
+        before = self._own or found.newest
+        self._before = before.rules if before else InstallationRules()
+        overruled = found.own.dismissed if found.own else ()
+        self._others = _distinct(
+            each for key, each in found.others.items() if key not in overruled
+        )
+        tenants = {**rules.tenants, **self._held(rules)}
+        rules = msgspec.structs.replace(rules, tenants=tenants)
+        if write and not self._is_recorded(rules, now_ns):
+            dismissed = tuple(key for key in overruled if key in found.others)
+            record = InstallationRecord(self.instance, now_ns, rules, dismissed)
+            self._write(record, found.outdated)
+
+    def confirm(self, *, now_ns: int) -> None:
+        """Accept the rules, and ignore other installations until they write again.
+
+        Their records stay, because each is its writer's memory of vanished overrides.
+
+        Raises: Unavailable.
+        """
+        found = self._listed(now_ns)
+        record = InstallationRecord(
+            self.instance, now_ns, self.rules(), (*found.others,)
+        )
+        self._write(record, found.outdated)
+        self._others = ()
+
+    def _held(self, rules: InstallationRules) -> dict[str, Rules]:
+        """Return the former rules of the tenants whose overrides have vanished."""
+        return {
             tenant: before
             for tenant, before in self._before.tenants.items()
             if rules.lost_overrides(self._before, tenant)
         }
-        rules = msgspec.structs.replace(rules, tenants={**rules.tenants, **held})
-        if write and not self._is_recorded(rules, now_ns):
-            self._write(rules, now_ns, replaced=[*own_keys, *abandoned])
-
-    def confirm(self, *, now_ns: int) -> None:
-        """Accept the rules, and forget other installations until they write again.
-
-        Raises: Unavailable.
-        """
-        own_keys, other_keys = self._keys()
-        self._write(self.rules(), now_ns, replaced=[*own_keys, *other_keys])
-        self._others = {}
 
     def _is_recorded(self, rules: InstallationRules, now_ns: int) -> bool:
         own = self._own
@@ -137,47 +172,58 @@ class Installations:
             own and own.rules == rules and abs(now_ns - own.now_ns) < RENEWAL_NS
         )
 
-    def _keys(self) -> tuple[list[str], list[str]]:
-        """Return our keys and those of others, oldest first."""
-        found = list(filter(None, map(_KEY.fullmatch, self.store.list(PREFIX))))
-        return (
-            [each[0] for each in found if each[1] == self.own_id],
-            [each[0] for each in found if each[1] != self.own_id],
-        )
-
-    def _listed(self) -> tuple[list[str], list[str], dict[str, InstallationRecord]]:
-        """Return `_keys`, and the newest records by key.
-
-        Raises: Unavailable.
-        """
+    def _listed(self, now_ns: int) -> _Found:
+        """Raises: Unavailable."""
         for _ in range(LISTINGS_MAX):
-            own_keys, other_keys = self._keys()
-            keys, known = [*own_keys[-1:], *other_keys[-OTHERS_MAX:]], self._cache
             with suppress(ObjectNotFound):  # it has just been renewed under another key
-                self._cache = {
-                    k: known[k] if k in known else self._get(k) for k in keys
-                }
-                records = {key: each for key, each in self._cache.items() if each}
-                return own_keys, other_keys, records
+                return self._read(now_ns)
         raise Unavailable(f"the records below {PREFIX} keep changing")
+
+    def _read(self, now_ns: int) -> _Found:
+        """Raises: ObjectNotFound, Unavailable."""
+        keys = list(filter(_KEY.fullmatch, self.store.list(PREFIX)))
+        ours = [key for key in keys if key.endswith(f"-{self.own_id}.json")]
+        abandoned = {key for key in keys if now_ns - _made_ns_of(key) > ABANDONED_NS}
+        recent = [key for key in keys[-RECORDS_MAX:] if key not in abandoned]
+        known = self._cache
+        self._cache = records = {
+            key: known[key] if key in known else self._get(key)
+            for key in sorted({*ours, *recent, *keys[-1:]})
+        }
+        ours = [key for key in ours if records[key]]
+        return _Found(
+            records[ours[-1]] if ours else None,
+            records[keys[-1]] if keys else None,
+            {key: records[key] or _unknown(key) for key in recent if key not in ours},
+            sorted({*ours, *abandoned.intersection(keys[:-RECORDS_MAX])}),
+        )
 
     def _get(self, key: str) -> InstallationRecord | None:
         try:
-            return decoder_of(InstallationRecord).decode(self.store.get(key))
+            record = decoder_of(InstallationRecord).decode(self.store.get(key))
         except msgspec.MsgspecError as error:
             log.warning("a record cannot be read", key=key, error=str(error))
             return None
+        return record if record.version == VERSION else None
 
-    def _write(
-        self, rules: InstallationRules, now_ns: int, replaced: list[str]
-    ) -> None:
-        record = InstallationRecord(self.instance, now_ns, rules)
-        key = f"{PREFIX}{new_ulid(now_ns)}-{self.own_id}.json"
+    def _write(self, record: InstallationRecord, outdated: Sequence[str]) -> None:
+        key = f"{PREFIX}{new_ulid(record.now_ns)}-{self.own_id}.json"
         self.store.put(key, msgspec.json.encode(record))
         self._own = self._cache[key] = record
-        self._before = rules
-        for old in replaced:
+        self._before = record.rules
+        for old in outdated:
             remove_object(self.store, old, Reason.REPLACED, quiet=True)
+
+
+def _unknown(key: str) -> InstallationRecord:
+    """Return what an unreadable record may say, even our own: retain everything."""
+    instance = f"its record {key} cannot be read"
+    return InstallationRecord(instance, _made_ns_of(key), InstallationRules())
+
+
+def _distinct(records: Iterable[InstallationRecord]) -> list[InstallationRecord]:
+    """Return the last of the records with equal rules."""
+    return list({msgspec.json.encode(each.rules): each for each in records}.values())
 
 
 def _made_ns_of(key: str) -> int:

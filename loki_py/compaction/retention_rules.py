@@ -34,17 +34,24 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         tenants: those whose overrides set one of the `RETENTION_LIMITS`.
+        is_enabled: `compactor.retention_enabled`; if false, the rules remove nothing.
     """
 
     defaults: Rules = Rules()
     tenants: Mapping[str, Rules] = {}
     disk_share_max: float = 0.0
+    is_enabled: bool = True
+
+    @property
+    def is_empty(self) -> bool:
+        return self == InstallationRules(is_enabled=self.is_enabled)
 
     def of_tenant(self, tenant: str) -> Rules:
         return self.tenants.get(tenant, self.defaults)
 
     def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
         """Return whether these may remove an entry of the tenant that others retain."""
+        other = other if other.is_enabled else InstallationRules()
         is_shorter = self.of_tenant(tenant).is_shorter_than(other.of_tenant(tenant))
         return is_shorter or _is_lower(self.disk_share_max, other.disk_share_max)
 
@@ -61,6 +68,7 @@ class RulesInForce:
 
     overrides: Overrides
     disk_share_max: float = 0.0
+    is_enabled: bool = True
     _cached: tuple[Limits, Mapping[str, Limits], InstallationRules] | None = None
 
     def __call__(self) -> InstallationRules:
@@ -75,6 +83,7 @@ class RulesInForce:
                     if limits.given & RETENTION_LIMITS
                 },
                 self.disk_share_max,
+                self.is_enabled,
             )
             cached = self._cached = defaults, tenants, rules
         return cached[2]

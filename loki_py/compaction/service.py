@@ -203,6 +203,8 @@ class Compactor:
             await self._update_installations()
         else:
             await self._update_holds()
+            if self.tools.policy.holds.installations.may_hold:
+                await asyncio.to_thread(self._find_tenants)
             self._report_holds()
 
     async def _identify(self) -> None:

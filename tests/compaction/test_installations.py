@@ -1,5 +1,7 @@
 """Retention is held if an override vanishes, or another installation retains longer."""
 
+import asyncio
+
 import pytest
 from fakes.compactors import DAY, World
 from fakes.format_pages import json_example
@@ -96,6 +98,100 @@ async def test_hold_of_a_vanished_override_ends(world, end):
     assert world.metric("loki_compactor_deletion_held") == 0
 
 
+async def switch_retention_off(world):
+    world.restart(is_enabled=False)
+    await world.run()
+
+
+async def confirm_elsewhere(world):
+    await beside(world, 2, **LONG).compactor.confirm()
+
+
+async def pause_beside_another(world):
+    other = beside(world, 2, **LONG)
+    await other.run()
+    await other.run(after=installations.ABANDONED_NS + DAY)
+    other.set_limits(**SHORT)
+    other.compactor.tools.policy.holds.update()
+
+
+async def cut_the_record(world):
+    [key] = records(world)
+    world.store.put(key, world.store.get(key)[:40])
+
+
+@pytest.mark.parametrize(
+    "event",
+    [switch_retention_off, confirm_elsewhere, pause_beside_another, cut_the_record],
+)
+async def test_hold_of_a_vanished_override_outlasts(world, event):
+    world.set_limits(**SHORT)
+    world.set_overrides(t=LONG)
+    await world.run()
+    world.set_overrides()
+    await world.run()
+
+    await event(world)
+    world.restart()
+    await world.settle()
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == ALL
+    assert any("'t'" in reason for reason in world.compactor.held())
+
+
+async def test_hold_is_shown_before_the_first_round(world):
+    beside(world, 2)
+    world.set_limits(**SHORT)
+    world.restart()
+
+    await world.compactor.start()
+    async with asyncio.timeout(30):
+        while not world.metric("loki_compactor_deletion_held"):  # noqa: ASYNC110
+            await asyncio.sleep(0.005)
+    await world.compactor.stop()
+
+    assert len(world.compactor.held()) == 2
+
+
+@pytest.mark.parametrize("change", [(b'"version":1', b'"version":2'), (b"{", b"?")])
+async def test_record_that_cannot_be_read_holds_until_confirmed(world, change):
+    beside(world, 2, **SHORT)
+    [key] = [key for key in records(world) if key.endswith("02.json")]
+    world.store.put(key, world.store.get(key).replace(*change))
+    world.set_limits(**SHORT)
+
+    await world.settle()
+    assert len(world.lines_on_disk()) == ALL
+    assert f"{key} cannot be read" in world.compactor.held()[0]
+
+    await world.compactor.confirm()
+    await world.settle()
+    assert len(world.lines_on_disk()) == RECENT
+
+
+async def test_installation_with_retention_off_retains_everything(world):
+    production = beside(world, 2, **SHORT)
+    await switch_retention_off(production)
+    world.set_limits(**SHORT)
+
+    await world.settle()
+
+    assert len(world.lines_on_disk()) == ALL
+    assert production.compactor.held() == []
+
+
+async def test_abandoned_records_are_bounded(world, monkeypatch):
+    monkeypatch.setattr(installations, "RECORDS_MAX", 2)
+    for number in range(2, 7):
+        beside(world, number)
+    await world.run()
+
+    await world.run(after=installations.ABANDONED_NS + DAY)
+
+    assert len(records(world)) <= 3
+
+
 async def test_override_that_vanishes_within_the_delay_destroys_nothing(world):
     world.set_limits(retention_period="1h")
     world.set_overrides(t=SHORT)
@@ -171,7 +267,7 @@ async def test_installation_that_is_gone_stops_holding(world, end):
     await world.settle()
 
     assert len(world.lines_on_disk()) < ALL
-    assert (world.compactor.held(), len(records(world))) == ([], 1)
+    assert world.compactor.held() == []
 
 
 @pytest.mark.parametrize(

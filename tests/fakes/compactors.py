@@ -104,15 +104,20 @@ class World:
         self.compactor.tools.policy.holds.update()  # it has been running
         self.restart()
 
-    def restart(self, **options):
+    def restart(self, *, is_enabled=True, **options):
         installations = Installations(
-            self.store, RulesInForce(self), "c-0", self.installation
+            self.store,
+            RulesInForce(self, is_enabled=is_enabled),
+            "c-0",
+            self.installation,
         )
         holds = Holds(self.store, self.clock, lambda: self.has_overrides, installations)
         tools = Tools(
             self.store,
             InProcess(self.space),
-            Policy(DeleteStore(self.store), self, holds, self.clock, CANCEL),
+            Policy(
+                DeleteStore(self.store), self, holds, self.clock, CANCEL, is_enabled
+            ),
             self.ingesters,
             PatternScrubber(self.store),
             self.clock,
