@@ -1,10 +1,12 @@
 """A handler for `logging` that never delays the program."""
 
 import logging
+import multiprocessing
 import os
 import sys
 import threading
 from collections.abc import Callable, Mapping
+from multiprocessing.util import Finalize
 from typing import TypeAlias
 
 from loki_py.client.bodies import key_of
@@ -103,7 +105,7 @@ class LokiHandler(logging.Handler):
     def _start_delivery(self) -> None:
         self._pid = os.getpid()
         self._delivery = Delivery(self._server, self._bounds)
-        self._has_reported = False
+        self._has_reported = self._has_finalizer = False
 
     @property
     def counts(self) -> Counts:
@@ -121,6 +123,10 @@ class LokiHandler(logging.Handler):
             if self._was_closed:
                 self._was_closed = False
                 self._register_again()
+            if not self._has_finalizer and multiprocessing.parent_process():
+                # Its children skip the exit functions, and so `logging.shutdown`.
+                Finalize(None, self.close, exitpriority=0)
+                self._has_finalizer = True
             line = _storable(self.format(record))
             metadata = {
                 name: _storable(value) for name, value in self._metadata(record).items()

@@ -230,6 +230,31 @@ def test_records_are_sent_through_reconfiguration_and_at_the_exit(configure):
     assert done.stderr == ""
 
 
+FAMILY = """
+import logging, multiprocessing, sys
+from loki_py.client import LokiHandler
+logging.getLogger().addHandler(LokiHandler(sys.argv[1], dict(app="shop")))
+for method in ("fork", "forkserver", "spawn") if __name__ == "__main__" else ():
+    context = multiprocessing.get_context(method)
+    child = context.Process(target=logging.error, args=[method])
+    child.start()
+    child.join()
+"""
+
+
+@pytest.mark.slow
+def test_children_of_multiprocessing_send_their_records_at_their_end(tmp_path):
+    (tmp_path / "family.py").write_text(FAMILY)
+
+    with HttpReceiver() as receiver:
+        subprocess.run(
+            [sys.executable, tmp_path / "family.py", receiver.url], check=True
+        )
+
+    pushed = [json.loads(body)["streams"][0]["values"] for body in receiver.bodies()]
+    assert [value[1] for [value] in pushed] == ["fork", "forkserver", "spawn"]
+
+
 def test_record_does_not_wait_for_a_running_configuration(store, handler, logger):
     logger.info("first")
     handler.close()
