@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from loki_py.compaction.installations import Installations
+from loki_py.compaction.installations import CONFIRM_COMMAND, Installations
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS, print_time
 from loki_py.errors import ObjectNotFound
 from loki_py.model.json_types import decoder_of
@@ -44,7 +44,7 @@ PROBATION_NS = DAY_NS
 """A smaller difference is accepted once the process has run with it for this long."""
 
 _KEY = re.compile(rf"{PREFIX}{ULID_PATTERN}\.json")
-_CONFIRM = "if that is right, run `loki-py compact --confirm`"
+_CONFIRM = f"if that is right, run {CONFIRM_COMMAND}"
 
 log = logger_of("compactor")
 
@@ -125,15 +125,13 @@ class Holds:
 
         Raises: Unavailable.
         """
-        log.warning("an operator confirmed clock and overrides", held=self.reason())
         self._write(StoreRecord(self.clock.now_ns(), self.has_overrides()))
         self._trust(self.clock.now_ns())
         self.installations.confirm(now_ns=self.clock.now_ns())
 
     def reason_of(self, tenant: str) -> str:
         """Return why nothing of a tenant may be removed now, or ""."""
-        own = self.installations.reason(tenant)
-        return self.reason() or (own and f"{own}; {_CONFIRM}")
+        return self.reason() or self.installations.reason(tenant)
 
     def reason(self) -> str:
         """Return why nothing of any tenant may be removed now, or ""."""

@@ -28,6 +28,8 @@ from loki_py.storage.removal import Reason, remove_object
 PREFIX = "@compactor/installations/"
 VERSION = 1
 
+CONFIRM_COMMAND = "`loki-py compact --confirm`"
+
 RENEWAL_NS = HOUR_NS
 """How often an installation writes its record, even if nothing has changed."""
 
@@ -49,7 +51,7 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     """What one installation retains.
 
     Attributes:
-        instance: the process that wrote it, for people.
+        instance: the process that wrote it and its installation, for people.
         rules: where an override has vanished, still those from before.
         dismissed: the keys of other records that an operator has overruled.
     """
@@ -103,12 +105,14 @@ class Installations:
                 return (
                     f"another installation ({other.instance}, last seen "
                     f"{print_time(other.now_ns)}) uses this bucket and prefix, and "
-                    f"retains entries of '{tenant}' for longer"
+                    f"retains entries of '{tenant}' for longer; give each its own "
+                    "common.storage.prefix, or if the other is gone for good, run "
+                    f"{CONFIRM_COMMAND}"
                 )
         if lost := rules.lost_overrides(self._before, tenant):
             return (
                 f"the overrides no longer set {' and '.join(lost)} for '{tenant}', "
-                "which shortens its retention"
+                f"which shortens its retention; if that is right, run {CONFIRM_COMMAND}"
             )
         return ""
 
@@ -141,7 +145,7 @@ class Installations:
         rules = msgspec.structs.replace(rules, tenants=tenants)
         if write and not self._is_recorded(rules, now_ns):
             dismissed = tuple(key for key in overruled if key in found.others)
-            record = InstallationRecord(self.instance, now_ns, rules, dismissed)
+            record = InstallationRecord(self._name, now_ns, rules, dismissed)
             self._write(record, found.outdated)
 
     def confirm(self, *, now_ns: int) -> None:
@@ -152,11 +156,13 @@ class Installations:
         Raises: Unavailable.
         """
         found = self._listed(now_ns)
-        record = InstallationRecord(
-            self.instance, now_ns, self.rules(), (*found.others,)
-        )
+        record = InstallationRecord(self._name, now_ns, self.rules(), (*found.others,))
         self._write(record, found.outdated)
         self._others = ()
+
+    @property
+    def _name(self) -> str:
+        return f"{self.instance} with id {self.own_id}"
 
     def _held(self, rules: InstallationRules) -> dict[str, Rules]:
         """Return the former rules of the tenants whose overrides have vanished."""

@@ -151,6 +151,9 @@ class Compactor:
         Raises: Unavailable.
         """
         await self._identify()
+        log.warning(
+            "an operator confirms clock and retention", held="; ".join(self.held())
+        )
         await self._alone(lambda: asyncio.to_thread(self.tools.policy.holds.confirm))
         self.metrics.held.set(0)
 

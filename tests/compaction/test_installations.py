@@ -227,7 +227,7 @@ async def test_other_installation_with_a_longer_retention_holds_deletion(world, 
         await world.run(after=4 * DAY)
 
     assert len(world.lines_on_disk()) == len(await world.rows()) == ALL
-    assert "another installation (c-0, last seen 2023" in world.compactor.held()[0]
+    assert f"(c-0 with id {2:026}, last seen 2023" in world.compactor.held()[0]
     assert len(records(world)) == 2
 
 
