@@ -23,8 +23,8 @@ from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
 from loki_py.wal.segment_file import SEGMENT_SUFFIX
 
 _RESTORE = (
-    "stop the store and copy it back from a backup; otherwise the store sets the "
-    "damaged part aside and goes on without its entries"
+    "stop the store and copy it back from a backup; otherwise the store goes on "
+    "without the damaged part, which loses its entries unless they were flushed"
 )
 _SET_ASIDE = (
     f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "

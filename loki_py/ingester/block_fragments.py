@@ -122,6 +122,7 @@ class BlockFragment(Fragment):
         try:
             found = read(scan.local.file.rows(self.part, scan.streams, scan.numbers))
         except CorruptData as error:
+            scan.local.is_damaged = True
             block, *others = self.part.blocks
             for one in self.part.by_block() if others else ():
                 # Read block by block, so that the error names the damaged one.
@@ -178,6 +179,7 @@ def fragments_of_files(
                 tenant, some, size, start_ns=start_ns, end_ns=end_ns
             )
         except CorruptData as error:
+            local.is_damaged = True
             raise DataUnreadable(f"{local.path.name} is damaged: {error}") from error
         scan = FileScan(
             store, local, wanted.streams, numbers, store.origin_of(local, part)

@@ -79,7 +79,8 @@ class LocalFile:
         file: the reader.
         created_ns: wall clock at which its generation was sealed.
         parts: by tenant, what is not dropped.
-        is_damaged: whether a flush left something out that cannot be read.
+        is_damaged: whether a flush or a query could not read some of it; set on any
+            thread. Such a file is flushed and dropped soon, and then packs are read.
     """
 
     generation: int

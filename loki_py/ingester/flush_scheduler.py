@@ -125,6 +125,8 @@ class FlushScheduler:
         files = self._blocks.unflushed(tenant)
         if not files:
             return None
+        if any(local.is_damaged for local in files):
+            return FlushReason.FORCED
         config, now_ns = self._config, self._clock.now_ns()
         if sum(f.parts[tenant].line_bytes for f in files) >= config.pack_bytes_target:
             return FlushReason.FULL

@@ -544,11 +544,14 @@ class Ingester:
             f"unreadable bytes of the WAL are in {path.name}: entries may be missing"
             for path in quarantined_copies(wal_folder)[:WAL_WARNINGS_MAX]
         )
-        for tenant in self._state.tables:
-            self._state.appended_ns.setdefault(tenant, self._clock.now_ns())
+        for tenant, table in self._state.tables.items():
+            table.recovered_ns = self._clock.now_ns()
+            self._state.appended_ns.setdefault(tenant, table.recovered_ns)
         self._metrics.wal_recovered_entries.inc(replayed.entries)
         self._metrics.wal_corruptions.labels("record").inc(stats.quarantined)
         self._metrics.wal_corruptions.labels("orphan").inc(replayed.orphans)
+        for reason in stats.reasons:
+            log.warning("bytes of the WAL quarantined", reason=reason)
         if stats.records or stats.quarantined:
             log.info(
                 "WAL replayed",

@@ -39,6 +39,7 @@ class StreamTable:
         oldest_ns: int64 by ref, the oldest one.
         window_end_ns: int64 by ref, the newest one since the stream was last idle.
         appended_ns: int64 by ref, the wall clock at the last append.
+        recovered_ns: the wall clock after the streams on disk were added.
         tokens: float64 by ref, bytes left in the stream's rate bucket.
         refilled_ns: int64 by ref, the wall clock at the bucket's last refill.
         holders: int32 by ref, how many heads and block files hold entries.
@@ -58,6 +59,7 @@ class StreamTable:
         self.oldest_ns = np.full(_FIRST_CAPACITY, -NEVER_NS - 1, np.int64)
         self.window_end_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
         self.appended_ns = np.zeros(_FIRST_CAPACITY, np.int64)
+        self.recovered_ns = 0
         self.tokens = np.zeros(_FIRST_CAPACITY, np.float64)
         self.refilled_ns = np.zeros(_FIRST_CAPACITY, np.int64)
         self.holders = np.zeros(_FIRST_CAPACITY, np.int32)
@@ -132,8 +134,16 @@ class StreamTable:
         return removed
 
     def active_count(self, *, appended_since_ns: int) -> int:
-        """Return how many streams were appended to since then."""
-        active = self.appended_ns[: self.capacity] >= appended_since_ns
+        """Return how many streams were appended to since then, other than by backfills.
+
+        Files do not say what was backfilled, so recovered streams also need an entry of
+        that time.
+        """
+        appended_ns = self.appended_ns[: self.capacity]
+        active = appended_ns >= appended_since_ns
+        if appended_since_ns <= self.recovered_ns:
+            is_recent = self.newest_ns[: self.capacity] >= appended_since_ns
+            active &= is_recent | (appended_ns > self.recovered_ns)
         if self._free:
             active[self._free] = False
         return int(np.count_nonzero(active))

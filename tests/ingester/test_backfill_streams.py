@@ -1,5 +1,7 @@
 """The bound on streams that imports bring holds, and stops no import for good."""
 
+import os
+
 import pytest
 from test_ingester_service import SECOND, Cell
 
@@ -61,3 +63,21 @@ async def test_live_streams_do_not_count(tmp_path):
         response = await ingester.backfill("t", full_batch(cell, "old"))
 
         assert (response.rejected, packs_count(cell)) == ({}, 0)
+
+
+async def test_imported_streams_are_not_active_after_a_restart(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await ingester.backfill("t", cell.batch((0, -86_400, "imported")))
+        await ingester.push("t", cell.batch((1, 0, "live")))
+    [file] = tmp_path.glob("blocks/*.blocks")
+    os.utime(file, ns=(cell.clock.now_ns(),) * 2)
+
+    async with cell.ingester() as ingester:
+        since = {"appended_since_ns": cell.clock.now_ns() - 1_800 * SECOND}
+        table = ingester._state.tables["t"]
+        assert table.active_count(**since) == 1
+
+        cell.clock.advance(SECOND)
+        await ingester.push("t", cell.batch((0, -86_400, "late, but pushed now")))
+        assert table.active_count(**since) == 2

@@ -8,6 +8,7 @@ from test_ingester_service import ALL, Cell, rows_of
 
 from loki_py.chunks.pack_reader import Pack, row_read
 from loki_py.chunks.pack_selection import PackSelection
+from loki_py.errors import DataUnreadable
 from loki_py.ingester.flush_scheduler import FlushReason
 from loki_py.model.scan import Columns
 
@@ -228,3 +229,24 @@ async def test_segment_without_a_readable_entry_goes_at_once(tmp_path):
         assert not segment.exists()
 
     assert b"???ret" in only(cell, "wal/quarantine/*").read_bytes()
+
+
+@pytest.mark.parametrize("is_flushed", [True, False])
+async def test_file_in_which_a_query_finds_damage_is_given_up(tmp_path, is_flushed):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        await push(cell, ingester, "precious")
+        if is_flushed:
+            await ingester.flush()
+    spoil(only(cell, "blocks/*.blocks"), b"precious")
+
+    async with cell.ingester() as ingester:
+        with pytest.raises(DataUnreadable):
+            await rows_of(ingester)
+        for _ in range(2):
+            await ingester._flushes.flush_due()
+            cell.clock.advance(60 * 10**9)
+
+        assert await rows_of(ingester) == []
+        assert len(ingester.missing) == (0 if is_flushed else 1)
+    assert await stored_lines(cell) == ({"precious"} if is_flushed else set())
