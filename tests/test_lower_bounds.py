@@ -27,6 +27,7 @@ TESTS = (
     "tests/e2e/test_request_bounds.py",
     "tests/e2e/test_stop.py",
     "tests/e2e/test_stored_data.py",
+    "tests/e2e/test_stored_faults.py",
     "tests/transport",
 )
 """Together they use every dependency that needs no other server."""
