@@ -63,10 +63,11 @@ class KvChange:
 class KvStore(Protocol):
     """The key-value store of the rings.
 
-    Revisions grow with every write, over all keys. A write is seen by every later
-    `read`, from every process. Every method but `watch` ends within the store's call
-    timeout and raises KvUnavailable if the store does not respond. `watch` raises it if
-    the store stops responding.
+    Revisions grow with every write, over all keys, unless the store loses its data or
+    is restored from a snapshot. A write is seen by every later `read`, from every
+    process. Every method but `watch` ends within the store's call timeout and raises
+    KvUnavailable if the store does not respond. `watch` raises it if the store stops
+    responding.
 
     Used on one event loop.
     """
@@ -77,7 +78,7 @@ class KvStore(Protocol):
 
     async def write(
         self,
-        puts: Mapping[str, bytes],
+        puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
         expected: Mapping[str, int] | None = None,
@@ -85,7 +86,7 @@ class KvStore(Protocol):
         """Write all keys if no expected revision has changed; return the new revision.
 
         Args:
-            puts: values by key; all or none are written.
+            puts: values by key, None to delete the key; all or none are written.
             lease: the keys are deleted when this lease ends; 0 keeps them. A lease that
                 they had before no longer counts.
             expected: the revision that a key must still have; 0 if it must not exist.

@@ -56,6 +56,9 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.enable_http_proxy", 0),
 )
 
+_NEEDS_LEADER = ("hasleader", "true")
+"""Ends a watch whose server has no leader; otherwise it would only fall silent."""
+
 _SIGN_IN_AGAIN = (
     "invalid auth token",
     # A user, a role or a password has changed since the token was made.
@@ -94,7 +97,7 @@ class EtcdKv:
 
     async def write(
         self,
-        puts: Mapping[str, bytes],
+        puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
         expected: Mapping[str, int] | None = None,
@@ -106,8 +109,12 @@ class EtcdKv:
                 key=key.encode(), target="MOD", result="EQUAL", mod_revision=revision
             )
         for key, value in puts.items():
-            put = rpc.PutRequest(key=key.encode(), value=value, lease=lease)
-            request.success.add(request_put=put)
+            if value is None:
+                delete = rpc.DeleteRangeRequest(key=key.encode())
+                request.success.add(request_delete_range=delete)
+            else:
+                put = rpc.PutRequest(key=key.encode(), value=value, lease=lease)
+                request.success.add(request_put=put)
         response = await self._unary(rpc.KVStub, "Txn", request)
         if not response.succeeded:
             raise RevisionConflict(f"one of {', '.join(expected)} has changed")
@@ -128,6 +135,7 @@ class EtcdKv:
             async with self._failing_over():
                 async with asyncio.timeout(self._timeout_s):
                     channel, metadata = await self.connected()
+                    metadata = (*metadata, _NEEDS_LEADER)
                     call = rpc.WatchStub(channel).Watch(metadata=metadata)
                     await call.write(rpc.WatchRequest(create_request=create))
                     first = self._changes_in(await call.read())
@@ -195,13 +203,18 @@ class EtcdKv:
     @asynccontextmanager
     async def _failing_over(self) -> AsyncIterator[None]:
         """Raise errors of gRPC as ours, and use the next server for the retry."""
+        endpoint = self._endpoint
         try:
             yield
         except grpc.aio.AioRpcError as error:
-            text = f"etcd at {self._endpoint}: {error.code().name}: {error.details()}"
+            text = f"etcd at {endpoint}: {error.code().name}: {error.details()}"
             if error.code() is grpc.StatusCode.NOT_FOUND:
                 raise LeaseGone(text) from error
-            if len(self._settings.endpoints) > 1:
+            # All servers of a full etcd refuse writes. And calls that fail together
+            # move on once, or they could skip every healthy server.
+            is_full = error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
+            has_others = len(self._settings.endpoints) > 1
+            if has_others and not is_full and endpoint == self._endpoint:
                 self._endpoint = next(self._endpoints)
                 await self.close()
             raise KvUnavailable(text) from error

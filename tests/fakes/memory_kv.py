@@ -1,6 +1,7 @@
 """A key-value store in memory, with a clock that tests set."""
 
 import asyncio
+import copy
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -32,7 +33,7 @@ class MemoryKv:
     Leases run out when the clock says so and the next verb, or
     `expire_leases`, looks. Setting `is_reachable` to False makes every verb and
     every watch raise KvUnavailable until it is set again: the store is away,
-    and keeps what it has.
+    and keeps what it has. With `is_full` it refuses puts.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -46,6 +47,7 @@ class MemoryKv:
         self._history: list[tuple[int, KvChange]] = []
         self._wakeups: set[asyncio.Event] = set()
         self._is_reachable = True
+        self.is_full = False
 
     @property
     def is_reachable(self) -> bool:
@@ -65,13 +67,15 @@ class MemoryKv:
 
     async def write(
         self,
-        puts: Mapping[str, bytes],
+        puts: Mapping[str, bytes | None],
         *,
         lease: int = 0,
         expected: Mapping[str, int] | None = None,
     ) -> int:
         """Put all or none."""
         await self._answer()
+        if self.is_full and any(value is not None for value in puts.values()):
+            raise KvUnavailable("database space exceeded")
         for key, revision in (expected or {}).items():
             entry = self._entries.get(key)
             found = 0 if entry is None else entry.revision
@@ -84,6 +88,10 @@ class MemoryKv:
         self._revision += 1
         for key, value in puts.items():
             self._lease_of.pop(key, None)
+            if value is None:
+                if key in self._entries:
+                    self._change(key, None)
+                continue
             if lease:
                 self._lease_of[key] = lease
             self._change(key, KvEntry(value, self._revision))
@@ -152,6 +160,19 @@ class MemoryKv:
         for lease in ended:
             del self._leases[lease]
         self._remove([key for key, n in self._lease_of.items() if n in ended])
+
+    def snapshot(self):
+        """Return what `restore` takes."""
+        state = self._revision, self._entries, self._lease_of, self._leases
+        return copy.deepcopy(state)
+
+    def restore(self, snapshot=(1, {}, {}, {})) -> None:
+        """Go back to a snapshot, or to an empty store."""
+        state = copy.deepcopy(snapshot)
+        self._revision, self._entries, self._lease_of, self._leases = state
+        for lease in self._leases.values():
+            lease.ends_ns = self._clock.monotonic_ns() + lease.ttl_ns
+        self.compact()
 
     def compact(self) -> None:
         """Forget the history."""
