@@ -137,7 +137,8 @@ class TenantCompactor:
         self.bad_packs: dict[str, str] = {}
         self._tools = tools
         self._due = Due()
-        self._evicted: list[DeleteRequest] = []
+        # The evicted requests, each with the unindexed packs that may hold its text.
+        self._evicted: dict[DeleteRequest, set[str]] = {}
         self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
         self._outdated: Collection[str] = ()
         self._scrubbed: tuple[Removals, int] | None = None
@@ -171,8 +172,12 @@ class TenantCompactor:
                 memory.clear()
         await asyncio.to_thread(self.update_due)
         # Entries that ingesters still hold must be in packs before these are listed.
-        self._evicted = [r for r in self._due.unprocessed if await self._evict(r)]
+        evicted = [r for r in self._due.unprocessed if await self._evict(r)]
         await asyncio.to_thread(self.refresh)
+        # Nearly every listing meets a flush between its pack and its index file. Packs
+        # that appear after the first listing have only entries that were pushed later.
+        strays = set(self.catalog.unindexed())
+        self._evicted = {r: strays & self._evicted.get(r, strays) for r in evicted}
         await asyncio.to_thread(self._index_strays, report)
         await self._merge_all(kind, report)
         # Before any pack is deleted. A failure must not keep deletion from going on;
@@ -425,8 +430,8 @@ class TenantCompactor:
             is_checked = had_no_match and request in due.requests
             return is_checked or file.due_of(Due((request,))) is None
 
-        catalog = self.catalog
-        return not catalog.unindexed() and all(map(is_clean, catalog.live()))
+        is_indexed = self._evicted[request].isdisjoint(self.catalog.unindexed())
+        return is_indexed and all(map(is_clean, self.catalog.live()))
 
 
 def _end_ns_of(day: str) -> int:

@@ -261,6 +261,21 @@ async def test_request_is_not_processed_while_its_text_may_be_somewhere(
     assert world.states() == ["processed"]
 
 
+async def test_request_is_processed_although_every_listing_meets_a_flush(world):
+    world.flush(0)
+    world.delete('{app="app1"} |= "3"')
+    states = []
+    for hour in (1, 2):
+        index = world.flush(hour, is_fresh=True)
+        backup = world.backup()
+        world.store.delete(index)
+        await world.run()
+        states += world.states()
+        world.store.put(index, backup[index])
+
+    assert states == ["received", "processed"]
+
+
 async def test_cancel_brings_lines_back_until_the_request_is_processed(world):
     world.flush(0)
     world.ingesters.are_up = False
