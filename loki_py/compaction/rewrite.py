@@ -247,4 +247,4 @@ def _naming(pack: StoredPack) -> Iterator[None]:
     except ObjectNotFound as error:
         raise PackDamaged(f"pack {key} is missing", key) from error
     except CorruptData as error:
-        raise PackDamaged(f"pack {key} cannot be read: {error}", key) from error
+        raise PackDamaged(error.problem_of(f"pack {key}"), key) from error

@@ -21,7 +21,13 @@ from loki_py.deletion.requests import (
     decode_request,
     encode_request,
 )
-from loki_py.errors import CorruptData, DataUnreadable, LimitExceeded, ObjectNotFound
+from loki_py.errors import (
+    CorruptData,
+    DataUnreadable,
+    LimitExceeded,
+    ObjectNotFound,
+    UnknownVersion,
+)
 from loki_py.model.object_keys import made_ns_of, prefix_of
 from loki_py.runtime.clock import new_ulid
 from loki_py.storage.abc import ObjectStore
@@ -174,6 +180,8 @@ class DeleteStore:
     def _get(self, key: str) -> DeleteRequest:
         try:
             return decode_request(self._store.get(key))
+        except UnknownVersion as error:
+            raise DataUnreadable(error.problem_of(f"delete request {key}")) from error
         except (CorruptData, ObjectNotFound) as error:
             raise DataUnreadable(
                 f"delete request {id_of(key)} cannot be read, so it is unknown what it "
