@@ -35,7 +35,8 @@ RANK = {name: rank for rank, names in enumerate(LAYERS) for name in names}
 MAY_DO_IO = {
     "system",
     "__main__", "app", "api", "cli", "client", "runtime", "storage", "kv", "transport",
-    "ring.holders", "ring.lifecycler", "ring.watcher",
+    "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
+    "ring.lifecycler", "ring.watcher",
     "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
     "deletion.in_force",
     "deletion.service", "deletion.store",
@@ -46,6 +47,7 @@ MAY_DO_IO = {
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
     "ingester.recovery", "ingester.service", "ingester.tails",
     "ingester.damaged_files", "ingester.eviction", "ingester.hot_tier",
+    "ingester.disk_id", "ingester.own_holder", "ingester.repair",
     "compaction.cleaning", "compaction.disk_share", "compaction.external_sort",
     "compaction.holds", "compaction.index_jobs", "compaction.installations",
     "compaction.merging",

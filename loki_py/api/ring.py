@@ -30,34 +30,40 @@ Leaving = Annotated[ShutdownService, component("shutdown")]
 Forgotten = Annotated[
     str, Query(alias="forget", description="The instance to remove, in a POST.")
 ]
+Accepted = Annotated[
+    str, Query(alias="accept", description="The possible loss to accept, in a POST.")
+]
 
 
 def _show_ring(name: str, path: str) -> None:
-    """Add the route of a ring: a page, JSON where that is accepted, and `forget`."""
+    """Add the route of a ring: a page, JSON where that is accepted, and actions."""
 
     async def shown(
-        request: LokiRequest, rings: TheRings, instance_id: Forgotten = ""
+        request: LokiRequest,
+        rings: TheRings,
+        instance_id: Forgotten = "",
+        loss_id: Accepted = "",
     ) -> Response:
         view = rings.views[name]
         if request.method == "POST":
-            if instance_id not in view.shown.instances:
+            if loss_id:
+                await rings.cluster.accept(loss_id)
+            elif instance_id in view.shown.instances:
+                await view.forget(instance_id)
+            else:
                 raise ValidationFailed(f"no instance {instance_id!r} in the ring")
-            await view.forget(instance_id)
             where = {"location": request.scope["path"]}
             return Response(status_code=302, headers=where)
+        ring, status = view.shown, rings.cluster.status()
         age_ns, now_ns = rings.heartbeat_ns_max, request.now_ns()
         if "application/json" in request.headers.get("accept", ""):
             return EncodedResponse(
-                ring_json(view.shown, heartbeat_ns_max=age_ns, now_ns=now_ns)
+                ring_json(ring, status, heartbeat_ns_max=age_ns, now_ns=now_ns)
             )
-        page = ring_html(
-            view.shown,
-            title=f"{name.capitalize()} ring",
-            heartbeat_ns_max=age_ns,
-            now_ns=now_ns,
-            store_is_away=view.is_away,
+        title = f"{name.capitalize()} ring"
+        return HTMLResponse(
+            ring_html(ring, status, title=title, heartbeat_ns_max=age_ns, now_ns=now_ns)
         )
-        return HTMLResponse(page)
 
     router.add_api_route(
         path,
@@ -65,7 +71,8 @@ def _show_ring(name: str, path: str) -> None:
         methods=GET_POST,
         response_class=HTMLResponse,
         name=f"{name}s",
-        description=f"The {name}s; a POST with `forget` removes one.",
+        description=f"The {name}s and the cluster's problems. A POST with `forget` "
+        "removes one; with `accept` it ends the warning about a possible loss.",
     )
 
 

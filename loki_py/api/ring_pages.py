@@ -15,29 +15,30 @@ import msgspec
 from loki_py.api.pages import page_of
 from loki_py.config.units import print_duration, print_time
 from loki_py.ring.desc import InstanceState, RingDesc
+from loki_py.ring.status import ClusterStatus
 from loki_py.ring.tokens import shares_of
 
 UNHEALTHY = "UNHEALTHY"
 _NS_PER_MS = 1_000_000
 _FORGET = (
     "<p><b>Forget</b> removes an instance that is gone for good and has lost its disk."
-    " Queries no longer wait for it. One that still runs registers again.</p>"
+    " The other ingesters then flush, and queries no longer wait for it. One that still"
+    " runs registers again.</p>"
 )
-
-_AWAY = (
-    "<p><b>The key-value store is out of reach; this is its last known state.</b></p>"
-)
-_BUTTON = '<form method=post><button name=forget value="{}">Forget</button></form>'
+_BUTTON = '<form method=post><button name={} value="{}">{}</button></form>'
 
 
 class RingView(Protocol):
     @property
     def shown(self) -> RingDesc: ...
 
-    @property
-    def is_away(self) -> bool: ...
-
     async def forget(self, instance_id: str) -> None: ...
+
+
+class ClusterView(Protocol):
+    def status(self) -> ClusterStatus: ...
+
+    async def accept(self, loss_id: str) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,7 @@ class Rings:
 
     views: Mapping[str, RingView]
     heartbeat_ns_max: int
+    cluster: ClusterView
 
 
 def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:
@@ -68,12 +70,22 @@ def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any
             "tokens": instance.tokens,
             "heartbeat_age_ms": (ring.as_of_ns - instance.seen_ns) // _NS_PER_MS,
             "ownership": round(shares[name], 6),
+            "disk": instance.disk_id,
+            "version": instance.release,
         }
 
 
-def ring_json(ring: RingDesc, *, heartbeat_ns_max: int, now_ns: int) -> bytes:
-    members = list(_members_of(ring, heartbeat_ns_max))
-    return msgspec.json.encode({"shards": members, "now": print_time(now_ns)})
+def ring_json(
+    ring: RingDesc, status: ClusterStatus, *, heartbeat_ns_max: int, now_ns: int
+) -> bytes:
+    return msgspec.json.encode(
+        {
+            "shards": list(_members_of(ring, heartbeat_ns_max)),
+            "now": print_time(now_ns),
+            "problems": status.problems(),
+            "cluster": status,
+        }
+    )
 
 
 _COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
@@ -81,6 +93,7 @@ _COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
     "Zone": itemgetter("zone"),
     "State": itemgetter("state"),
     "Address": itemgetter("address"),
+    "Version": itemgetter("version"),
     "Registered": itemgetter("registered_timestamp"),
     "Heartbeat age": lambda each: print_duration(each["heartbeat_age_ms"] * _NS_PER_MS),
     "Tokens": lambda each: str(len(each["tokens"])),
@@ -90,13 +103,13 @@ _COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
 
 def ring_html(
     ring: RingDesc,
+    status: ClusterStatus,
     *,
     title: str,
     heartbeat_ns_max: int,
     now_ns: int,
-    store_is_away: bool = False,
 ) -> str:
-    """Return the page. Its buttons post `forget=<instance id>` to the page itself.
+    """Return the page. Its buttons post `forget` or `accept` to the page itself.
 
     ACTIVE instances have no button, because they would register again.
     """
@@ -104,10 +117,14 @@ def ring_html(
     count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"
     heads = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
     rows = "".join(_row_of(member) for member in members)
-    away = _AWAY if store_is_away else ""
+    problems = "".join(f"<p><b>{escape(text)}</b></p>" for text in status.problems())
+    problems += "".join(
+        _BUTTON.format("accept", escape(each.id), f"Accept the loss {escape(each.id)}")
+        for each in status.losses
+    )
     return page_of(
         title,
-        f"<p>{count} at {print_time(now_ns)}</p>{away}"
+        f"<p>{count} at {print_time(now_ns)}</p>{problems}"
         f"<table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>"
         f"{_FORGET if 'name=forget' in rows else ''}",
     )
@@ -116,5 +133,7 @@ def ring_html(
 def _row_of(member: dict[str, Any]) -> str:
     cells = "".join(f"<td>{escape(cell(member))}</td>" for cell in _COLUMNS.values())
     is_active = member["state"] == InstanceState.ACTIVE.value
-    button = "" if is_active else _BUTTON.format(escape(member["id"]))
+    button = (
+        "" if is_active else _BUTTON.format("forget", escape(member["id"]), "Forget")
+    )
     return f"<tr class={member['state']}>{cells}<td>{button}</td></tr>"

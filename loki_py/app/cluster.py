@@ -1,8 +1,10 @@
 """Construct what makes a process a member of a cluster: etcd, rings and gRPC."""
 
+import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cached_property, partial
+from importlib.metadata import version as version_of
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry
@@ -16,6 +18,8 @@ from loki_py.app.membership import (
     QuerierMembership,
     RulerRing,
 )
+from loki_py.app.shared_formats import READS
+from loki_py.app.stateful_set import is_scaled_away
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
@@ -23,8 +27,11 @@ from loki_py.distributor.backfill import BackfillSink
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.rate_limits import RateLimiter
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
+from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.handover import NextOwner, Successors
 from loki_py.ingester.metrics import TransferCounters
+from loki_py.ingester.own_holder import OwnHolder
+from loki_py.ingester.repair import Repairer
 from loki_py.ingester.service import Ingester
 from loki_py.kv.etcd import EtcdKv
 from loki_py.model.components import EntrySink
@@ -34,12 +41,13 @@ from loki_py.querier.tail.replicated_feed import ReplicatedFeed
 from loki_py.replicas.copies import ReplicatedCopies
 from loki_py.replicas.remote_fragments import Peer
 from loki_py.replicas.source import ReplicatedSource
-from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.desc import InstanceDesc, Placement, identity_of
 from loki_py.ring.holders import DataRing
+from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
-from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import Clock
+from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
+from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
@@ -56,6 +64,7 @@ class Cluster:
         feed: all ingesters, for tails.
         copies: all ingesters, for the compactor.
         rings: by name, for their pages.
+        identity: of this process.
         membership: of our ingester, None where there is none.
     """
 
@@ -72,27 +81,22 @@ class Cluster:
         ring, factor = config.common.ring, config.common.replication_factor
         self._config, self._clock, self._ingester = config, clock, ingester
         self._own = OwnInstance(own_id, address_of(config), zone=ring.zone)
-        self._settings = partial(RingSettings.of, ring, replication_factor=factor)
         self.kv = kv = EtcdKv(ring.kvstore.etcd)
-        self._ring = DataRing(kv, self._settings(name="ingester"), clock=clock)
-        self._distributors = RingWatcher(
-            kv, self._settings(name="distributor"), clock=clock
+        new_id = new_ulid(clock.now_ns())
+        self.identity = OwnIdentity(
+            kv, ring.kvstore.prefix, new_id, version_of("loki-py"), READS
         )
-        self._queriers = Member.of(config, "querier", own_id, kv, clock)
-        self.compactors = CompactorRing.of(config, "compactor", own_id, kv, clock)
-        self.rulers = RulerRing.of(config, "ruler", own_id, kv, clock)
-        self._watchers = {
-            "distributor": self._distributors,
-            "compactor": self.compactors.watcher,
-            "ruler": self.rulers.watcher,
-        }
-        self.rings: Mapping[str, RingView] = {"ingester": self._ring, **self._watchers}
-
+        settings = RingSettings.of(ring, name="ingester", replication_factor=factor)
+        self._ring = DataRing(kv, settings, clock=clock)
+        self._make_rings()
         pool = partial(
-            IngesterPool, config.ingester_client, clock=clock, compares=factor > 1
+            IngesterPool,
+            config.ingester_client,
+            clock=clock,
+            placement=settings.placement,
         )
-        self._pool = pool(local={own_id: ingester} if ingester else {})
-        self._queriers_pool = pool(local={})
+        self._pool = pool(local=self._local_of)
+        self._queriers_pool = pool()
         self._sent = TransferCounters(registry, "sent")
         self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
@@ -105,10 +109,63 @@ class Cluster:
             self._ring, client_of, replication_factor=factor, zone_aware=zones
         )
         self.copies = ReplicatedCopies(self._ring, client_of)
-        self.membership = self._member(ingester) if ingester else None
+        self._disk = DiskId([Path(config.wal_directory), Path(config.block_directory)])
+        self.membership = self._membership_of(ingester) if ingester else None
         self.checks: list[ReadinessCheck] = [self._ring.reason_not_ready]
         if self.membership is not None:
             self.checks.append(self.membership.reason_not_ready)
+
+    def _make_rings(self) -> None:
+        """Construct the rings whose members hold no data."""
+        config, own = self._config, self._own
+        shared = self.identity, self._clock
+        listed = replace(own, tokens_count=0)
+        # Processes without data may share an instance id, but each has to be seen.
+        process = replace(listed, instance_id=f"{own.instance_id}~{shared[0].new_id}")
+        self._processes = Member.of(config, "member", process, *shared)
+        self._distributors = Member.of(config, "distributor", listed, *shared)
+        self._queriers = self.member_of("querier")
+        self.compactors = CompactorRing.of(config, "compactor", own, *shared)
+        self.rulers = RulerRing.of(config, "ruler", own, *shared)
+        self._watchers = {
+            "distributor": self._distributors.watcher,
+            "compactor": self.compactors.watcher,
+            "ruler": self.rulers.watcher,
+        }
+        self.rings: Mapping[str, RingView] = {"ingester": self._ring, **self._watchers}
+
+    def member_of(self, name: str) -> Member:
+        """Return this process in a ring that divides work."""
+        return Member.of(self._config, name, self._own, self.identity, self._clock)
+
+    def status(self) -> ClusterStatus:
+        """Return what pages and metrics show of the cluster."""
+        ring, keys = self._ring, self._ring.keys
+        watchers = ring, self._processes.watcher, self._queriers.watcher
+        running = (
+            i for w in (*watchers, *self._watchers.values()) for i in w.writable()
+        )
+        return ClusterStatus(
+            id=self.identity.cluster_id,
+            read_error=ring.store_error,
+            write_error=self._processes.lifecycler.store_error,
+            missing=tuple(each.instance_id for each in ring.read_set().missing),
+            repairs=repairs_in(keys, ring.settings.placement),
+            losses=losses_in(keys),
+            releases=releases_of(running),
+        )
+
+    async def accept(self, loss_id: str) -> None:
+        """See `HolderKeys.accept`."""
+        await self._ring.writes.accept(loss_id)
+
+    async def prepare_stop(self) -> None:
+        """Have our ingester leave for good if its pod will not be started again."""
+        ingester, stateful_set = self._ingester, self._config.ingester.stateful_set
+        if ingester is not None and stateful_set.name and not ingester.flush_on_stop:
+            ingester.flush_on_stop = await asyncio.to_thread(
+                is_scaled_away, stateful_set, self._own.instance_id
+            )
 
     def services(self, roles: Collection[str]) -> dict[str, Service]:
         """Return what starts before any component does.
@@ -117,8 +174,9 @@ class Cluster:
             roles: the components; they join their rings themselves.
         """
         services: dict[str, Service] = {
-            "kv": Hooks(stop=self.kv.close),
+            "kv": Hooks(self._open_disk, self.kv.close),
             "ring": self._ring,
+            "member-ring": self._processes,
             "ingester-clients": self._pool,
         }
         for name, watcher in self._watchers.items():
@@ -161,31 +219,64 @@ class Cluster:
 
     def distributor_services(self, limiter: RateLimiter) -> dict[str, Service]:
         """Return what sends pushes on, and shares rate limits with others."""
-        own = replace(self._own, tokens_count=0)
-        lifecycler = Lifecycler(
-            self.kv, self._settings(name="distributor"), own, clock=self._clock
-        )
-        limiter.distributors_count = lambda: len(self._distributors.writable())
+        watcher = self._distributors.watcher
+        limiter.distributors_count = lambda: len(watcher.writable())
         return {
             "replication": self.sink,
             "backfill-replication": self.backfill_sink,
-            "distributor-ring": Member(lifecycler, self._distributors),
+            "distributor-ring": self._distributors,
         }
 
-    def _member(self, ingester: Ingester) -> IngesterMembership:
+    @property
+    def _tokens_path(self) -> Path:
+        return Path(self._config.common.path_prefix) / "tokens"
+
+    async def _open_disk(self) -> None:
+        """Read the id of our ingester's disk, before any ring entry is written."""
+        if self.membership is not None:
+            await asyncio.to_thread(self._disk.open, new_ulid(self._clock.now_ns()))
+            self.identity.disk_id = self._disk.id
+            had_tokens = bool(self.membership.lifecycler.desc.tokens)
+            self.membership.holder.was_member = had_tokens and self._disk.had_folders
+
+    def _membership_of(self, ingester: Ingester) -> IngesterMembership:
+        config, ring, clock = self._config, self._ring, self._clock
         lifecycler = Lifecycler(
             self.kv,
-            self._settings(name="ingester"),
+            ring.settings,
             self._own,
-            clock=self._clock,
-            tokens_path=Path(self._config.common.path_prefix) / "tokens",
+            clock=clock,
+            tokens_path=self._tokens_path,
+            identity=self.identity,
         )
         successors = None
-        if size_bytes := self._config.ingester.handover_bytes_max:
+        if size_bytes := config.ingester.handover_bytes_max:
             sink = self._sink(lambda each: NextOwner(self._pool.client_of(each)))
             successors = Successors(sink, self._sent, size_bytes)
-        index_s = index_lag_ns(self._config) / NS_PER_S
-        return IngesterMembership(self._ring, lifecycler, ingester, index_s, successors)
+        holder = OwnHolder(
+            ring, lifecycler, self._disk, ingester.unflushed_since_ns, clock
+        )
+        index_s = index_lag_ns(config) / NS_PER_S
+        repairer = Repairer(
+            ring,
+            holder,
+            self._own.instance_id,
+            flush=lambda each: self._pool.client_of(each).flush(),
+            push_s=config.ingester_client.call_ns_max / NS_PER_S,
+            index_s=index_s,
+        )
+        membership = IngesterMembership(
+            ring, lifecycler, ingester, holder, repairer, index_s, successors
+        )
+        ingester.ownership = membership.ownership
+        return membership
+
+    def _local_of(self, instance: InstanceDesc) -> Ingester | None:
+        """Return our ingester if the entry is that of this very process."""
+        if self.membership is None or instance.instance_id != self._own.instance_id:
+            return None
+        is_ours = instance.started_ns == self.membership.lifecycler.desc.started_ns
+        return self._ingester if is_ours and self.membership.holder.is_claimed else None
 
     def _sink(
         self,
@@ -205,4 +296,23 @@ class Cluster:
     def _grpc(self) -> GrpcServer:
         ingester = self._ingester
         why_not = ingester.reason_not_ready if ingester else lambda: None
-        return GrpcServer(self._config.server, why_not)
+        holder = self.membership.holder if self.membership else None
+        callee = _Callee(self.identity, self._own.instance_id, holder)
+        return GrpcServer(self._config.server, why_not, callee=callee)
+
+
+@dataclass(frozen=True, slots=True)
+class _Callee:
+    """This process for its gRPC server; a `grpc_server.Callee`."""
+
+    own: OwnIdentity
+    instance_id: str
+    holder: OwnHolder | None
+
+    @property
+    def identity(self) -> str:
+        return identity_of(self.own.cluster_id, self.instance_id, self.own.disk_id)
+
+    async def admit(self, placement: Placement | None) -> None:
+        if self.holder is not None:
+            await self.holder.admit(placement)

@@ -4,7 +4,7 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-from loki_py.app.installation import id_in_cluster, id_in_directory
+from loki_py.app.installation import id_in_directory
 from loki_py.app.parts import Brought, Parts
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
@@ -85,9 +85,9 @@ def _policy_of(parts: Parts) -> Policy:
 
 
 async def _installation_id(parts: Parts) -> str:
-    common, new_id = parts.config.common, new_ulid(parts.clock.now_ns())
     if parts.cluster is not None:
-        return await id_in_cluster(parts.cluster.kv, common.ring.kvstore.prefix, new_id)
+        return await parts.cluster.identity.stored_cluster_id()
+    common, new_id = parts.config.common, new_ulid(parts.clock.now_ns())
     return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 
 

@@ -2,7 +2,6 @@
 
 from functools import partial
 
-from loki_py.app.membership import Member
 from loki_py.app.parts import Brought, Parts
 from loki_py.runtime.lifecycle import Service
 from loki_py.runtime.logs import logger_of
@@ -44,7 +43,7 @@ def _with_sources(parts: Parts) -> Brought:
     services: dict[str, Service] = {**parts.deletion.services} if parts.deletion else {}
     lister = Lister(feeder, parts.clock, own.list_interval_ns)
     if cluster is not None:
-        ring = Member.of(config, "feeder", parts.instance_id, cluster.kv, parts.clock)
+        ring = cluster.member_of("feeder")
         services |= {"backfill-replication": cluster.backfill_sink, "feeder-ring": ring}
         lister = Lister(feeder, parts.clock, own.list_interval_ns, ring.has)
     services |= {"feeder": feeder, "feeder-listing": lister}

@@ -13,15 +13,17 @@ from typing import Self
 
 import mmh3
 
-from loki_py.app.member_settings import address_of
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady
 from loki_py.ingester.handover import Successors
+from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.service import Ingester
-from loki_py.kv.abc import KvStore
+from loki_py.kv.abc import KvUnavailable
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.holders import DataRing
+from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.ruler.service import Place
@@ -31,10 +33,10 @@ from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import backoff_s, end_task
 
 LOOK_S = 1.0
-"""How often an ingester recomputes its share of cluster-wide limits."""
+"""How often an ingester checks its holder key."""
 
 LEAVING_S = 1.0
-"""How long distributors have to notice that we are leaving."""
+"""How long other processes have to notice that we are leaving, or have left."""
 
 _log = logger_of("ring")
 
@@ -44,36 +46,41 @@ class IngesterMembership:
     """Joins the ring of ingesters when the ingester serves, and leaves it.
 
     Attributes:
+        repairer: runs while we are in the ring.
         index_s: how long queriers may take to notice a flush.
         successors: ingesters that get our small chunks when we leave for good; None
             uploads small chunks too.
-        leaves_for_good: whether the next stop flushes everything, so that no query
-            needs this ingester any more.
     """
 
     ring: DataRing
     lifecycler: Lifecycler
     ingester: Ingester
+    holder: OwnHolder
+    repairer: Service
     index_s: float
     successors: Successors | None = None
-    leaves_for_good: bool = False
     _task: asyncio.Task[None] | None = None
-    _joined: bool = False
     _left: bool = False
     _holds_nothing: bool = False
 
     async def start(self) -> None:
         """Begin to join; while etcd cannot be reached, try again."""
         self._task = asyncio.create_task(self._run(), name="ring-membership")
+        await self.repairer.start()
 
     async def stop(self) -> None:
-        """Leave the ring, unless we left it already."""
-        await self.leave(for_good=self.leaves_for_good)
+        """Leave the ring; for good if the ingester flushes everything anyway."""
+        try:
+            await self.leave(for_good=self.ingester.flush_on_stop)
+        except KvUnavailable as error:
+            _log.warning("flushed, but the ring still misses us", error=str(error))
+        finally:
+            await self.repairer.stop()
 
     async def leave(self, *, for_good: bool) -> None:
         """Stop taking pushes; with `for_good`, also flush everything.
 
-        Returns when the flush is durable and every querier knows of it.
+        Returns when the flush is durable and no query needs this ingester any more.
 
         Raises: Unavailable if the flush fails. All data is still here then, and the
         caller may try again.
@@ -90,8 +97,10 @@ class IngesterMembership:
         await self.ingester.flush(self.successors)
         await asyncio.sleep(self.index_s)
         await self.ingester.shrink_hot_tier(0)  # no delete request reaches it later
-        await self.ring.release(self.lifecycler.desc.instance_id)
+        await self.holder.release()
         self._holds_nothing = True
+        await self.lifecycler.give_up_tokens()
+        await asyncio.sleep(LEAVING_S)
         _log.info("left for good; everything is in object storage")
 
     def reason_not_ready(self) -> str | None:
@@ -102,45 +111,36 @@ class IngesterMembership:
         """
         own = self.lifecycler.desc
         seen = self.ring.ring.instances.get(own.instance_id)
+        holder = self.ring.keys.get(own.instance_id)
         reason = self.lifecycler.reason_not_ready()
         if reason is None and (
             seen is None
             or seen.started_ns != own.started_ns
             or seen.state is not InstanceState.ACTIVE
+            or (holder is not None and holder.disk_id != own.disk_id)
         ):
             return "ingester ring: this instance is not seen as ACTIVE yet"
         return reason
 
+    def ownership(self) -> Ownership:
+        """Return our streams; all that we get, while the ring gives us none."""
+        table = self.ring.write_table()
+        return table.ownership_of(self.lifecycler.desc.instance_id) or EVERYTHING
+
     async def _run(self) -> None:
         failures = 0
         while True:
-            pause_s = LOOK_S
             try:
-                await self._claim()
+                await self.holder.update()
                 failures = 0
             except LokiError as error:
                 failures += 1
-                pause_s = backoff_s(failures)
                 if failures == 1:
-                    _log.warning("can not join yet", error=str(error))
-            self._share_limits()
-            await asyncio.sleep(pause_s)
-
-    async def _claim(self) -> None:
-        """Register as a holder of data before the first push; again if etcd lost it."""
-        own = self.lifecycler.desc
-        is_known = self.ring.is_away or own.instance_id in self.ring.holders
-        if not (self._joined and is_known):
-            await self.ring.claim(own)
-        if not self._joined:
-            self._joined = True
-            self.lifecycler.join()
-
-    def _share_limits(self) -> None:
-        factor = self.ring.settings.replication_factor
-        self.ingester.streams_share = min(
-            factor / max(len(self.ring.writable()), 1), 1.0
-        )
+                    _log.warning("holder key not written", error=str(error))
+            if self.holder.is_claimed:
+                self.lifecycler.join()
+            is_well = self.holder.is_claimed and not failures
+            await asyncio.sleep(LOOK_S if is_well else backoff_s(failures))
 
 
 @dataclass(slots=True)
@@ -152,13 +152,17 @@ class Member:
 
     @classmethod
     def of(
-        cls, config: Config, name: str, instance_id: str, kv: KvStore, clock: Clock
+        cls,
+        config: Config,
+        name: str,
+        own: OwnInstance,
+        identity: OwnIdentity,
+        clock: Clock,
     ) -> Self:
-        ring = config.common.ring
-        settings = RingSettings.of(ring, name=name, replication_factor=1)
-        own = OwnInstance(instance_id, address_of(config), zone=ring.zone)
+        kv = identity.kv
+        settings = RingSettings.of(config.common.ring, name=name, replication_factor=1)
         return cls(
-            Lifecycler(kv, settings, own, clock=clock),
+            Lifecycler(kv, settings, own, clock=clock, identity=identity),
             RingWatcher(kv, settings, clock=clock),
         )
 
@@ -246,8 +250,6 @@ class Shutdown:
         """Choose whether the next stop flushes everything and leaves for good."""
         self.is_prepared = wanted
         self.ingester.flush_on_stop = wanted or self.ingester.flushes_by_default
-        if self.membership is not None:
-            self.membership.leaves_for_good = wanted
 
     async def shut_down(self, *, flush: bool, terminate: bool) -> None:
         """Stop taking pushes, flush if asked, then end the process if asked.

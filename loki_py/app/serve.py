@@ -148,6 +148,7 @@ async def _serve_on(
         finally:
             server.should_exit = True
             await http
+            await wired.prepare_stop()
             on_stop()
             if not wired.flushes_on_stop():
                 wired.store.give_up_if_silent()

@@ -1,28 +1,30 @@
 """Construct a process: its components, HTTP listeners, and the order of the start."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 from importlib.metadata import version as version_of
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from prometheus_client import CollectorRegistry, Gauge
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
-from loki_py.api.ring_pages import Rings, RingView
+from loki_py.api.ring_pages import Rings
 from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
 from loki_py.app.parts import Brought, Parts
 from loki_py.app.retention_log import log_retention
+from loki_py.app.ring_metrics import register_ring_metrics
 from loki_py.app.security import api_of, sites_of
 from loki_py.app.stores import WiredStore
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
+from loki_py.errors import ValidationFailed
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.ring.status import ClusterStatus
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
@@ -33,14 +35,9 @@ from loki_py.runtime.overrides import FileOverrides
 if TYPE_CHECKING:
     from loki_py.api.server import Server
 
-UNHEALTHY = "Unhealthy"
-"""Counted in place of the state if the last heartbeat is too old, as Loki does."""
-
 
 class AloneView:
-    """The ring of a single process."""
-
-    is_away = False
+    """The ring and the cluster of a single process."""
 
     def __init__(self, own: InstanceDesc) -> None:
         self.shown = RingDesc({own.instance_id: own})
@@ -48,29 +45,11 @@ class AloneView:
     async def forget(self, instance_id: str) -> None:
         """Do nothing, because a running instance would register again."""
 
+    def status(self) -> ClusterStatus:
+        return ClusterStatus()
 
-def count_members(
-    registry: CollectorRegistry, rings: Mapping[str, RingView], *, heartbeat_ns_max: int
-) -> None:
-    """Register a metric of how many instances each ring has, by state."""
-    members = Gauge(
-        "loki_ring_members",
-        "Instances in a ring by state; Unhealthy if the last heartbeat is too old.",
-        ("name", "state"),
-        registry=registry,
-    )
-
-    def count(view: RingView, state: str) -> int:
-        ring = view.shown
-        healthy = partial(ring.is_healthy, heartbeat_ns_max=heartbeat_ns_max)
-        found = ring.instances.items()
-        return [i.state.value if healthy(n) else UNHEALTHY for n, i in found].count(
-            state
-        )
-
-    for name, view in rings.items():
-        for state in (*(each.value for each in InstanceState), UNHEALTHY):
-            members.labels(name, state).set_function(partial(count, view, state))
+    async def accept(self, loss_id: str) -> None:
+        raise ValidationFailed(f"no possible loss {loss_id!r} in the ring")
 
 
 _WHOLE_RING = (0,)
@@ -85,6 +64,7 @@ class Wired:
         certificates: of the HTTP server; None without TLS.
         admin_app: for the second listener; None without one.
         has_page: whether browsers find the page to read logs on.
+        prepare_stop: decides how the services will stop.
         flushes_on_stop: whether a stop would upload all entries.
     """
 
@@ -94,6 +74,7 @@ class Wired:
     admin_app: Front | None
     has_page: bool
     store: WiredStore
+    prepare_stop: Callable[[], Awaitable[None]]
     flushes_on_stop: Callable[[], bool]
 
 
@@ -130,10 +111,13 @@ def wire(config: Config, log_level: LogLevel) -> Wired:
     if config.server.admin_listen_address:
         admin = listener(has - {"page"}, {}, is_first=False)
     app = listener(has, brought.pushes, is_first=True)
-    flushes = partial(_flushes_on_stop, parts)
-    return Wired(
-        app, lifecycle, certificates, admin, "page" in has, parts.store, flushes
-    )
+    stop = partial(_prepare_stop, parts), partial(_flushes_on_stop, parts)
+    return Wired(app, lifecycle, certificates, admin, "page" in has, parts.store, *stop)
+
+
+async def _prepare_stop(parts: Parts) -> None:
+    if parts.cluster is not None:
+        await parts.cluster.prepare_stop()
 
 
 def _flushes_on_stop(parts: Parts) -> bool:
@@ -225,10 +209,12 @@ def _rings(parts: Parts) -> Rings:
         InstanceState.ACTIVE,
         tokens=_WHOLE_RING,
         registered_ns=parts.clock.now_ns(),
+        release=version_of("loki-py"),
     )
     names = "ingester", "distributor", "compactor", "ruler"
-    alone = dict.fromkeys(names, AloneView(own))
-    views = parts.cluster.rings if parts.cluster else alone
+    alone = AloneView(own)
+    views = parts.cluster.rings if parts.cluster else dict.fromkeys(names, alone)
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
-    count_members(parts.registry, views, heartbeat_ns_max=heartbeat_ns)
-    return Rings(views, heartbeat_ns)
+    rings = Rings(views, heartbeat_ns, parts.cluster or alone)
+    register_ring_metrics(parts.registry, rings)
+    return rings

@@ -189,6 +189,20 @@ class WalConfig(Section):
     sync_interval_ns: DurationNs = Field(100_000_000, alias="sync_interval")
 
 
+class StatefulSetConfig(Section):
+    """`ingester.stateful_set`: lets a pod find out that it is scaled away.
+
+    Attributes:
+        name: of the pod's StatefulSet; empty outside Kubernetes.
+        credentials_directory: has the files `token`, `ca.crt` and `namespace`.
+    """
+
+    name: str = Field("", pattern=r"^[a-z0-9.-]*$")
+    credentials_directory: str = Field(
+        "/var/run/secrets/kubernetes.io/serviceaccount", alias="credentials_dir"
+    )
+
+
 class IngesterConfig(Section):
     """`ingester`: how long entries stay in memory and on local disk.
 
@@ -231,6 +245,7 @@ class IngesterConfig(Section):
     memory_bytes_max: SizeBytes = Field(0, alias="memory_ceiling")
     disk_ratio_max: Ratio = Field(0.95, alias="disk_ceiling_ratio")
     wal: WalConfig = WalConfig.model_construct()
+    stateful_set: StatefulSetConfig = StatefulSetConfig.model_construct()
 
     @model_validator(mode="after")
     def _follow_chunk_age(self) -> Self:

@@ -21,6 +21,7 @@ from loki_py.model.components import Discard
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts
+from loki_py.ring.lookup import EVERYTHING, Ownership
 
 RETURNED_ERRORS_MAX = 10
 """Refused entries listed in one response; the others are only counted."""
@@ -38,13 +39,16 @@ class AdmissionRules:
     """The limits for one push.
 
     Attributes:
-        streams_max: active streams of the tenant; 0 is no bound.
+        streams_max: active streams of the tenant in this ingester; 0 is no bound.
         window_ns: how much older than its stream's newest an entry may be; 0 is no
             bound.
         stream_idle_ns: a stream without appends for longer is not active, and its
             window starts again.
         limits: the tenant's limits, for the per-stream rate.
         is_backfill: none of these apply, and new streams do not count as active.
+        streams_global_max: the same in all ingesters; this one gets its share.
+        ownership: returns the streams that the ring gives this ingester now. Only
+            those count, although it still holds others.
     """
 
     streams_max: int
@@ -52,6 +56,8 @@ class AdmissionRules:
     stream_idle_ns: int
     limits: Limits
     is_backfill: bool = False
+    streams_global_max: int = 0
+    ownership: Callable[[], Ownership] = lambda: EVERYTHING
 
 
 class Admission:
@@ -158,7 +164,7 @@ def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> 
     refs = table.find_all(texts)
     over: list[int] = []
     if None in refs:
-        room = _room_for_streams(table, rules, now_ns=now_ns)
+        room = _room_for_streams(push, rules, refs.count(None), now_ns=now_ns)
         new: dict[str, LabelSet] = {}
         for text, labels, ref in zip(texts, streams, refs, strict=True):
             if ref is None and len(new) < room:
@@ -184,13 +190,23 @@ def _resolve_streams(push: Admission, rules: AdmissionRules, *, now_ns: int) -> 
 
 
 def _room_for_streams(
-    table: StreamTable, rules: AdmissionRules, *, now_ns: int
+    push: Admission, rules: AdmissionRules, wanted: int, *, now_ns: int
 ) -> float:
-    """Return how many streams may be created."""
-    if not rules.streams_max or rules.is_backfill:
+    """Return how many streams may be created; exact if that is less than `wanted`."""
+    if rules.is_backfill or not (rules.streams_max or rules.streams_global_max):
         return math.inf
-    active = table.active_count(appended_since_ns=now_ns - rules.stream_idle_ns)
-    return rules.streams_max - active
+    ownership = rules.ownership()
+    shared_max = max(int(rules.streams_global_max * ownership.share), 1)
+    streams_max = min(
+        rules.streams_max or math.inf,
+        shared_max if rules.streams_global_max else math.inf,
+    )
+    active = push.table.active(appended_since_ns=now_ns - rules.stream_idle_ns)
+    room = streams_max - int(np.count_nonzero(active))
+    if room >= wanted or ownership.share == 1:
+        return room
+    tokens = push.table.ring_tokens_of(push.tenant, np.flatnonzero(active))
+    return streams_max - ownership.count_of(tokens)
 
 
 def _check_rates(push: Admission, limits: Limits, *, now_ns: int) -> None:

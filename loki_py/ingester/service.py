@@ -10,7 +10,7 @@ no longer changes.
 
 import asyncio
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -54,7 +54,9 @@ from loki_py.model.components import (
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
+from loki_py.model.object_keys import made_ns_of
 from loki_py.model.scan import Scan, Skipped
+from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import end_task
@@ -147,7 +149,8 @@ class Ingester:
         self._ticks: asyncio.Task[None] | None = None
         self._serving = self._is_running = False
         self.flush_on_stop = config.flush_on_shutdown
-        self.streams_share = 1.0  # of all streams; less if there are other ingesters
+        self.ownership: Callable[[], Ownership] = lambda: EVERYTHING  # or the ring's
+        self._started_ns = 0
 
     def _connect_flushes(self) -> None:
         """Construct the parts that flush block files and delete them."""
@@ -186,6 +189,22 @@ class Ingester:
         """Warnings about local files whose entries cannot be read."""
         return self._blocks.missing + self._wal_missing
 
+    def unflushed_since_ns(self) -> int | None:
+        """Return when the oldest unflushed entry was pushed; None if there is none.
+
+        The result is 0 if that was before the start, because the WAL does not say.
+        """
+        generations = (*self._state.sealed, self._state.open)
+        found = [each.created_ns for each in generations if each.heads]
+        found += [
+            made_ns_of(local.file.header.file_id)
+            for local in self._blocks.files.values()
+            if not all(part.flushed for part in local.parts.values())
+        ]
+        if not found:
+            return None
+        return min(found) if min(found) > self._started_ns else 0
+
     def close_to_pushes(self) -> None:
         """Refuse pushes from now on; reads and flushes continue."""
         self._serving = False
@@ -213,6 +232,7 @@ class Ingester:
         self._flushes.start()
         self._ticks = asyncio.create_task(self._tick_forever(), name="ingester-ticks")
         self._serving = self._is_running = True
+        self._started_ns = self._clock.now_ns()
         seconds = (self._clock.monotonic_ns() - started_ns) / 1e9
         self._metrics.wal_replay_seconds.set(seconds)
 
@@ -255,7 +275,7 @@ class Ingester:
         if table is None:
             return 0
         since_ns = self._clock.now_ns() - self._config.chunk_idle_ns
-        return len(table) - table.active_count(appended_since_ns=since_ns)
+        return len(table) - int(table.active(appended_since_ns=since_ns).sum())
 
     async def _release_streams(self, tenant: str) -> None:
         """Flush a tenant and drop its hot parts, so that idle streams are forgotten.
@@ -405,14 +425,13 @@ class Ingester:
 
     def _rules(self, tenant: str) -> AdmissionRules:
         limits = self._overrides.limits_of(tenant)
-        global_max = limits.streams_global_max
-        shared_max = global_max and max(int(global_max * self.streams_share), 1)
-        bounds = [limits.streams_local_max, shared_max]
         return AdmissionRules(
-            min((bound for bound in bounds if bound), default=0),
+            limits.streams_local_max,
             self._config.unordered_window_ns,
             self._config.chunk_idle_ns,
             limits,
+            streams_global_max=limits.streams_global_max,
+            ownership=self.ownership,
         )
 
     async def _store(

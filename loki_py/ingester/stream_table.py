@@ -12,7 +12,7 @@ import numpy.typing as npt
 
 from loki_py.index.postings import LabelIndex
 from loki_py.model.batch import Timestamps
-from loki_py.model.labels import LabelSet
+from loki_py.model.labels import LabelSet, token_of
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN, HeldStreams
 
@@ -44,6 +44,7 @@ class StreamTable:
         refilled_ns: int64 by ref, the wall clock at the bucket's last refill.
         holders: int32 by ref, how many heads and block files hold entries.
         fingerprints: uint64 by ref, those of the label sets.
+        ring_tokens: int64 by ref, their places on the ring; -1 until needed.
         removals: how many streams were removed so far; each may have given its
             ref to another.
     """
@@ -64,6 +65,7 @@ class StreamTable:
         self.refilled_ns = np.zeros(_FIRST_CAPACITY, np.int64)
         self.holders = np.zeros(_FIRST_CAPACITY, np.int32)
         self.fingerprints = np.zeros(_FIRST_CAPACITY, np.uint64)
+        self.ring_tokens = np.zeros(_FIRST_CAPACITY, np.int64)
 
     def __len__(self) -> int:
         return len(self._refs)
@@ -100,6 +102,7 @@ class StreamTable:
         self.tokens[rows] = np.inf  # capped to the burst at the first refill
         self.refilled_ns[rows] = now_ns
         self.holders[rows] = 0
+        self.ring_tokens[rows] = -1
         self.fingerprints[rows] = [each.fingerprint for each in labels]
         return refs
 
@@ -133,8 +136,8 @@ class StreamTable:
         self.removals += removed
         return removed
 
-    def active_count(self, *, appended_since_ns: int) -> int:
-        """Return how many streams were appended to since then, other than by backfills.
+    def active(self, *, appended_since_ns: int) -> npt.NDArray[np.bool_]:
+        """Return bool by ref: was it appended to since then, other than by backfills?
 
         Files do not say what was backfilled, so recovered streams also need an entry of
         that time.
@@ -146,7 +149,16 @@ class StreamTable:
             active &= is_recent | (appended_ns > self.recovered_ns)
         if self._free:
             active[self._free] = False
-        return int(np.count_nonzero(active))
+        return active
+
+    def ring_tokens_of(
+        self, tenant: str, refs: npt.NDArray[np.intp]
+    ) -> npt.NDArray[np.uint32]:
+        """Return the ring tokens of held refs; each is computed once."""
+        new = refs[self.ring_tokens[refs] < 0]
+        labels = cast("list[LabelSet]", self.labels)
+        self.ring_tokens[new] = [token_of(tenant, labels[ref]) for ref in new.tolist()]
+        return self.ring_tokens[refs].astype(np.uint32)
 
     def select(
         self, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int

@@ -132,7 +132,7 @@ class ReplicatedSource:
             fragments,
             covered,
             once(sum(each.chunks_matched for each in found)),
-            _by_ingester({name: each.missing for name, each in responses.items()}),
+            self._warnings({name: each.missing for name, each in responses.items()}),
             ingesters_count=len(found),
             skipped=Skipped(*[*map(once, skipped), left_out]),
         )
@@ -146,7 +146,7 @@ class ReplicatedSource:
         )
         return Warned(
             tuple({labels for each in found.values() for labels in each.value}),
-            _by_ingester({name: each.warnings for name, each in found.items()}),
+            self._warnings({name: each.warnings for name, each in found.items()}),
         )
 
     async def labels(
@@ -177,6 +177,11 @@ class ReplicatedSource:
             all_of=True,  # each has counted only a part of a busy stream
         )
         return tuple(found.values())
+
+    def _warnings(self, of_ingesters: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+        """Return what ingesters can no longer read, and what the ring may have lost."""
+        own = (f"ingester {n}: {t}" for n, texts in of_ingesters.items() for t in texts)
+        return (*own, *self._ring.read_set().warnings)
 
     async def _responses(
         self, call: Callable[[ReadSource], Awaitable[T]], *, all_of: bool = False
@@ -274,9 +279,3 @@ def _note(
         tracker.fail(name, error)
     else:
         tracker.answer(name)
-
-
-def _by_ingester(warnings: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
-    return tuple(
-        f"ingester {name}: {text}" for name, own in warnings.items() for text in own
-    )

@@ -13,6 +13,7 @@ Invariants:
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import Annotated
 
 import msgspec
 
@@ -36,6 +37,53 @@ class InstanceState(Enum):
     """Serves reads, and accepts no more pushes."""
 
 
+class Placement(msgspec.Struct, frozen=True):
+    """How the replicas of an entry were chosen."""
+
+    replication_factor: Annotated[int, msgspec.Meta(ge=1)]
+    zone_aware: bool = False
+
+    def weakest(self, other: "Placement") -> "Placement":
+        """Return what holds for entries of both placements."""
+        return Placement(
+            min(self.replication_factor, other.replication_factor),
+            self.zone_aware and other.zone_aware,
+        )
+
+    def covers(self, other: "Placement") -> bool:
+        """Whether it survives every failure that the other survives."""
+        return self.weakest(other) == other
+
+
+class Holding(msgspec.Struct, frozen=True):
+    """What a holder key says about the unflushed entries on an instance's disk.
+
+    Attributes:
+        placement: the weakest of any of them.
+        since_ns: none was pushed before this time.
+        serial: the disk has reached this number; one with a lower number is a copy.
+    """
+
+    placement: Placement
+    since_ns: int = 0
+    serial: int = 0
+
+
+class Repair(msgspec.Struct, frozen=True):
+    """What makes a holder key a repair marker: the entries on that disk are gone.
+
+    Attributes:
+        cause: for people; a key of `repairs.CAUSES`.
+        waiting: the holders that have yet to flush what they had at `began_ns`.
+        lost_with: if not empty, the lost holders that together may have been a quorum.
+    """
+
+    cause: str
+    began_ns: int
+    waiting: tuple[str, ...]
+    lost_with: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True, slots=True)
 class InstanceDesc:
     """One process in a ring.
@@ -46,7 +94,11 @@ class InstanceDesc:
         registered_ns: when the instance first registered, by its own clock.
         started_ns: when this process started; distinguishes two processes with one id.
         heartbeat_ns: its last heartbeat, by its own clock.
-        seen_ns: when we saw that, in contact time (`RingDesc`); not written.
+        cluster_id, disk_id: see `identity`; empty in entries of `f25f94c5` and earlier.
+        release: the version of its program; empty in those entries too.
+        reads: the newest version that it reads of each shared format, by name.
+        holding, repair: only in the keys of `holders`.
+        seen_ns: when we saw the heartbeat, in contact time (`RingDesc`); not written.
     """
 
     instance_id: str
@@ -57,7 +109,22 @@ class InstanceDesc:
     registered_ns: int = 0
     started_ns: int = 0
     heartbeat_ns: int = 0
+    cluster_id: str = ""
+    disk_id: str = ""
+    release: str = ""
+    reads: Mapping[str, int] = field(default_factory=dict, hash=False)
+    holding: Holding | None = None
+    repair: Repair | None = None
     seen_ns: int = field(default=0, compare=False)
+
+    @property
+    def identity(self) -> str:
+        """Whom a call to this instance is meant for."""
+        return identity_of(self.cluster_id, self.instance_id, self.disk_id)
+
+
+def identity_of(cluster_id: str, instance_id: str, disk_id: str) -> str:
+    return f"{cluster_id}/{instance_id}/{disk_id}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +174,7 @@ class RingDesc:
         return RingDesc(kept, self.as_of_ns)
 
 
-class _Wire(msgspec.Struct):
+class _Wire(msgspec.Struct, omit_defaults=True):
     """An instance as JSON; names are the format."""
 
     version: int
@@ -119,6 +186,12 @@ class _Wire(msgspec.Struct):
     registered_ns: int = 0
     started_ns: int = 0
     heartbeat_ns: int = 0
+    cluster_id: str = msgspec.field(default="", name="cluster")
+    disk_id: str = msgspec.field(default="", name="disk")
+    release: str = ""
+    reads: dict[str, int] = {}
+    holding: Holding | None = None
+    repair: Repair | None = None
 
 
 class _WireVersion(msgspec.Struct):

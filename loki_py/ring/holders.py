@@ -3,9 +3,9 @@
 The store deletes an instance's entry when its lease ends, but the instance still has
 its data. So each instance that may hold data has a second key, without a lease. It
 writes that key before it accepts the first push. The key is removed when all its data
-is elsewhere, or when an operator forgets the instance. Readers count an instance with
-that key and without an entry as missing. Otherwise an instance that has been down for
-hours would silently be left out of query results.
+is elsewhere, and becomes a marker when that data is gone (`repairs`). Readers count an
+instance with that key and without an entry as missing. Otherwise an instance that has
+been down for hours would silently be left out of query results.
 
 Owns two watchers. Start it before the components that use it, and stop it after them.
 """
@@ -14,21 +14,26 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from loki_py.kv.abc import KvStore
-from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc, encode_instance
-from loki_py.ring.replication import ReadSet
+from loki_py.ring import repairs
+from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.ring.holder_keys import HolderKeys
+from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.runtime.clock import Clock
 
 
 class DataRing(RingWatcher):
-    """One ring, and the instances that may hold data, as this process sees them."""
+    """One ring, and the instances that may hold data, as this process sees them.
+
+    Attributes:
+        writes: changes the holder keys.
+    """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, settings, clock=clock)
-        # The keys without a lease are a second ring, which has no heartbeats.
-        own = replace(settings, name=f"{settings.name}-holders", heartbeat_timeout_ns=0)
-        self._holders = RingWatcher(kv, own, clock=clock)
+        self._holders = RingWatcher(kv, settings.of_holders, clock=clock)
+        self.writes = HolderKeys(kv, settings, clock)
 
     async def start(self) -> None:
         await super().start()
@@ -39,13 +44,18 @@ class DataRing(RingWatcher):
         await super().stop()
 
     @property
-    def holders(self) -> Mapping[str, InstanceDesc]:
-        """The instances that may hold data, by id."""
+    def keys(self) -> repairs.Keys:
+        """The holder keys and the repair markers, by name."""
         return self._holders.ring.instances
 
+    @property
+    def holders(self) -> Mapping[str, InstanceDesc]:
+        """The instances that may hold data, by id."""
+        return repairs.holders_in(self.keys)
+
     def _gone(self, known: Iterable[str]) -> list[InstanceDesc]:
-        missing = self.holders.keys() - set(known)
-        return [self.holders[name] for name in sorted(missing)]
+        holders = self.holders
+        return [holders[name] for name in sorted(holders.keys() - set(known))]
 
     @property
     def shown(self) -> RingDesc:
@@ -66,24 +76,22 @@ class DataRing(RingWatcher):
 
     def read_set(self) -> ReadSet:
         """Return the instances that a query must call now, and those missing."""
-        found = super().read_set()
-        known = (i.instance_id for i in (*found.asked, *found.missing))
-        return ReadSet(found.asked, (*found.missing, *self._gone(known)))
+        keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns
+        holders = repairs.holders_in(keys)
+        found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
+        if len(holders) == len(keys):
+            return found
+        return replace(
+            found,
+            lost=tuple(repairs.running_in(keys).values()),
+            warnings=tuple(map(repairs.warning_of, repairs.losses_in(keys).values())),
+        )
 
     def reason_not_ready(self) -> str | None:
         """Return why the ring cannot be used yet, None if it can."""
         return super().reason_not_ready() or self._holders.reason_not_ready()
 
-    async def claim(self, own: InstanceDesc) -> None:
-        """Record in the store that an instance may hold data."""
-        key = self._holders.settings.instance_key(own.instance_id)
-        await self._kv.write({key: encode_instance(replace(own, tokens=()))})
-
-    async def release(self, instance_id: str) -> None:
-        """Record in the store that all data of an instance is elsewhere too."""
-        await self._holders.forget(instance_id)
-
     async def forget(self, instance_id: str) -> None:
-        """Remove an instance from the ring, and give up the data that only it has."""
+        """Give up the data that an instance has, and remove it from the ring."""
+        await self.writes.forget(instance_id)
         await super().forget(instance_id)
-        await self.release(instance_id)

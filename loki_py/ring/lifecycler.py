@@ -32,6 +32,7 @@ from loki_py.ring.desc import (
     decode_instance,
     encode_instance,
 )
+from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import claim_tokens, peers_of
 from loki_py.runtime.clock import Clock
@@ -89,7 +90,11 @@ class InstanceSuperseded(Unavailable):
 
 
 class Lifecycler(TaskService):
-    """This process as one instance of one ring. Used on one event loop."""
+    """This process as one instance of one ring. Used on one event loop.
+
+    Attributes:
+        store_error: why the store refused the last heartbeat; empty if it did not.
+    """
 
     def __init__(
         self,
@@ -99,8 +104,11 @@ class Lifecycler(TaskService):
         *,
         clock: Clock,
         tokens_path: Path | None = None,
+        identity: OwnIdentity | None = None,
     ) -> None:
         self.settings = settings
+        self.store_error = ""
+        self._identity = identity
         self._kv = kv
         self._own = own
         self._clock = clock
@@ -134,6 +142,11 @@ class Lifecycler(TaskService):
         await super().start()
         await self._beaten.wait()
 
+    @property
+    def is_registered(self) -> bool:
+        """Whether the entry with our id was ours at the last heartbeat."""
+        return bool(self._revision)
+
     def join(self) -> None:
         """Become JOINING and then ACTIVE, as soon as the store can be written."""
         self._want(InstanceState.ACTIVE)
@@ -155,6 +168,15 @@ class Lifecycler(TaskService):
         except KvUnavailable as error:
             _log.warning("our entry stays until its lease expires", error=str(error))
         self._revision = 0
+
+    async def give_up_tokens(self) -> None:
+        """Stop, and delete the tokens file.
+
+        With tokens, the next start would count as missing until it has read its disk.
+        """
+        await self.stop()
+        if self._tokens_path is not None:
+            await asyncio.to_thread(self._tokens_path.unlink, missing_ok=True)
 
     def reason_not_ready(self) -> str | None:
         """Return why others do not find us in the ring, None if they do.
@@ -182,7 +204,7 @@ class Lifecycler(TaskService):
             # The lease ended, or the store lost its data: register again.
             self._lease = 0
             await self._advance()
-        self._trouble = ""
+        self._trouble = self.store_error = ""
 
     async def _advance(self) -> None:
         if not self._lease:
@@ -220,6 +242,8 @@ class Lifecycler(TaskService):
 
         Raises: InstanceSuperseded.
         """
+        if self._identity is not None:
+            self.desc = await self._identity.added_to(self.desc)
         for _ in range(CLAIMS_MAX):
             listing = await self._kv.read(self.settings.keys_prefix)
             others = self._instances_in(listing)
@@ -280,10 +304,11 @@ class Lifecycler(TaskService):
         }
 
     def _check_not_superseded(self, found: InstanceDesc | None) -> None:
+        """Give way to a later start; an earlier one's entry is from a snapshot."""
         if (
             found is not None
             and self._was_registered
-            and found.started_ns != self.desc.started_ns
+            and found.started_ns > self.desc.started_ns
         ):
             self._revision = 0
             raise InstanceSuperseded(
@@ -311,8 +336,9 @@ class Lifecycler(TaskService):
         self.desc = desc
 
     def _want(self, state: InstanceState) -> None:
-        self._wanted = state
-        self._wakeup.set()
+        if state is not self._wanted:
+            self._wanted = state
+            self._wakeup.set()
 
     async def _run(self) -> None:
         failures = 0
@@ -326,6 +352,9 @@ class Lifecycler(TaskService):
                 failures += 1
                 pause_s = min(pause_s, backoff_s(failures))
                 self._note_trouble(str(error))
+                self.store_error = (
+                    str(error) if isinstance(error, KvUnavailable) else ""
+                )
             except Exception as error:  # noqa: BLE001  # /ready reports it
                 failures += 1
                 _log.exception("heartbeat failed", ring=self.settings.name)
@@ -337,5 +366,5 @@ class Lifecycler(TaskService):
 
     def _note_trouble(self, why: str) -> None:
         if self._trouble in {"", "not registered yet"}:
-            _log.warning("ring is unreachable", ring=self.settings.name, error=why)
+            _log.warning("heartbeat not written", ring=self.settings.name, error=why)
         self._trouble = why

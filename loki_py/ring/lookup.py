@@ -18,13 +18,36 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.desc import TOKEN_END, InstanceDesc
 
 Tokens = npt.NDArray[np.uint32]
 Replicas = npt.NDArray[np.int32]
 
 NOBODY = -1
 """Fills a replica set that is smaller than the replication factor."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ownership:
+    """The tokens of which one instance is a replica.
+
+    Attributes:
+        share: their fraction of all tokens.
+        ends: ascending; the first token after each interval.
+        is_own: bool by interval.
+    """
+
+    share: float
+    ends: Tokens
+    is_own: npt.NDArray[np.bool_]
+
+    def count_of(self, tokens: Tokens) -> int:
+        """Return how many of the tokens are the instance's."""
+        after = np.searchsorted(self.ends, tokens, side="right") % len(self.ends)
+        return int(np.count_nonzero(self.is_own[after]))
+
+
+EVERYTHING = Ownership(1.0, np.zeros(1, np.uint32), np.ones(1, np.bool_))
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +79,18 @@ class ReplicaTable:
         """Return the owners of one token, first owner first."""
         row = self.replicas_of(np.array([token], np.uint32))[0]
         return tuple(self.instances[i] for i in row.tolist() if i != NOBODY)
+
+    def ownership_of(self, instance_id: str) -> Ownership | None:
+        """Return what an instance owns; None if that is nothing."""
+        names = [instance.instance_id for instance in self.instances]
+        if instance_id not in names:
+            return None
+        is_own = (self.replicas == names.index(instance_id)).any(axis=1)
+        if not is_own.any():
+            return None
+        ends = self.tokens.astype(np.int64)
+        widths = np.diff(ends, prepend=ends[-1] - TOKEN_END)
+        return Ownership(int(widths[is_own].sum()) / TOKEN_END, self.tokens, is_own)
 
 
 def build_table(

@@ -1,15 +1,17 @@
 """How many replicas must respond, and when their responses complete a read.
 
-A read is complete if so few responses are missing that every acknowledged entry is in
-the others. With zones, the zones of the missing instances are counted, because two
-replicas of an entry are never in the same zone.
+A read is complete if the instances without a response cannot be the quorum of any
+acknowledged entry. With zones, their zones are counted, because two replicas of an
+entry are never in the same zone. What counts is the placement with which their entries
+were written, not the one that is configured now.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import reduce
 
-from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
+from loki_py.ring.desc import InstanceDesc, InstanceState, Placement, RingDesc
 
 
 def quorum_of(replica_count: int) -> int:
@@ -27,6 +29,24 @@ def lost_domains_max(replication_factor: int) -> int:
     return quorum_of(replication_factor) - 1
 
 
+def placement_of(holders: Iterable[InstanceDesc], configured: Placement) -> Placement:
+    """Return the weakest placement of the entries of at least one holder.
+
+    The configured one stands in for a holder that does not say.
+    """
+    placements = (h.holding.placement if h.holding else configured for h in holders)
+    return reduce(Placement.weakest, placements)
+
+
+def may_be_quorum(holders: Sequence[InstanceDesc], configured: Placement) -> bool:
+    """Whether an acknowledged entry may have been stored by these holders alone."""
+    if not holders:
+        return False
+    placement = placement_of(holders, configured)
+    domains = {h.zone if placement.zone_aware else h.instance_id for h in holders}
+    return len(domains) > lost_domains_max(placement.replication_factor)
+
+
 class ReadOutcome(Enum):
     PENDING = "pending"
     WHOLE = "whole"
@@ -42,27 +62,45 @@ class ReadSet:
     Attributes:
         asked: healthy instances that serve reads.
         missing: instances that may hold entries and cannot respond.
+        lost: the markers of running repairs.
+        holders: the holder keys, by instance id.
+        warnings: about entries that may be lost for good.
     """
 
     asked: tuple[InstanceDesc, ...]
     missing: tuple[InstanceDesc, ...]
+    lost: tuple[InstanceDesc, ...] = ()
+    holders: Mapping[str, InstanceDesc] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
 
 
-def read_set(ring: RingDesc, *, heartbeat_ns_max: int) -> ReadSet:
+def read_set(
+    ring: RingDesc, holders: Mapping[str, InstanceDesc], *, heartbeat_ns_max: int
+) -> ReadSet:
     """Return the instances that a query must call.
 
-    An instance without tokens never accepted a push, so it is not missing.
+    An instance without tokens and without a holder key never accepted a push, so it is
+    not missing.
     """
     asked: list[InstanceDesc] = []
     missing: list[InstanceDesc] = []
-    for name in sorted(ring.instances):
-        instance = ring.instances[name]
-        if not instance.tokens:
-            continue
-        healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
-        can_serve = healthy and instance.state is not InstanceState.PENDING
-        (asked if can_serve else missing).append(instance)
-    return ReadSet(tuple(asked), tuple(missing))
+    for name in sorted({*ring.instances, *holders}):
+        instance, holder = ring.instances.get(name), holders.get(name)
+        if instance is None:
+            missing.append(holders[name])
+        elif holder or instance.tokens:
+            is_healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
+            can_serve = is_healthy and _serves_entries_of(instance, holder)
+            (asked if can_serve else missing).append(instance)
+    return ReadSet(tuple(asked), tuple(missing), holders=holders)
+
+
+def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
+    """Whether a process has read its disk, and that is the disk of its holder key."""
+    if holder is not None and holder.started_ns == instance.started_ns != 0:
+        return True  # it writes the key once it serves, before it joins
+    has_same_disk = holder is None or holder.disk_id == instance.disk_id
+    return has_same_disk and instance.state is not InstanceState.PENDING
 
 
 @dataclass(slots=True)
@@ -91,15 +129,12 @@ class ReadTracker:
 
     @property
     def outcome(self) -> ReadOutcome:
-        missing = self.instances.missing
-        lost = [i for i in self.instances.asked if i.instance_id in self.failed]
-        silent = [i for i in self.instances.asked if i.instance_id not in self.answered]
-        tolerated = lost_domains_max(self.replication_factor)
-        if len(lost) == len(self.instances.asked):
+        asked = self.instances.asked
+        failed = [i for i in asked if i.instance_id in self.failed]
+        silent = [i for i in asked if i.instance_id not in self.answered]
+        if len(failed) == len(asked) or self._may_hide(failed):
             return ReadOutcome.LOST
-        if self._domains_count((*missing, *lost)) > tolerated:
-            return ReadOutcome.LOST
-        if self.answered and self._domains_count((*missing, *silent)) <= tolerated:
+        if self.answered and not self._may_hide(silent):
             return ReadOutcome.WHOLE
         return ReadOutcome.PENDING
 
@@ -115,15 +150,48 @@ class ReadTracker:
             },
         }
         details = ", ".join(f"{name} ({why})" for name, why in sorted(gone.items()))
-        kind = "zones" if self.zone_aware else "instances"
         return (
-            f"too many unhealthy instances in the ring: missing {details}; at most "
-            f"{lost_domains_max(self.replication_factor)} {kind} may be missing"
+            f"too many unhealthy instances in the ring: missing {details}; "
+            f"{self._tolerance([i for i in self._all if i.instance_id in gone])}"
         )
 
     def domain_of(self, instance: InstanceDesc) -> str:
         """Return the failure domain of an instance: its zone, or itself."""
         return instance.zone if self.zone_aware else instance.instance_id
 
-    def _domains_count(self, instances: Iterable[InstanceDesc]) -> int:
-        return len(set(map(self.domain_of, instances)))
+    @property
+    def _all(self) -> tuple[InstanceDesc, ...]:
+        return (*self.instances.asked, *self.instances.missing)
+
+    @property
+    def _configured(self) -> Placement:
+        return Placement(self.replication_factor, self.zone_aware)
+
+    def _holders_of(self, instances: Iterable[InstanceDesc]) -> list[InstanceDesc]:
+        return [self.instances.holders.get(i.instance_id, i) for i in instances]
+
+    def _may_hide(self, silent: Iterable[InstanceDesc]) -> bool:
+        """Whether they and the missing ones may have the only copies of an entry."""
+        absent = self._holders_of((*self.instances.missing, *silent))
+        return bool(absent) and may_be_quorum(
+            [*absent, *self.instances.lost], self._configured
+        )
+
+    def _tolerance(self, gone: Sequence[InstanceDesc]) -> str:
+        lost, configured = self.instances.lost, self._configured
+        placement = placement_of(
+            [*self._holders_of(gone or self._all), *lost], configured
+        )
+        kind = "zones" if placement.zone_aware else "instances"
+        count = lost_domains_max(placement.replication_factor)
+        text = f"at most {count} {kind} may be missing"
+        if not placement.covers(configured):
+            zones = "" if placement.zone_aware == self.zone_aware else " and no zones"
+            text += (
+                ", until entries that were written with a replication factor of "
+                f"{placement.replication_factor}{zones} are flushed"
+            )
+        if lost:
+            names = ", ".join(sorted({marker.instance_id for marker in lost}))
+            text += f"; the lost disk of {names} counts too, until its repair has ended"
+        return text

@@ -1,9 +1,10 @@
 """The settings of a ring's lifecycler and watcher."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from loki_py.config.ring_schema import RingConfig
 from loki_py.config.units import NS_PER_S
+from loki_py.ring.desc import Placement
 from loki_py.ring.tokens import TOKENS_PER_INSTANCE
 
 FORGET_TIMEOUTS = 2
@@ -15,12 +16,13 @@ class RingSettings:
     """The settings of one ring; the same for all its members and readers.
 
     Attributes:
-        name: `ingester`, `distributor`, `compactor`.
+        name: that of a component, such as `ingester`, or `member` for all processes.
         prefix: of the keys of all rings, with its slash at the end.
         heartbeat_period_ns: between two heartbeats of an instance.
         heartbeat_timeout_ns: age of a heartbeat at which its instance counts
             as unhealthy; 0 never.
         full_read_period_ns: how often a watcher reads all keys.
+        is_leased: whether keys end with the process that wrote them.
     """
 
     name: str
@@ -30,6 +32,7 @@ class RingSettings:
     heartbeat_period_ns: int = 5 * NS_PER_S
     heartbeat_timeout_ns: int = 60 * NS_PER_S
     full_read_period_ns: int = 30 * NS_PER_S
+    is_leased: bool = True
 
     @classmethod
     def of(
@@ -43,6 +46,16 @@ class RingSettings:
             heartbeat_period_ns=config.heartbeat_period_ns,
             heartbeat_timeout_ns=config.heartbeat_timeout_ns,
         )
+
+    @property
+    def placement(self) -> Placement:
+        return Placement(self.replication_factor, self.zone_aware)
+
+    @property
+    def of_holders(self) -> "RingSettings":
+        """The settings of the holder keys: a second ring, without heartbeats."""
+        name = f"{self.name}-holders"
+        return replace(self, name=name, heartbeat_timeout_ns=0, is_leased=False)
 
     @property
     def keys_prefix(self) -> str:

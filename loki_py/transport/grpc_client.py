@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 import grpc
+import msgspec
 
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
@@ -34,9 +35,10 @@ from loki_py.replicas.remote_fragments import (
     MAP_S_MAX,
     RemoteSelection,
 )
+from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.runtime.tasks import Tasks
+from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import error_of, failures_of
-from loki_py.transport.grpc_names import method_of
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import Header, decode_message, encode_message
@@ -87,31 +89,38 @@ class GrpcIngester:
     """One ingester or querier in another process; used on one event loop.
 
     Args:
+        instance: its ring entry. Every call names its identity, in the newest version
+            of the protocol that it reads.
         encoder, labels: shared by the clients of a pool.
-        compares: whether selections are compared with those of other replicas.
+        placement: of the pushes. With replicas, selections come with range digests.
     """
 
     def __init__(
         self,
-        instance_id: str,
+        instance: InstanceDesc,
         channel: Any,
         config: IngesterClientConfig,
         encoder: PushEncoder,
         labels: LabelCache,
         *,
-        compares: bool,
+        placement: Placement,
     ) -> None:
-        self.instance_id = instance_id
+        self.instance_id = instance.instance_id
         self.channel = channel
         self._encoder = encoder
         self._labels = labels
         self._deadline_s = config.call_ns_max / NS_PER_S
         self._message_bytes_max = config.grpc.message_bytes_max
-        self._compares = compares
+        self._compares = placement.replication_factor > 1
         self._methods = {}
+        version = min(instance.reads.get(names.CALLS, 1), names.CALLS_VERSION)
+        callee = names.CALLEE_KEY, instance.identity
+        placed = names.PLACEMENT_KEY, msgspec.json.encode(placement).decode()
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
-            self._methods[name] = new(method_of(name))
+            metadata = (callee, placed) if name in wire.PUSHES else (callee,)
+            method = new(names.method_of(name, version))
+            self._methods[name] = partial(method, metadata=metadata)
         self._ended: list[str] = []
         self._releases = Tasks()
 

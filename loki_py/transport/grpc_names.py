@@ -2,11 +2,20 @@
 
 from typing import TypeAlias
 
-SERVICE = "loki_py.v1.Ingester"
+CALLS = "calls"
+CALLS_VERSION = 2
+"""The name of this protocol among a process's formats, and its newest version. In
+version 2 the callee checks its identity; a process that would not lacks the service."""
+
 HEALTH_SERVICE = "grpc.health.v1.Health"
 ERROR_KEY = "loki-py-error-bin"
 """Trailing metadata that holds a `Rejection` as JSON."""
 
+CALLEE_KEY = "loki-py-callee"
+"""Metadata with the identity that the caller found in the ring."""
+
+PLACEMENT_KEY = "loki-py-placement"
+"""Metadata of a push with its `Placement` as JSON."""
 
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
@@ -22,8 +31,12 @@ FRAME_BYTES_MAX = 4 << 20
 Options: TypeAlias = list[tuple[str, int | str]]
 
 
-def method_of(name: str) -> str:
-    return f"/{SERVICE}/{name}"
+def service_of(version: int) -> str:
+    return f"loki_py.v{version}.Ingester"
+
+
+def method_of(name: str, version: int = 1) -> str:
+    return f"/{service_of(version)}/{name}"
 
 
 def host_port(host: str, port: int) -> str:

@@ -13,12 +13,14 @@ import msgspec
 
 from loki_py.config.schema import ServerConfig
 from loki_py.errors import CorruptData, LokiError, NotReady, RequestRejected
+from loki_py.model.json_types import decoder_of
 from loki_py.model.tenants import check_tenant
+from loki_py.ring.desc import Placement
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.logs import logger_of
 from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import rejection_of
-from loki_py.wire.messages import REQUESTS, STREAMED, decode_message
+from loki_py.wire.messages import PUSHES, REQUESTS, STREAMED, decode_message
 
 _HEALTHY = b"\x08\x01"
 _UNHEALTHY = b"\x08\x02"
@@ -38,6 +40,20 @@ class Calls(Protocol):
         """Wait for the work on threads. Blocking."""
 
 
+class Callee(Protocol):
+    """This process as the target of calls."""
+
+    @property
+    def identity(self) -> str:
+        """See `InstanceDesc.identity`."""
+
+    async def admit(self, placement: Placement | None) -> None:
+        """Return when a call may be served; a push comes with its placement.
+
+        Raises: LokiError.
+        """
+
+
 class GrpcServer:
     """The gRPC side of a process.
 
@@ -45,6 +61,7 @@ class GrpcServer:
         reason_not_ready: returns why the process does not serve, or None if it does;
             used by the health service.
         calls: of its components; more may be added until it starts.
+        callee: None serves every call.
     """
 
     def __init__(
@@ -52,8 +69,10 @@ class GrpcServer:
         settings: ServerConfig,
         reason_not_ready: Callable[[], str | None],
         *calls: Calls,
+        callee: Callee | None = None,
         grace_s: float = 5.0,
     ) -> None:
+        self._callee = callee
         self.port = settings.grpc_listen_port
         self.calls = list(calls)
         self._settings = settings
@@ -100,18 +119,21 @@ class GrpcServer:
 
     def _handlers(self) -> tuple[Any, ...]:
         table = {
-            name: _handler_of(name, method)
+            name: _handler_of(name, method, self._callee)
             for calls in self.calls
             for name, method in calls.methods().items()
         }
         health = {"Check": grpc.unary_unary_rpc_method_handler(self.health)}
         return (
-            grpc.method_handlers_generic_handler(names.SERVICE, table),
+            *(
+                grpc.method_handlers_generic_handler(names.service_of(version), table)
+                for version in range(1, names.CALLS_VERSION + 1)
+            ),
             grpc.method_handlers_generic_handler(names.HEALTH_SERVICE, health),
         )
 
 
-def _handler_of(name: str, method: Method) -> Any:
+def _handler_of(name: str, method: Method, callee: Callee | None) -> Any:
     """Return gRPC's handler for a method; it sends errors to the caller."""
 
     def called(data: bytes) -> Any:
@@ -121,12 +143,14 @@ def _handler_of(name: str, method: Method) -> Any:
         return method(request, payload)
 
     async def unary(data: bytes, call: Any) -> Any:
+        await _end_unless_served(callee, call, name)
         try:
             return await called(data)
         except Exception as error:  # noqa: BLE001  # every failure is reported
             await _abort(call, error)
 
     async def streamed(data: bytes, call: Any) -> AsyncIterator[bytes]:
+        await _end_unless_served(callee, call, name)
         try:
             async for message in called(data):
                 yield message
@@ -136,6 +160,26 @@ def _handler_of(name: str, method: Method) -> Any:
     if name in STREAMED:
         return grpc.unary_stream_rpc_method_handler(streamed)
     return grpc.unary_unary_rpc_method_handler(unary)
+
+
+async def _end_unless_served(callee: Callee | None, call: Any, name: str) -> None:
+    """End a call that is not for us, so that the caller counts us as absent."""
+    if callee and (reason := await _refusal_of(callee, call, name)):
+        await call.abort(grpc.StatusCode.UNAVAILABLE, reason)
+
+
+async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
+    """Return why a call is not served. Those of earlier releases have no metadata."""
+    metadata = dict(call.invocation_metadata() or ())
+    wanted = metadata.get(names.CALLEE_KEY)
+    if wanted is not None and wanted != callee.identity:
+        return f"its address belongs to another process, {callee.identity}"
+    text = metadata.get(names.PLACEMENT_KEY) if name in PUSHES else None
+    try:
+        await callee.admit(decoder_of(Placement).decode(text) if text else None)
+    except (LokiError, msgspec.DecodeError) as error:
+        return str(error)
+    return None
 
 
 async def _abort(call: Any, error: Exception) -> None:

@@ -8,6 +8,7 @@ a channel keeps using the one it began with. Clients that are not used are close
 import asyncio
 import contextlib
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -17,7 +18,7 @@ import grpc
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.model.components import ServedIngester
-from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.tasks import Tasks
 from loki_py.transport.grpc_client import GrpcIngester, PushEncoder
@@ -44,10 +45,10 @@ class _Client:
     """The client of one instance.
 
     Attributes:
-        process: address and start time of the instance, and our certificate.
+        process: address, identity and start time of the instance, and our certificate.
     """
 
-    process: tuple[str, int, _Files]
+    process: tuple[str, str, int, _Files]
     ingester: GrpcIngester
     used_ns: int
 
@@ -56,8 +57,9 @@ class IngesterPool:
     """Clients by instance; a service. Used on one event loop.
 
     Args:
-        local: this process's own ingester, by its id; it is called without gRPC.
-        compares: whether selections are compared with those of other replicas.
+        placement: of this process's pushes.
+        local: returns this process's ingester if an entry is its own; that one is
+            called without gRPC.
     """
 
     def __init__(
@@ -65,13 +67,13 @@ class IngesterPool:
         config: IngesterClientConfig,
         *,
         clock: Clock,
-        local: dict[str, ServedIngester] | None = None,
-        compares: bool = True,
+        placement: Placement,
+        local: Callable[[InstanceDesc], ServedIngester | None] = lambda _: None,
     ) -> None:
         self._config = config
         self._clock = clock
-        self._local = local or {}
-        self._compares = compares
+        self._local = local
+        self._placement = placement
         self._clients: dict[str, _Client] = {}
         self._encoder = PushEncoder()
         self._labels = LabelCache()
@@ -107,7 +109,7 @@ class IngesterPool:
             await client.ingester.channel.close()
 
     def client_of(self, instance: InstanceDesc) -> ServedIngester:
-        return self._local.get(instance.instance_id) or self.peer_of(instance)
+        return self._local(instance) or self.peer_of(instance)
 
     def peer_of(self, instance: InstanceDesc) -> GrpcIngester:
         """Return the client for an instance in another process."""
@@ -116,7 +118,12 @@ class IngesterPool:
             with contextlib.suppress(OSError):  # the files are being replaced
                 self._read()
         client = self._clients.get(instance.instance_id)
-        process = (instance.address, instance.started_ns, self._files)
+        process = (
+            instance.address,
+            instance.identity,
+            instance.started_ns,
+            self._files,
+        )
         if client is None or client.process != process:
             self._close_idle(instance.instance_id, now_ns)
             client = _Client(process, self._connected(instance), now_ns)
@@ -137,12 +144,12 @@ class IngesterPool:
             else grpc.aio.insecure_channel(address, options=options)
         )
         return GrpcIngester(
-            instance.instance_id,
+            instance,
             channel,
             self._config,
             self._encoder,
             self._labels,
-            compares=self._compares,
+            placement=self._placement,
         )
 
     def _close_idle(self, replaced: str, now_ns: int) -> None:

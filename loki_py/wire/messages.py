@@ -446,5 +446,8 @@ REQUESTS: Mapping[str, type[Any]] = {
 }
 """The methods that processes call on each other, with the header of each request."""
 
+PUSHES = frozenset({"Push", "Backfill", "Transfer"})
+"""The methods that store entries."""
+
 STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})
 """The methods that respond with several messages."""

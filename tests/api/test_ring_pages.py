@@ -2,10 +2,12 @@
 
 import json
 
+import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
 from loki_py.api.ring_pages import ring_html, ring_json
 from loki_py.ring.desc import InstanceState
+from loki_py.ring.status import ClusterStatus, PossibleLoss, Release, RunningRepair
 
 TIMEOUT_NS = 60 * NS_PER_S
 NOW_NS = 1_700_000_000 * NS_PER_S
@@ -14,10 +16,13 @@ RING = ring_of(
     instance("b<i>", tokens=[2**32 - 1], seen_s=1, state=InstanceState.LEAVING),
     as_of_s=100,
 )
+WELL = ClusterStatus()
 
 
 def test_json_has_the_fields_of_lokis_page_and_shares():
-    answer = json.loads(ring_json(RING, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS))
+    answer = json.loads(
+        ring_json(RING, WELL, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
+    )
 
     assert answer["now"] == "2023-11-14T22:13:20Z"
     assert answer["shards"][0] == {
@@ -30,18 +35,27 @@ def test_json_has_the_fields_of_lokis_page_and_shares():
         "tokens": [2**30],
         "heartbeat_age_ms": 5_000,
         "ownership": 0.25,
+        "disk": "",
+        "version": "",
     }
+    assert answer["problems"] == []
 
 
 def test_old_heartbeat_is_shown_as_unhealthy():
-    answer = json.loads(ring_json(RING, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS))
+    answer = json.loads(
+        ring_json(RING, WELL, heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS)
+    )
 
     assert [member["state"] for member in answer["shards"]] == ["ACTIVE", "UNHEALTHY"]
 
 
-def page(**options):
+def page(**status):
     return ring_html(
-        RING, title="Ring", heartbeat_ns_max=TIMEOUT_NS, now_ns=NOW_NS, **options
+        RING,
+        ClusterStatus(**status),
+        title="Ring",
+        heartbeat_ns_max=TIMEOUT_NS,
+        now_ns=NOW_NS,
     )
 
 
@@ -58,6 +72,18 @@ def test_names_can_not_break_the_page():
     assert 'value="b&lt;i&gt;"' in page()
 
 
-def test_page_says_when_it_is_not_the_present():
-    assert "out of reach" in page(store_is_away=True)
-    assert "out of reach" not in page()
+@pytest.mark.parametrize(
+    ("status", "text"),
+    [
+        ({"read_error": "<i>"}, "etcd cannot be reached"),
+        ({"write_error": "<i>"}, "etcd cannot be written"),
+        ({"missing": ("<i>",)}, "Missing with their data"),
+        ({"repairs": (RunningRepair("<i>", ("a", "c")),)}, "Waiting for a, c"),
+        ({"losses": (PossibleLoss("<i>", "<i>"),)}, 'name=accept value="&lt;i&gt;"'),
+        ({"releases": (Release("1", {}, ("a",)), Release("<i>", {}, ()))}, "Mixed"),
+    ],
+)
+def test_page_names_each_problem_as_text(status, text):
+    assert text in page(**status)
+    assert "<i>" not in page(**status)
+    assert text not in page()

@@ -1,105 +1,402 @@
-"""Joining and leaving the ring: not before it is true, and nothing given up."""
+"""Ingesters in a ring: what their keys say after each event, and how repairs end."""
 
-from dataclasses import replace
+import asyncio
+import shutil
 
 import pytest
-from fakes.rings import instance, ring_of
+from fakes.memory_kv import MemoryKv
+from fakes.rings import instance
 
 from loki_py.app import membership
 from loki_py.app.membership import IngesterMembership
-from loki_py.errors import Unavailable
-from loki_py.ring.desc import InstanceState
-
-
-class FakeRing:
-    def __init__(self):
-        self.released = []
-        self.ring = ring_of()
-
-    async def release(self, instance_id):
-        self.released.append(instance_id)
-
-
-class FakeLifecycler:
-    desc = instance("ingester-0")
-    has_left = False
-
-    def reason_not_ready(self):
-        return None
-
-    def leave(self):
-        self.has_left = True
+from loki_py.errors import NotReady, Unavailable, ValidationFailed
+from loki_py.ingester import own_holder
+from loki_py.ingester.disk_id import DiskId
+from loki_py.ingester.own_holder import REFRESH_NS, OwnHolder
+from loki_py.ingester.repair import Repairer
+from loki_py.kv.abc import KvUnavailable
+from loki_py.ring import repairs
+from loki_py.ring.desc import Placement, encode_instance
+from loki_py.ring.holders import DataRing
+from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
+from loki_py.ring.settings import OwnInstance, RingSettings
+from loki_py.runtime.clock import ManualClock, new_ulid
+from loki_py.runtime.lifecycle import Hooks
 
 
 class FakeIngester:
-    error = None
-    is_closed = False
+    flush_on_stop = is_closed = False
+    error = since_ns = None
     flushes = 0
     hot_bytes = 1
+
+    def unflushed_since_ns(self):
+        return self.since_ns
 
     def close_to_pushes(self):
         self.is_closed = True
 
-    async def flush(self, successors):
-        assert successors is None
+    async def flush(self, successors=None):
         if self.error:
             raise self.error
-        self.flushes += 1
+        self.flushes, self.since_ns = self.flushes + 1, None
 
     async def shrink_hot_tier(self, bytes_max):
         self.hot_bytes = bytes_max
 
 
+class Process:
+    """The ring's side of an ingester, without tasks: tests take its steps."""
+
+    def __init__(self, world, name, *, factor=3, disk=None, zone="", since_ns=None):
+        kv, clock = world.kv, world.clock
+        clock.advance(1_000_000)
+        settings = RingSettings("ingester", "p/", factor, zone_aware=bool(zone))
+        self.world, self.ingester = world, FakeIngester()
+        self.ingester.since_ns = since_ns
+        self.folder = world.folder / (disk or name)
+        self.disk = DiskId([self.folder / "wal", self.folder / "blocks"])
+        self.disk.open(new_ulid(clock.now_ns()))
+        self.identity = OwnIdentity(kv, "p/", new_ulid(1), disk_id=self.disk.id)
+        own = OwnInstance(name, f"{name}:1", zone, tokens_count=4)
+        self.lifecycler = Lifecycler(
+            kv, settings, own, clock=clock, identity=self.identity
+        )
+        self.ring = DataRing(kv, settings, clock=clock)
+        unflushed = self.ingester.unflushed_since_ns
+        self.holder = OwnHolder(self.ring, self.lifecycler, self.disk, unflushed, clock)
+        self.repairer = Repairer(self.ring, self.holder, name, self._flush, 0, 0)
+        self.member = IngesterMembership(
+            self.ring, self.lifecycler, self.ingester, self.holder, Hooks(), index_s=0
+        )
+
+    async def _flush(self, each):
+        is_own = each.instance_id == self.lifecycler.desc.instance_id
+        await (self.ingester if is_own else self.world.earlier_release).flush()
+
+    async def look(self):
+        await self.ring.load()
+        await self.ring._holders.load()
+        return self.ring
+
+    async def join(self):
+        await self.lifecycler.beat()
+        await self.holder.update()
+        self.lifecycler.join()
+        await self.lifecycler.beat()
+        return self
+
+    async def update(self):
+        await self.lifecycler.beat()
+        await self.look()
+        await self.holder.update()
+
+    async def repair(self):
+        await self.look()
+        await self.repairer.repair()
+
+    async def running(self):
+        """Return (instance, cause, who has yet to flush) of each repair."""
+        keys = (await self.look()).keys
+        return [
+            (each.instance_id, each.repair.cause, repairs.waiting_for(each, keys))
+            for each in repairs.running_in(keys).values()
+        ]
+
+    async def warnings(self):
+        return (await self.look()).read_set().warnings
+
+    async def placement(self):
+        keys = (await self.look()).keys
+        return keys[self.lifecycler.desc.instance_id].holding.placement
+
+
+class World:
+    def __init__(self, folder):
+        self.folder, self.clock = folder, ManualClock()
+        self.kv = MemoryKv(self.clock)
+        self.earlier_release = FakeIngester()
+
+    async def start(self, names, **options):
+        return [await Process(self, name, **options).join() for name in names]
+
+    async def add_earlier_release(self, name):
+        entry = encode_instance(instance(name, tokens=[7]))
+        rings = "ingester", "ingester-holders"
+        await self.kv.write({f"p/{ring}/instances/{name}": entry for ring in rings})
+
+
 @pytest.fixture
-def member(monkeypatch):
+def world(tmp_path, monkeypatch):
     monkeypatch.setattr(membership, "LEAVING_S", 0)
-    return IngesterMembership(FakeRing(), FakeLifecycler(), FakeIngester(), index_s=0)
+    monkeypatch.setattr(own_holder, "NOTICE_S", 0)
+    return World(tmp_path)
 
 
-@pytest.mark.parametrize(
-    "seen",
-    [
-        {},
-        {"state": InstanceState.JOINING},
-        {"started_ns": -1},
-    ],
-)
-def test_instance_is_not_ready_before_the_store_says_that_it_is_active(member, seen):
-    """Nor where the store still tells of the process before."""
-    own = member.lifecycler.desc
-    assert "not seen as ACTIVE" in member.reason_not_ready()
+async def test_members_share_the_id_of_the_cluster_and_restore_it(world):
+    a, b = await world.start("ab")
+    world.kv.restore()
+    await b.lifecycler.beat()
 
-    member.ring.ring = ring_of(replace(own, **seen))
+    [c] = await world.start("c")
 
-    assert bool(member.reason_not_ready()) == bool(seen)
+    assert len({each.lifecycler.desc.cluster_id for each in (a, b, c)}) == 1
+    assert len({each.lifecycler.desc.disk_id for each in (a, b, c)}) == 3
 
 
-async def test_leaving_for_a_restart_keeps_the_holders_key(member):
-    """Who comes back is missed until then."""
-    await member.stop()
+async def test_no_call_is_served_before_the_key_is_written(world):
+    a = Process(world, "a")
+    await a.lifecycler.beat()
+    world.kv.is_full = True
 
-    assert member.lifecycler.has_left
-    assert member.ring.released == []
-    assert member.ingester.flushes == 0
-
-
-async def test_leaving_for_good_releases_once_all_is_flushed(member):
-    await member.leave(for_good=True)
-    await member.stop()
-
-    assert member.ingester.is_closed
-    assert member.ingester.flushes == 1
-    assert member.ingester.hot_bytes == 0
-    assert member.ring.released == ["ingester-0"]
+    with pytest.raises(KvUnavailable):
+        await a.holder.update()
+    with pytest.raises(NotReady):
+        await a.holder.admit(None)
 
 
-async def test_flush_that_fails_gives_nothing_up_and_may_be_tried_again(member):
-    member.ingester.error = Unavailable("no store")
+async def test_instance_is_not_ready_before_it_sees_itself_as_active(world):
+    [before] = await world.start("a")
+    a = Process(world, "a")
+    await a.look()
+    await a.join()
+
+    assert "not seen as ACTIVE" in a.member.reason_not_ready()
+    await a.look()
+    assert a.member.reason_not_ready() is None
+    assert a.disk.id == before.disk.id
+
+
+async def test_restart_needs_no_flush_and_no_repair(world):
+    a, b = await world.start("ab", since_ns=None)
+    b.ingester.since_ns = 1
+    await b.member.stop()
+    await b.lifecycler.stop()
+    assert [i.instance_id for i in (await a.look()).read_set().missing] == ["b"]
+
+    [again] = await world.start("b", since_ns=0)
+    await again.repair()
+
+    assert await a.running() == []
+    assert (b.ingester.flushes, again.ingester.flushes) == (0, 0)
+
+
+@pytest.mark.parametrize("lost", ["", "wal", "blocks"])
+async def test_lost_volume_is_repaired_when_all_others_have_flushed(world, lost):
+    a, b, c = await world.start("abc")
+    shutil.rmtree(b.folder / lost)
+
+    [b] = await world.start("b")
+
+    assert await a.running() == [("b", "new_disk", ("a", "c"))]
+    await b.repair()
+    await a.repair()
+    assert await a.running() == [("b", "new_disk", ("c",))]
+    await c.repair()
+    assert set((await a.look()).keys) == {"a", "b", "c"}
+    assert [each.ingester.flushes for each in (a, b, c)] == [1, 0, 1]
+
+
+async def test_disk_from_a_backup_is_repaired(world):
+    a, b = await world.start("ab")
+    shutil.copytree(b.folder, world.folder / "backup")
+    b.ingester.since_ns = 1
+    await b.update()
+
+    await world.start("b", disk="backup")
+
+    assert await a.running() == [("b", "old_copy", ("a",))]
+
+
+async def test_failed_flush_signs_nothing(world):
+    a, _ = await world.start("ab")
+    await a.ring.forget("b")
+    a.ingester.error = Unavailable("no bucket")
+
+    await a.repair()
+
+    assert await a.running() == [("b", "forgotten", ("a",))]
+
+
+async def test_holder_that_leaves_for_good_need_not_sign(world):
+    a, _, c = await world.start("abc")
+    await a.ring.forget("b")
+    await a.repair()
+
+    await c.member.leave(for_good=True)
+    await a.repair()
+
+    assert set((await a.look()).keys) == {"a"}
+    assert (c.ingester.is_closed, c.ingester.hot_bytes) == (True, 0)
+
+
+async def test_two_disks_lost_at_once_are_reported_until_that_is_accepted(world):
+    a, b, _ = await world.start("abc")
+    world.clock.advance(3_600 * 10**9)
+    await a.lifecycler.beat()
+    new = [Process(world, name, disk=f"new-{name}") for name in "bc"]
+
+    await asyncio.gather(*(each.join() for each in new))
+    for each in (a, *new):
+        await each.repair()
+
+    assert await a.running() == []
+    [warning] = await a.warnings()
+    assert "between 2023-11-14T22:13:20Z and 2023-11-14T23:13:20Z" in warning
+    assert "ingester b and c" in warning
+    [name] = repairs.losses_in(a.ring.keys)
+    await b.ring.writes.accept(name)
+    assert await a.warnings() == ()
+    with pytest.raises(ValidationFailed, match="no possible loss"):
+        await b.ring.writes.accept(name)
+
+
+async def test_second_disk_that_had_been_flushed_is_no_loss(world):
+    a, _, c = await world.start("abc")
+    await a.ring.forget("b")
+    await c.repair()
+
+    await a.ring.forget("c")
+
+    assert len(await a.running()) == 2
+    assert await a.warnings() == ()
+
+
+@pytest.mark.parametrize(("zones", "is_loss"), [("xxyz", False), ("xyyz", True)])
+async def test_disks_of_one_zone_are_no_loss(world, zones, is_loss):
+    for name, zone in zip("abcd", zones, strict=True):
+        [last] = await world.start(name, zone=zone)
+
+    await last.ring.forget("a")
+    await last.ring.forget("b")
+
+    assert bool(await last.warnings()) is is_loss
+
+
+async def test_loss_begins_with_the_oldest_unflushed_entry(world):
+    [a] = await world.start("a", factor=1)
+    world.clock.advance(6 * REFRESH_NS)
+    a.ingester.since_ns = world.clock.now_ns()
+    await a.update()
+
+    await a.ring.forget("a")
+
+    assert "between 2023-11-14T22:14:20Z" in (await a.warnings())[0]
+
+
+async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_counts(world):
+    await world.start("a", factor=1)
+
+    [a] = await world.start("a", factor=3)
+
+    assert await a.placement() == Placement(1)
+    await a.repair()
+    assert (await a.placement(), a.ingester.flushes) == (Placement(3), 1)
+
+
+async def test_push_with_a_lower_factor_is_recorded_before_it_is_accepted(world):
+    [a] = await world.start("a")
+    world.kv.is_full = True
+    with pytest.raises(KvUnavailable):
+        await a.holder.admit(Placement(1))
+    await a.holder.admit(Placement(5))
+    world.kv.is_full = False
+
+    await a.holder.admit(Placement(1))
+
+    assert await a.placement() == Placement(1)
+
+
+async def test_push_with_a_lower_factor_during_the_flush_needs_another_flush(world):
+    [a] = await world.start("a")
+    await a.holder.admit(Placement(1))
+    a.repairer.flush = lambda _: a.holder.admit(Placement(1))
+
+    await a.repair()
+
+    assert await a.placement() == Placement(1)
+
+
+async def test_entries_that_no_key_describes_count_as_unreplicated(world):
+    """Such as those of a single process that becomes a member of a cluster."""
+    [a] = await world.start("a", since_ns=0)
+
+    assert await a.placement() == Placement(1)
+
+
+async def test_entries_written_in_another_zone_count_as_without_zones(world):
+    await world.start("a", zone="x")
+
+    [a] = await world.start("a", zone="y")
+
+    assert await a.placement() == Placement(3, zone_aware=False)
+
+
+@pytest.mark.parametrize("was_member", [True, False])
+async def test_upgrade_needs_a_repair_only_if_the_disk_is_empty(world, was_member):
+    for name in "ab":
+        await world.add_earlier_release(name)
+    a = Process(world, "a")
+    a.holder.was_member = was_member
+
+    await a.join()
+
+    assert await a.running() == ([] if was_member else [("a", "new_disk", ("b",))])
+    await a.repair()
+    assert await a.running() == []
+    assert world.earlier_release.flushes == (not was_member)
+
+
+async def test_process_that_was_replaced_does_not_take_its_key_back(world):
+    first, _ = await world.start("ab")
+    [second] = await world.start("a", disk="other")
+    await first.look()
+
+    with pytest.raises(InstanceSuperseded):
+        await first.holder.update()
+    await first.holder.release()
+
+    assert (await second.look()).keys["a"].disk_id == second.disk.id
+    assert len(await second.running()) == 1
+
+
+async def test_restored_store_learns_of_holders_and_markers_again(world):
+    a, b, _ = await world.start("abc")
+    snapshot = world.kv.snapshot()
+    await b.member.leave(for_good=True)
+    await world.start("d")
+    [c] = await world.start("c", disk="new")
+    for each in (a, c):
+        await each.look()
+
+    world.kv.restore(snapshot)
+    await c.update()
+    await a.update()
+
+    late = Process(world, "late")
+    assert await late.running() == [("c", "new_disk", ("a", "d"))]
+    assert set(late.ring.holders) == {"a", "c", "d"}
+
+
+async def test_stop_that_flushes_anyway_leaves_for_good(world):
+    a, b = await world.start("ab")
+    b.ingester.flush_on_stop = True
+
+    await b.member.stop()
+
+    assert b.ingester.flushes == 1
+    assert set((await a.look()).shown.instances) == {"a"}
+
+
+async def test_flush_that_fails_gives_nothing_up_and_may_be_tried_again(world):
+    [a] = await world.start("a")
+    a.ingester.error = Unavailable("no bucket")
     with pytest.raises(Unavailable):
-        await member.leave(for_good=True)
-    assert member.ring.released == []
-    member.ingester.error = None
+        await a.member.leave(for_good=True)
+    assert set((await a.look()).holders) == {"a"}
+    a.ingester.error = None
 
-    await member.leave(for_good=True)
+    await a.member.leave(for_good=True)
 
-    assert member.ring.released == ["ingester-0"]
+    assert not (await a.look()).holders

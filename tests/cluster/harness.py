@@ -16,6 +16,7 @@ import time
 from collections import Counter
 from pathlib import Path
 from typing import Self
+from urllib.parse import urlencode
 
 from e2e.harness import Api, until
 from fakes.etcd_server import EtcdServer
@@ -82,12 +83,30 @@ class Node(Server):
         assert self.process.poll() is None, self.log_tail()
         return is_ready(self.port)
 
-    def ring(self):
-        """Return the ring of ingesters as this one sees it, by name."""
+    def status(self):
+        """Return `/ring` as JSON."""
         with self.api() as api:
             headers = {"Accept": "application/json"}
-            ring = json.loads(api.request("GET", "/ring", headers=headers).body)
-        return {shard["id"]: shard for shard in ring["shards"]}
+            return json.loads(api.request("GET", "/ring", headers=headers).body)
+
+    def ring(self):
+        """Return the ring of ingesters as this one sees it, by name."""
+        return {shard["id"]: shard for shard in self.status()["shards"]}
+
+    def post_to_ring(self, **form: str) -> None:
+        with self.api() as api:
+            headers = {"Content-Type": "application/x-www-form-urlencoded"}
+            body = urlencode(form).encode()
+            answer = api.request("POST", "/ring", body=body, headers=headers)
+        assert answer.status == 302, answer
+
+    def metric(self, name: str) -> float:
+        with self.api() as api:
+            return api.metric(name)
+
+    def wait(self) -> int:
+        """Return the exit status of a process that was told to stop."""
+        return self._reap()
 
     def sees(self, other: "Node") -> bool:
         """Whether the present life of another one counts as well here."""

@@ -171,15 +171,17 @@ def test_instance_that_is_gone_is_missed_until_it_is_forgotten(own_cluster):
     until(lambda: answer().status == 500)
     until(lambda: _ring_without(querier, victims), seconds=60)
     assert answer().status == 500
-    with querier.api() as api:
-        told_how = api.request(
-            "POST",
-            "/ring",
-            body=f"forget={victims[0].name}".encode(),
-            headers={"Content-Type": "application/x-www-form-urlencoded"},
-        )
-    assert told_how.status == 302
-    until(lambda: answer().status == 200)
+    querier.post_to_ring(forget=victims[0].name)
+    until(lambda: f"lost disk of {victims[0].name} counts too" in answer().text)
+    querier.post_to_ring(forget=victims[1].name)
+    until(lambda: answer().status == 200 and "may be missing" in answer().text)
+    for path in ("labels", "series", "index/stats", "index/volume"):
+        with querier.api() as api:
+            asked = {"query": load.selector, "match[]": load.selector}
+            assert "may be missing" in api.get(f"/loki/api/v1/{path}", **asked).text
+    [loss] = querier.status()["cluster"]["losses"]
+    querier.post_to_ring(accept=loss["id"])
+    until(lambda: answer().status == 200 and "may be missing" not in answer().text)
 
 
 def _ring_without(node, victims):

@@ -1,10 +1,14 @@
-"""A real etcd in a folder of its own: started, stopped, killed, frozen."""
+"""A real etcd in a folder of its own: started, stopped, killed, frozen, restored."""
 
+import contextlib
+import json
 import shutil
+import time
 from collections.abc import Sequence
+from http.client import HTTPConnection
 from pathlib import Path
 
-from fakes.programs import Program, start_listening
+from fakes.programs import READY_S_MAX, Program, start_listening
 from fakes.required import require
 
 from bench.ports import free_port
@@ -37,6 +41,31 @@ class EtcdServer(Program):
     def wipe(self) -> None:
         shutil.rmtree(self._folder / "data")
 
+    def snapshot(self) -> Path:
+        self.pause()
+        copy = shutil.copytree(self._folder / "data", self._folder / "snapshot")
+        self.resume()
+        return copy
+
+    def restore(self, snapshot: Path) -> None:
+        self.kill()
+        self.wipe()
+        snapshot.rename(self._folder / "data")
+        self.start()
+
+    def set_full(self, *, is_full: bool) -> None:
+        """Raise or clear the alarm of a database that has reached its quota."""
+        member = self.call("maintenance/status")["header"]["member_id"]
+        action = "ACTIVATE" if is_full else "DEACTIVATE"
+        self.call("maintenance/alarm", action=action, alarm="NOSPACE", memberID=member)
+
+    def call(self, path: str, **request: str):
+        with contextlib.closing(
+            HTTPConnection("127.0.0.1", self.port, timeout=10)
+        ) as http:
+            http.request("POST", f"/v3/{path}", json.dumps(request))
+            return json.load(http.getresponse())
+
     def _choose_ports(self) -> None:
         self.port, self._peer_port = free_port(), free_port()
 
@@ -62,3 +91,43 @@ class EtcdServer(Program):
             *self._extra,
         ]
         return command, self.port
+
+
+class EtcdCluster:
+    """Three members."""
+
+    def __init__(self, folder: Path) -> None:
+        self.members = [EtcdServer(folder / str(number)) for number in range(3)]
+        peers = ",".join(
+            f"m{number}=http://127.0.0.1:{member._peer_port}"
+            for number, member in enumerate(self.members)
+        )
+        for number, member in enumerate(self.members):
+            member._extra = f"--name=m{number}", f"--initial-cluster={peers}"
+
+    @property
+    def endpoint(self) -> str:
+        return ",".join(member.endpoint for member in self.members)
+
+    @property
+    def is_running(self) -> bool:
+        return all(member.is_running for member in self.members)
+
+    def start(self) -> None:
+        """Start or resume the members that do not run."""
+        for member in self.members:
+            (member.resume if member.is_running else member.start)()
+
+    def stop(self) -> None:
+        for member in self.members:
+            member.kill()
+
+    def leader(self) -> EtcdServer:
+        deadline_s = time.monotonic() + READY_S_MAX
+        while time.monotonic() < deadline_s:
+            for member in self.members:
+                status = member.call("maintenance/status")
+                if status.get("leader") == status["header"]["member_id"]:
+                    return member
+            time.sleep(0.1)
+        raise TimeoutError("etcd has no leader")

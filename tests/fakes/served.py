@@ -5,7 +5,7 @@ import contextlib
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.schema import ServerConfig
 from loki_py.querier.exec.served import ServedLeaves
-from loki_py.ring.desc import InstanceDesc, InstanceState
+from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 from loki_py.runtime.clock import SystemClock
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
@@ -13,23 +13,26 @@ from loki_py.transport.pool import IngesterPool
 
 
 @contextlib.asynccontextmanager
-async def served(ingester, *, client=None, tls=None, name="i-1"):
-    """Yield a client of the ingester, over a real connection."""
+async def served(ingester, *, client=None, tls=None, name="i-1", callee=None, **entry):
+    """Yield a client of the ingester with that ring entry, over a real connection."""
     calls = IngesterCalls(ingester, leaves=ServedLeaves())
     given = ServerConfig(
         grpc_listen_port=0,
         grpc_message_bytes_max=4 << 20,
         **({"grpc_tls_config": tls} if tls else {}),
     )
-    server = GrpcServer(given, lambda: None, calls, grace_s=0)
+    server = GrpcServer(given, lambda: None, calls, callee=callee, grace_s=0)
     await server.start()
     settings = {"grpc_client_config": {"max_recv_msg_size": 4 << 20}}
     config = IngesterClientConfig.model_validate(settings | (client or {}))
-    pool = IngesterPool(config, clock=SystemClock())
+    pool = IngesterPool(config, clock=SystemClock(), placement=Placement(3))
     await pool.start()
     address = f"127.0.0.1:{server.port}"
     try:
-        yield pool.client_of(InstanceDesc(name, address, InstanceState.ACTIVE)), server
+        yield (
+            pool.client_of(InstanceDesc(name, address, InstanceState.ACTIVE, **entry)),
+            server,
+        )
     finally:
         await pool.stop()
         await server.stop()

@@ -3,6 +3,7 @@
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.rings import joined
 
 from loki_py.config.limits import Limits
 from loki_py.errors import LimitExceeded, ValidationFailed
@@ -10,7 +11,8 @@ from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.head import runs_of
 from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet
+from loki_py.model.labels import LabelSet, token_of
+from loki_py.ring.lookup import build_table
 
 SECOND = 10**9
 NOW = 1_795_000_000 * SECOND
@@ -211,7 +213,7 @@ def test_table_grows_without_losing_streams(size):
     refs = [table.add_all([item], now_ns=NOW)[0] for item in labels]
 
     assert [table.find_all([item.text])[0] for item in labels] == refs
-    assert table.active_count(appended_since_ns=NOW) == size
+    assert table.active(appended_since_ns=NOW).sum() == size
 
 
 def test_refs_of_removed_streams_are_used_again():
@@ -294,3 +296,24 @@ def test_push_of_only_empty_lines_is_accepted():
     result = push(StreamTable(), batch_of((0, 0, "")))
 
     assert result.accepted.line.to_pylist() == [""]
+
+
+def test_global_limit_counts_only_the_streams_that_the_ring_gives_us_now():
+    """Three ingesters have become six, and the tenant has 700 of its 1,000 streams."""
+    streams = [LabelSet.of_text(f'{{n="{n}"}}') for n in range(1_200)]
+    table = StreamTable()
+    table.add_all(streams[:700], now_ns=NOW)
+    ring = build_table(joined(6), replication_factor=3, zone_aware=False)
+    ownership = ring.ownership_of("ingester-0")
+    is_ours = [
+        "ingester-0" in {i.instance_id for i in ring.owners_of(token_of("t", labels))}
+        for labels in streams
+    ]
+    new = [each for n, each in enumerate(streams) if n >= 700 and is_ours[n]]
+    batch = batch_of(*((n, 0, "x") for n in range(len(new))), streams=new)
+
+    result = push(table, batch, streams_global_max=1_000, ownership=lambda: ownership)
+
+    assert 0.45 < ownership.share < 0.55
+    assert result.rejected
+    assert sum(is_ours[:700]) + len(result.new_refs) == int(1_000 * ownership.share)

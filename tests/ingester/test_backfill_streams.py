@@ -76,8 +76,8 @@ async def test_imported_streams_are_not_active_after_a_restart(tmp_path):
     async with cell.ingester() as ingester:
         since = {"appended_since_ns": cell.clock.now_ns() - 1_800 * SECOND}
         table = ingester._state.tables["t"]
-        assert table.active_count(**since) == 1
+        assert table.active(**since).sum() == 1
 
         cell.clock.advance(SECOND)
         await ingester.push("t", cell.batch((0, -86_400, "late, but pushed now")))
-        assert table.active_count(**since) == 2
+        assert table.active(**since).sum() == 2

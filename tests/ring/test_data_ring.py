@@ -39,12 +39,18 @@ async def register(kv, *instances):
     )
 
 
+async def claim(kv, name):
+    await kv.write(
+        {SETTINGS.of_holders.instance_key(name): encode_instance(instance(name))}
+    )
+
+
 def ids(instances):
     return [i.instance_id for i in instances]
 
 
 async def test_living_holder_is_asked_and_not_missing(kv, ring):
-    await ring.claim(instance("a"))
+    await claim(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
 
@@ -54,7 +60,7 @@ async def test_living_holder_is_asked_and_not_missing(kv, ring):
 
 async def test_holder_without_an_entry_is_missing(kv, ring):
     """An entry goes with its lease; what was on the disk did not."""
-    await ring.claim(instance("a"))
+    await claim(kv, "a")
     await register(kv, instance("a", tokens=[1]), instance("b", tokens=[2]))
     await kv.delete(SETTINGS.instance_key("a"))
     await until(lambda: ring.holders and list(ring.ring.instances) == ["b"])
@@ -66,7 +72,7 @@ async def test_holder_without_an_entry_is_missing(kv, ring):
 
 async def test_holder_that_starts_anew_is_missing_once(kv, ring):
     """PENDING with tokens is missing as an instance already."""
-    await ring.claim(instance("a"))
+    await claim(kv, "a")
     pending = instance("a", tokens=[1], state=InstanceState.PENDING)
     await register(kv, pending)
     await until(lambda: ring.holders and ring.ring.instances)
@@ -74,17 +80,17 @@ async def test_holder_that_starts_anew_is_missing_once(kv, ring):
     assert ids(ring.read_set().missing) == ["a"]
 
 
-async def test_released_holder_is_not_missed(ring):
-    await ring.claim(instance("a"))
+async def test_released_holder_is_not_missed(kv, ring):
+    await claim(kv, "a")
     await until(lambda: ring.holders)
-    await ring.release("a")
+    await ring.writes.release(instance("a"))
     await until(lambda: not ring.holders)
 
     assert ring.read_set().missing == ()
 
 
-async def test_forgotten_instance_leaves_nothing(kv, ring):
-    await ring.claim(instance("a"))
+async def test_forgotten_instance_is_not_missing(kv, ring):
+    await claim(kv, "a")
     await register(kv, instance("a", tokens=[1]))
     await until(lambda: ring.holders and ring.ring.instances)
     await ring.forget("a")

@@ -246,6 +246,29 @@ async def test_second_process_with_one_id_supersedes_the_first(born, kv):
     assert first.reason_not_ready() == "ingester ring: superseded"
 
 
+async def test_entry_of_an_earlier_start_from_a_snapshot_is_replaced(born, kv):
+    await joined(born())
+    snapshot = kv.snapshot()
+    second = await joined(born(address="there:2"))
+
+    kv.restore(snapshot)
+    await second.beat()
+
+    assert (await written(kv)).address == "there:2"
+    assert second.reason_not_ready() is None
+
+
+async def test_instance_that_gave_up_its_tokens_starts_without(born, kv, tmp_path):
+    """Or readers would miss it while it starts, although it holds nothing."""
+    first = await joined(born(path=tmp_path / "tokens"))
+    await first.give_up_tokens()
+    assert await written(kv) is None
+
+    await born(path=tmp_path / "tokens").beat()
+
+    assert (await written(kv)).tokens == ()
+
+
 async def test_superseded_process_leaves_the_entry_of_the_other(born, kv):
     first = await joined(born())
     await joined(born(address="there:2"))

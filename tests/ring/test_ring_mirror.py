@@ -1,165 +1,251 @@
-"""The mirror of a ring: who is in it, and how old, when the store comes and goes."""
+"""The mirror of a ring: who is in it, and how old, whatever happens to the store."""
 
 from dataclasses import replace
 
+import pytest
 from fakes.rings import NS_PER_S, instance
 
-from loki_py.kv.abc import KvChange, KvEntry
-from loki_py.ring.desc import encode_instance
+from loki_py.kv.abc import KvChange, KvEntry, KvListing
+from loki_py.ring.desc import InstanceState, Repair, encode_instance
+from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
-from loki_py.ring.watcher import RingMirror
+from loki_py.runtime.clock import ManualClock
 
 SETTINGS = RingSettings("ingester", heartbeat_timeout_ns=60 * NS_PER_S)
-PREFIX = SETTINGS.instances_prefix
 
 
-def entry(name, revision):
-    return KvEntry(encode_instance(instance(name, tokens=[revision])), revision)
+class Mirrored:
+    """A store that is written by hand, and its mirror."""
 
+    def __init__(self, *names, settings=SETTINGS):
+        self.settings, self.clock = settings, ManualClock()
+        self.mirror = RingMirror(settings, self.clock)
+        self.revision, self.entries = 1, {}
+        for name in names:
+            self.put(name)
+        self.load()
 
-def entries(**revisions):
-    return {f"{PREFIX}{name}": entry(name, rev) for name, rev in revisions.items()}
+    def put(self, name, **fields):
+        desc = replace(instance(name), heartbeat_ns=self.clock.now_ns(), **fields)
+        return self.put_bytes(name, encode_instance(desc))
 
+    def put_bytes(self, name, value):
+        self.revision += 1
+        key = self.settings.instance_key(name)
+        self.entries[key] = KvEntry(value, self.revision)
+        return KvChange(key, self.entries[key])
 
-def mirror_of(*, now_s=0, **revisions):
-    mirror = RingMirror(SETTINGS)
-    mirror.load(entries(**revisions), now_ns=now_s * NS_PER_S)
-    return mirror
+    def delete(self, name):
+        self.revision += 1
+        del self.entries[self.settings.instance_key(name)]
+        return KvChange(self.settings.instance_key(name), None)
 
+    def load(self, *, after_s=0):
+        self.clock.advance(after_s * NS_PER_S)
+        return self.mirror.load(KvListing(self.revision, dict(self.entries)))
 
-def writable(mirror):
-    timeout_ns = SETTINGS.heartbeat_timeout_ns
-    return [i.instance_id for i in mirror.ring().writable(heartbeat_ns_max=timeout_ns)]
+    def beat(self, name, *, for_s=5):
+        for _ in range(for_s // 5):
+            self.clock.advance(5 * NS_PER_S)
+            self.mirror.apply([self.put(name)])
 
+    def names(self):
+        return sorted(self.mirror.ring().instances)
 
-def beat(mirror, name, revision, *, now_s):
-    change = KvChange(f"{PREFIX}{name}", entry(name, revision))
-    mirror.apply([change], now_ns=now_s * NS_PER_S)
+    def writable(self):
+        timeout_ns = self.settings.heartbeat_timeout_ns
+        found = self.mirror.ring().writable(heartbeat_ns_max=timeout_ns)
+        return [each.instance_id for each in found]
 
-
-def keep_beating(mirror, name, *, until_s, since_s=0):
-    for second in range(since_s + 5, until_s + 1, 5):
-        beat(mirror, name, 100 + second, now_s=second)
+    def corrections(self):
+        return [
+            (each.key.rpartition("/")[2], each.instance and each.instance.address)
+            for each in self.mirror.corrections()
+        ]
 
 
 def test_ring_holds_what_was_read():
-    mirror = mirror_of(a=1, b=2)
+    ring = Mirrored("a", "b")
 
-    assert mirror.is_loaded
-    assert writable(mirror) == ["a", "b"]
+    assert ring.mirror.is_loaded
+    assert ring.writable() == ["a", "b"]
 
 
 def test_changes_of_a_watch_are_taken_over():
-    mirror = mirror_of(a=1, b=2)
+    ring = Mirrored("a", "b")
 
-    beat(mirror, "c", 3, now_s=1)
-    mirror.apply([KvChange(f"{PREFIX}a", None)], now_ns=NS_PER_S)
+    ring.mirror.apply([ring.put("c"), ring.delete("a")])
 
-    assert writable(mirror) == ["b", "c"]
+    assert ring.writable() == ["b", "c"]
+    assert not ring.load()
 
 
 def test_silent_instance_becomes_unhealthy_and_is_forgotten_later():
-    mirror = mirror_of(a=1, b=2)
+    ring = Mirrored("a", "b")
 
-    keep_beating(mirror, "a", until_s=70)
-    assert writable(mirror) == ["a"]
-    assert set(mirror.ring().instances) == {"a", "b"}
-    keep_beating(mirror, "a", until_s=130, since_s=70)
-    assert set(mirror.ring().instances) == {"a"}
+    ring.beat("a", for_s=70)
+    assert (ring.writable(), ring.names()) == (["a"], ["a", "b"])
+    ring.beat("a", for_s=60)
+    assert ring.names() == ["a"]
 
 
-def test_full_read_makes_nobody_younger():
-    """The same revision is the same heartbeat."""
-    mirror = mirror_of(a=1, b=2)
+def test_full_read_is_no_heartbeat():
+    ring = Mirrored("a", "b")
 
-    for second in range(10, 71, 10):
-        mirror.load(entries(a=second, b=2), now_ns=second * NS_PER_S)
+    for _ in range(7):
+        ring.put("a")
+        ring.load(after_s=10)
 
-    assert writable(mirror) == ["a"]
+    assert ring.writable() == ["a"]
 
 
 def test_one_long_silence_makes_nobody_unhealthy():
-    """A store that hung, or we: those who beat meanwhile are heard in a moment."""
-    mirror = mirror_of(a=1, b=2)
-    keep_beating(mirror, "a", until_s=30)
+    """The store or this process hung; the other heartbeats arrive in a moment."""
+    ring = Mirrored("a", "b")
+    ring.beat("a", for_s=25)
 
-    beat(mirror, "a", 99, now_s=3_600)
+    ring.clock.advance(3_600 * NS_PER_S)
+    ring.beat("a")
 
-    assert writable(mirror) == ["a", "b"]
+    assert ring.writable() == ["a", "b"]
+
+
+def test_nobody_ages_while_the_store_refuses_all_writes():
+    ring = Mirrored("a", "b")
+
+    for _ in range(100):
+        ring.load(after_s=30)
+
+    assert ring.writable() == ["a", "b"]
 
 
 def test_full_read_drops_who_is_gone():
-    mirror = mirror_of(a=1, b=2)
+    ring = Mirrored("a", "b")
 
-    mirror.load(entries(a=1), now_ns=NS_PER_S)
+    ring.delete("b")
+    ring.load(after_s=1)
 
-    assert writable(mirror) == ["a"]
+    assert ring.writable() == ["a"]
 
 
 def test_nobody_ages_while_the_store_is_away():
-    mirror = mirror_of(a=1, b=2)
+    ring = Mirrored("a", "b")
 
-    mirror.away()
-    assert writable(mirror) == ["a", "b"]
-    mirror.load(entries(a=1, b=2), now_ns=3_600 * NS_PER_S)
+    ring.mirror.away()
+    ring.put("a")
+    ring.load(after_s=3_600)
 
-    assert writable(mirror) == ["a", "b"]
-
-
-def test_instances_missing_after_an_outage_get_time_to_come_back():
-    """A store that lost its keys is no sign that instances died."""
-    mirror = mirror_of(a=1, b=2)
-    mirror.away()
-
-    mirror.load({}, now_ns=3_600 * NS_PER_S)
-    assert writable(mirror) == ["a", "b"]
-    beat(mirror, "a", 9, now_s=3_605)
-    mirror.load(entries(a=9), now_ns=3_630 * NS_PER_S)
-    assert writable(mirror) == ["a", "b"]
+    assert ring.writable() == ["a", "b"]
 
 
-def test_instances_that_do_not_come_back_after_an_outage_are_forgotten():
-    mirror = mirror_of(a=1, b=2)
-    mirror.away()
-    mirror.load({}, now_ns=3_600 * NS_PER_S)
+@pytest.mark.parametrize("is_in_listing", [True, False])
+def test_instance_whose_lease_ends_with_an_outage_gets_time_to_return(is_in_listing):
+    ring = Mirrored("a", "b")
+    ring.mirror.away()
 
-    for second in range(3_610, 3_740, 10):
-        mirror.load(entries(a=second), now_ns=second * NS_PER_S)
+    if is_in_listing:
+        ring.load(after_s=3_600)
+        ring.mirror.apply([ring.delete("b")])
+    else:
+        ring.delete("b")
+        ring.load(after_s=3_600)
 
-    assert set(mirror.ring().instances) == {"a"}
+    ring.beat("a", for_s=30)
+    assert ring.writable() == ["a", "b"]
+    ring.beat("a", for_s=100)
+    assert ring.names() == ["a"]
 
 
-def test_entry_of_a_newer_program_keeps_the_last_known_and_is_told():
-    mirror = mirror_of(a=1)
-    newer = KvEntry(encode_instance(instance("a")).replace(b":1,", b":7,", 1), 2)
+def test_instance_that_was_leaving_before_an_outage_is_gone_after_it():
+    ring = Mirrored("a", "b")
+    ring.mirror.apply([ring.put("b", state=InstanceState.LEAVING)])
+    ring.mirror.away()
 
-    mirror.apply([KvChange(f"{PREFIX}a", newer)], now_ns=NS_PER_S)
+    ring.delete("b")
+    ring.load(after_s=10)
 
-    assert "version 7" in mirror.refused["a"]
-    assert writable(mirror) == ["a"]
+    assert ring.names() == ["a"]
+
+
+def test_holder_that_was_released_during_an_outage_is_gone_after_it():
+    ring = Mirrored("a", "b", settings=SETTINGS.of_holders)
+    ring.mirror.away()
+
+    ring.delete("b")
+    ring.load(after_s=10)
+
+    assert (ring.names(), ring.corrections()) == (["a"], [])
+
+
+def restored(settings, *, bump=0):
+    """Since the snapshot, `moved` has moved, `left` has left, and `new` has come."""
+    ring = Mirrored("same", "moved", "left", settings=settings)
+    snapshot = ring.revision + bump, dict(ring.entries)
+    ring.clock.advance(NS_PER_S)
+    changes = ring.put("moved", address="x:1"), ring.delete("left"), ring.put("new")
+    ring.mirror.apply(changes)
+    ring.revision, ring.entries = snapshot
+    ring.clock.advance(NS_PER_S)
+    ring.put("joined")
+    assert ring.load()
+    return ring
+
+
+@pytest.mark.parametrize("bump", [0, 1_000_000])
+def test_entries_of_a_snapshot_do_not_replace_newer_knowledge(bump):
+    ring = restored(SETTINGS, bump=bump)
+
+    assert not ring.load(after_s=30)
+    assert ring.writable() == ["joined", "moved", "new", "same"]
+    assert ring.mirror.ring().instances["moved"].address == "x:1"
+    assert ring.corrections() == [("left", None)]
+
+
+def test_holder_keys_are_corrected_until_the_store_has_them_right():
+    ring = restored(SETTINGS.of_holders)
+
+    ring.load(after_s=30)
+    assert ring.corrections() == [("left", None), ("moved", "x:1"), ("new", "new:9095")]
+    ring.mirror.apply([ring.delete("left"), ring.put("moved"), ring.put("new")])
+    assert ring.corrections() == []
+
+
+def test_unknown_marker_in_a_snapshot_is_believed():
+    ring = Mirrored("a", settings=SETTINGS.of_holders)
+    ring.mirror.apply([ring.put("b~1", repair=Repair("forgotten", 0, ("a",)))])
+    snapshot = ring.revision, dict(ring.entries)
+    ring.mirror.apply([ring.delete("b~1")])
+    ring.load(after_s=10)
+
+    ring.revision, ring.entries = snapshot
+
+    assert ring.load(after_s=10)
+    assert (ring.names(), ring.corrections()) == (["a", "b~1"], [])
+
+
+def test_entry_of_a_newer_program_keeps_the_last_known_and_is_reported():
+    ring = Mirrored("a")
+
+    ring.mirror.apply([ring.put_bytes("a", b'{"version":7}')])
+
+    assert not ring.load()
+    assert "version 7" in ring.mirror.refused["a"]
+    assert ring.writable() == ["a"]
 
 
 def test_refusal_ends_when_the_entry_can_be_read_again():
-    mirror = mirror_of(a=1)
-    mirror.apply([KvChange(f"{PREFIX}a", KvEntry(b"{", 2))], now_ns=NS_PER_S)
+    ring = Mirrored("a")
+    ring.mirror.apply([ring.put_bytes("a", b"{")])
 
-    beat(mirror, "a", 3, now_s=2)
+    ring.beat("a")
 
-    assert not mirror.refused
+    assert not ring.mirror.refused
 
 
 def test_snapshots_do_not_change_afterwards():
-    mirror = mirror_of(a=1)
-    before = mirror.ring()
+    ring = Mirrored("a")
+    before = ring.mirror.ring()
 
-    beat(mirror, "b", 2, now_s=1)
+    ring.beat("b")
 
     assert set(before.instances) == {"a"}
-
-
-def test_clock_that_stands_still_is_fine():
-    mirror = mirror_of(a=1, now_s=5)
-
-    beat(mirror, "a", 2, now_s=5)
-
-    assert replace(mirror.ring().instances["a"]).seen_ns == 0

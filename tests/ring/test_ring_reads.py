@@ -1,9 +1,11 @@
 """Reads: how many may be missing before an acknowledged entry could be."""
 
+from dataclasses import replace
+
 import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
-from loki_py.ring.desc import InstanceState
+from loki_py.ring.desc import Holding, InstanceState, Placement
 from loki_py.ring.replication import (
     ReadOutcome,
     ReadSet,
@@ -101,7 +103,7 @@ def test_readers_ask_all_that_may_hold_entries():
         as_of_s=90,
     )
 
-    found = read_set(ring, heartbeat_ns_max=TIMEOUT_NS)
+    found = read_set(ring, {}, heartbeat_ns_max=TIMEOUT_NS)
 
     assert [i.instance_id for i in found.asked] == ["active", "joining", "leaving"]
     assert [i.instance_id for i in found.missing] == ["back", "silent"]
@@ -112,3 +114,71 @@ def test_nobody_to_ask_is_never_an_empty_answer():
     assert empty.outcome is ReadOutcome.LOST
     assert empty.reason_lost() == "empty ring"
     assert tracker_of([], missing=five()[:1]).outcome is ReadOutcome.LOST
+
+
+@pytest.mark.parametrize(
+    ("state", "holder", "is_asked"),
+    [
+        (InstanceState.ACTIVE, {"disk_id": "one", "started_ns": 1}, True),
+        (InstanceState.ACTIVE, {"disk_id": "other", "started_ns": 1}, False),
+        (InstanceState.PENDING, {"disk_id": "one", "started_ns": 1}, False),
+        (InstanceState.PENDING, {"disk_id": "one", "started_ns": 2}, True),
+    ],
+)
+def test_holder_is_asked_once_its_own_disk_is_read(state, holder, is_asked):
+    entry = replace(instance("a", state=state), disk_id="one", started_ns=2)
+
+    found = read_set(
+        ring_of(entry), {"a": replace(entry, **holder)}, heartbeat_ns_max=0
+    )
+
+    assert (len(found.asked), len(found.missing)) == (is_asked, not is_asked)
+
+
+def holding(each, *placement):
+    return replace(each, holding=Holding(Placement(*placement)))
+
+
+def test_instance_with_unreplicated_entries_cannot_be_done_without():
+    asked = five()[:3]
+    instances = ReadSet(tuple(asked), (), holders={"i2": holding(asked[2], 1)})
+    without_i1, without_i2 = (ReadTracker(instances, 3, False) for _ in range(2))
+
+    without_i1.answer("i0")
+    assert without_i1.answer("i2") is ReadOutcome.WHOLE
+    assert without_i2.fail("i2", OSError()) is ReadOutcome.LOST
+    assert "written with a replication factor of 1" in without_i2.reason_lost()
+
+
+def test_zone_cannot_be_done_without_if_its_entries_were_written_without_zones():
+    asked = five(zones="xyz")
+    holders = {each.instance_id: holding(each, 3, False) for each in asked}
+    tracker = ReadTracker(ReadSet(tuple(asked), (), holders=holders), 3, True)
+
+    tracker.fail("i0", OSError())
+
+    assert tracker.fail("i3", OSError()) is ReadOutcome.LOST
+    assert "factor of 3 and no zones" in tracker.reason_lost()
+
+
+@pytest.mark.parametrize(
+    ("rf", "zones", "down", "outcome"),
+    [
+        (3, "", [], ReadOutcome.WHOLE),
+        (1, "", [], ReadOutcome.WHOLE),
+        (3, "", ["i0"], ReadOutcome.WHOLE),  # the same instance, on its new disk
+        (3, "", ["i1"], ReadOutcome.LOST),
+        (5, "", ["i1"], ReadOutcome.WHOLE),
+        (3, "xyz", ["i3"], ReadOutcome.WHOLE),
+        (3, "xyz", ["i1"], ReadOutcome.LOST),
+    ],
+)
+def test_lost_disk_counts_as_a_missing_instance(rf, zones, down, outcome):
+    asked = five(zones or ("",))
+    tracker = ReadTracker(ReadSet(tuple(asked), (), lost=(asked[0],)), rf, bool(zones))
+
+    for name in (each.instance_id for each in asked):
+        tracker.fail(name, OSError()) if name in down else tracker.answer(name)
+
+    assert tracker.outcome is outcome
+    assert not down or "the lost disk of i0 counts too" in tracker.reason_lost()

@@ -28,7 +28,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.replicas.partials import counts_of
-from loki_py.ring.desc import InstanceDesc, InstanceState
+from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 from loki_py.runtime.clock import ManualClock, SystemClock
 from loki_py.transport import grpc_names as names
 from loki_py.transport import pool as pool_module
@@ -124,7 +124,9 @@ async def test_ingester_that_is_slow_to_say_hello_is_reached():
     async with served(ingester) as (_, server):
         wire = Wire(server.port)
         wire.cut()
-        pool = IngesterPool(IngesterClientConfig(), clock=SystemClock())
+        pool = IngesterPool(
+            IngesterClientConfig(), clock=SystemClock(), placement=Placement(3)
+        )
         address = f"127.0.0.1:{wire.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
         push = asyncio.create_task(client.push("t", batch_of([(A, 1, "a")])))
@@ -293,7 +295,9 @@ async def test_ingester_that_hangs_is_given_up_at_the_deadline():
 
 
 async def test_instance_that_is_not_there_is_lost_at_once():
-    pool = IngesterPool(IngesterClientConfig(), clock=SystemClock())
+    pool = IngesterPool(
+        IngesterClientConfig(), clock=SystemClock(), placement=Placement(3)
+    )
     await pool.start()
     gone = InstanceDesc("i-9", "127.0.0.1:1", InstanceState.ACTIVE)
     with pytest.raises(InstanceLost, match="ingester i-9: unreachable"):
@@ -304,7 +308,9 @@ async def test_instance_that_is_not_there_is_lost_at_once():
 async def test_of_too_many_clients_the_longest_unused_are_closed(monkeypatch):
     """What is called again meanwhile stays as it is."""
     monkeypatch.setattr(pool_module, "CLIENTS_MAX", 2)
-    pool = IngesterPool(IngesterClientConfig(), clock=SystemClock())
+    pool = IngesterPool(
+        IngesterClientConfig(), clock=SystemClock(), placement=Placement(3)
+    )
     await pool.start()
     members = [
         InstanceDesc(f"i-{n}", f"127.0.0.1:{n}", InstanceState.ACTIVE)
@@ -451,7 +457,7 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
     ingester, clock = FakeIngester(), ManualClock()
     settings = IngesterClientConfig.model_validate(known)
     async with served(ingester, tls=server_tls) as (_, server):
-        pool = IngesterPool(settings, clock=clock)
+        pool = IngesterPool(settings, clock=clock, placement=Placement(3))
         await pool.start()
         address = f"127.0.0.1:{server.port}"
         instance = InstanceDesc("i-1", address, InstanceState.ACTIVE)
@@ -478,7 +484,9 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
 async def replaced(ingester):
     """Yield the former client of an instance, and what closes its channel."""
     async with served(ingester) as (_, server):
-        pool = IngesterPool(IngesterClientConfig(), clock=SystemClock())
+        pool = IngesterPool(
+            IngesterClientConfig(), clock=SystemClock(), placement=Placement(3)
+        )
         address = f"127.0.0.1:{server.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
         yield client, pool.stop

@@ -123,14 +123,17 @@ async function refused(_, signal) {
 }
 
 async function ring(_, signal) {
-  const { shards } = await ask("ring", {}, { signal });
+  const { shards, problems } = await ask("ring", {}, { signal });
   const rows = shards.map(({ id, state: its, address, ownership }) => [
     id,
     its,
     address,
     `${Math.round(ownership * 100)} %`,
   ]);
-  return tableOf(["ingester", "state", "address", "owns"], rows);
+  return [
+    ...problems.map((text) => el("p.problem", { role: "alert" }, text)),
+    tableOf(["ingester", "state", "address", "owns"], rows),
+  ];
 }
 
 async function disk(_, signal) {

@@ -11,7 +11,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import numpy.typing as npt
@@ -145,9 +145,8 @@ class _ReplicatedFollowing:
 
     def _tracked(self) -> ReadTracker:
         feed = self._feed
-        tracker = ReadTracker(
-            feed.ring.read_set(), feed.replication_factor, feed.zone_aware
-        )
+        instances = replace(feed.ring.read_set(), lost=())  # they get no new entries
+        tracker = ReadTracker(instances, feed.replication_factor, feed.zone_aware)
         for instance in tracker.instances.asked:
             name = instance.instance_id
             if name in self._live:

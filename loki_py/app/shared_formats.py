@@ -1,0 +1,29 @@
+"""The formats that processes read from each other, and their newest versions.
+
+Every process advertises them in the rings. A writer may use a version only if all its
+readers read it, so that a cluster can be upgraded in any order; see decision 19.
+"""
+
+from collections.abc import Mapping
+
+from loki_py.chunks import pack_format
+from loki_py.deletion import requests
+from loki_py.index import files
+from loki_py.patterns import store as pattern_store
+from loki_py.ring import desc
+from loki_py.ruler import alert_store
+from loki_py.ruler import store as rule_store
+from loki_py.transport import grpc_names
+from loki_py.wire import messages
+
+READS: Mapping[str, int] = {
+    grpc_names.CALLS: grpc_names.CALLS_VERSION,
+    "alerts": alert_store.VERSION,
+    "deletes": requests.VERSION,
+    "index": files.FORMAT_VERSION,
+    "messages": messages.VERSION,
+    "packs": pack_format.FORMAT_VERSION,
+    "patterns": pattern_store.FORMAT_VERSION,
+    "ring": desc.VERSION,
+    "rules": rule_store.VERSION,
+}

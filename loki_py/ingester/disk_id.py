@@ -1,0 +1,70 @@
+"""The identity of an ingester's disk: a small file beside its WAL and its block files.
+
+The file holds `<ULID> <serial>`. The two folders may be on different volumes, so the
+disk is the same only if both have the id. The serial grows while the ingester runs, so
+that a disk that was restored from a backup is recognized. Blocking.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from loki_py.ingester.blockstore import write_durably
+from loki_py.model.object_keys import ULID_PATTERN
+from loki_py.runtime.logs import logger_of
+from loki_py.wal.segment_file import make_folder
+
+NAME = "disk-id"
+_CONTENT = re.compile(rf"({ULID_PATTERN}) (\d{{1,18}})\n".encode())
+
+log = logger_of("ingester")
+
+
+@dataclass(slots=True)
+class DiskId:
+    """The id files of one ingester.
+
+    Attributes:
+        had_folders: whether all folders existed before `open`.
+    """
+
+    folders: Sequence[Path]
+    id: str = ""
+    serial: int = 0
+    had_folders: bool = False
+
+    def open(self, new_id: str) -> None:
+        """Read the id, or store the new one.
+
+        Raises: OSError if a file exists and cannot be read.
+        """
+        self.had_folders = all(folder.is_dir() for folder in self.folders)
+        found = [_read(folder / NAME) for folder in self.folders]
+        ids = {disk_id for disk_id, _ in found}
+        if len(ids) == 1 and "" not in ids:
+            self.id, self.serial = min(found)
+        else:
+            self.id = new_id
+            self.advance()
+
+    def advance(self) -> None:
+        """Raise the serial, if that can be made durable."""
+        content = f"{self.id} {self.serial + 1}\n".encode()
+        try:
+            for folder in self.folders:
+                if not folder.is_dir():
+                    make_folder(folder)
+                write_durably(folder / NAME, [content])
+        except OSError as error:  # a full disk must not stop the flush that frees it
+            log.warning("disk id not stored", reason=str(error))
+        else:
+            self.serial += 1
+
+
+def _read(path: Path) -> tuple[str, int]:
+    try:
+        match = _CONTENT.fullmatch(path.read_bytes())
+    except FileNotFoundError:
+        match = None
+    return (match[1].decode(), int(match[2])) if match else ("", 0)

@@ -1,0 +1,211 @@
+"""Keep this ingester's holder key true; see `ring.holders`.
+
+Invariant: no push is accepted before the key names this disk, and a placement that is
+at most as strong as that of the push. Used on the event loop.
+"""
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from loki_py.errors import NotReady
+from loki_py.ingester.disk_id import DiskId
+from loki_py.ring import repairs
+from loki_py.ring.desc import Holding, InstanceDesc, Placement
+from loki_py.ring.holders import DataRing
+from loki_py.ring.lifecycler import Lifecycler
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.logs import logger_of
+
+REFRESH_NS = 10_000_000_000
+"""How often the disk's serial is raised while there are unflushed entries. A backup
+that is younger than this at the time of a crash passes for the disk itself."""
+
+NOTICE_S = 0.5
+"""How long queriers get to notice a weaker placement, before it is used."""
+
+UNREPLICATED = Placement(1)
+"""Assumed for entries that no key describes, such as those of a single process."""
+
+log = logger_of("ring")
+
+
+class OwnHolder:
+    """The holder key of this process.
+
+    Attributes:
+        was_member: whether the disk has been in a ring before; set before `update`.
+        weak_pushes: counts pushes with a weaker placement than the configured one.
+
+    Args:
+        unflushed_since_ns: see `Ingester.unflushed_since_ns`.
+    """
+
+    def __init__(
+        self,
+        ring: DataRing,
+        lifecycler: Lifecycler,
+        disk: DiskId,
+        unflushed_since_ns: Callable[[], int | None],
+        clock: Clock,
+    ) -> None:
+        self.was_member = False
+        self.weak_pushes = 0
+        self._ring = ring
+        self._lifecycler = lifecycler
+        self._disk = disk
+        self._unflushed_since_ns = unflushed_since_ns
+        self._clock = clock
+        self._configured = ring.settings.placement
+        self._holding: Holding | None = None
+        self._is_released = False
+        self._refresh_ns = 0  # monotonic
+        self._writing = asyncio.Lock()
+
+    @property
+    def is_claimed(self) -> bool:
+        return self._holding is not None
+
+    @property
+    def is_weak(self) -> bool:
+        """Whether some entries may be less well replicated than is configured."""
+        return self._holding is not None and self._holding.placement != self._configured
+
+    @property
+    def is_seen(self) -> bool:
+        """Whether the ring, as we see it, has our key as it should be."""
+        seen = self._ring.keys.get(self._lifecycler.desc.instance_id)
+        return (
+            seen is not None
+            and seen.started_ns == self._lifecycler.desc.started_ns
+            and seen.holding is not None
+            and self._holding is not None
+            and seen.holding.placement == self._holding.placement
+        )
+
+    async def update(self) -> None:
+        """Write the key at the start, when it is wrong, and when a refresh is due.
+
+        Raises: Unavailable, CorruptData.
+        """
+        if not self._lifecycler.is_registered:
+            return
+        async with self._writing:
+            if self._holding is None:
+                await self._write(self._first_key)
+                self._log_if_weak()
+            elif not self.is_seen:
+                await self._write(partial(self._next_key, self._holding))
+            since_ns, now_ns = self._unflushed_since_ns(), self._clock.monotonic_ns()
+            if self._holding and since_ns is not None and now_ns >= self._refresh_ns:
+                self._refresh_ns = now_ns + REFRESH_NS
+                await asyncio.to_thread(self._disk.advance)
+                since_ns = max(since_ns, self._holding.since_ns)
+                holding = Holding(self._holding.placement, since_ns, self._disk.serial)
+                await self._write(partial(self._next_key, holding))
+
+    async def admit(self, placement: Placement | None) -> None:
+        """Return when a call may be served.
+
+        Args:
+            placement: of a push, if its sender says.
+
+        Raises: Unavailable, CorruptData.
+        """
+        if self._holding is None:
+            async with (
+                self._writing
+            ):  # callers may see our key before the write returns
+                if self._holding is None:
+                    raise NotReady("it has not registered its disk in the ring yet")
+        if placement is None or placement.covers(self._configured):
+            return
+        self.weak_pushes += 1
+        if placement.covers(self._holding.placement):
+            return
+        async with self._writing:
+            before = self._holding
+            if not placement.covers(before.placement):
+                weaker = _with_placement(before, before.placement.weakest(placement))
+                await self._write(partial(self._next_key, weaker), pause_s=NOTICE_S)
+                self._log_if_weak()
+
+    async def strengthen(self, weak_pushes: int) -> None:
+        """Record that everything up to that count of weak pushes is flushed.
+
+        Raises: Unavailable, CorruptData; `update` then writes the key.
+        """
+        async with self._writing:
+            if self._holding is not None and weak_pushes == self.weak_pushes:
+                # First in memory, so that the next weak push waits for its own write.
+                self._holding = _with_placement(self._holding, self._configured)
+                await self._write(partial(self._next_key, self._holding))
+                log.info("entries with fewer replicas are flushed")
+
+    async def release(self) -> None:
+        """Delete the key, because everything is flushed; unless it is another's now.
+
+        Raises: Unavailable.
+        """
+        async with self._writing:
+            self._is_released = True
+            await self._ring.writes.release(self._lifecycler.desc)
+
+    async def _write(
+        self,
+        decide: Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]],
+        *,
+        pause_s: float = 0,
+    ) -> None:
+        if self._is_released:
+            raise NotReady("Ingester is shutting down")
+        written = await self._ring.writes.claim(self._lifecycler.desc, decide)
+        await asyncio.sleep(pause_s)
+        self._holding = written.holding
+
+    def _first_key(
+        self, former: InstanceDesc | None
+    ) -> tuple[InstanceDesc, str | None]:
+        """Return our key at the start; a `holder_keys.Claim`."""
+        serial, cause = self._disk.serial, None
+        holding = Holding(self._configured, self._clock.now_ns(), serial)
+        own = self._key_of(holding)
+        if former is not None:
+            cause = repairs.cause_of(former, own, was_member=self.was_member)
+        if former is not None and cause is None:
+            before = former.holding or Holding(self._configured, former.registered_ns)
+            # Replicas that were in different zones need not be so any more.
+            is_in_zone = self._configured.zone_aware and former.zone == own.zone
+            now = Placement(self._configured.replication_factor, is_in_zone)
+            holding = Holding(before.placement.weakest(now), before.since_ns, serial)
+        elif self._unflushed_since_ns() is not None:
+            holding = Holding(UNREPLICATED, 0, serial)
+        return self._key_of(holding), cause
+
+    def _next_key(
+        self, holding: Holding, stored: InstanceDesc | None
+    ) -> tuple[InstanceDesc, str | None]:
+        """Return our key while we run; a `holder_keys.Claim`."""
+        own = self._key_of(holding)
+        # The key of an earlier start is from a snapshot of the store. That of a later
+        # one stands for what another process accepted under our id.
+        if stored is not None and stored.started_ns > own.started_ns:
+            return own, repairs.NEW_DISK
+        return own, None
+
+    def _key_of(self, holding: Holding) -> InstanceDesc:
+        own, now_ns = self._lifecycler.desc, self._clock.now_ns()
+        return replace(own, tokens=(), heartbeat_ns=now_ns, holding=holding)
+
+    def _log_if_weak(self) -> None:
+        if self._holding is not None and self.is_weak:
+            log.warning(
+                "entries may have fewer replicas than configured; they will be flushed",
+                replication_factor=self._holding.placement.replication_factor,
+                zones=self._holding.placement.zone_aware,
+            )
+
+
+def _with_placement(holding: Holding, placement: Placement) -> Holding:
+    return Holding(placement, holding.since_ns, holding.serial)

@@ -1,0 +1,95 @@
+"""This ingester's part in repairs: flush, wait until queriers know, and say so.
+
+It flushes for a repair marker that waits for it (`ring.repairs`), and if its entries
+have fewer replicas than is configured now. Owns one task.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+from loki_py.errors import LokiError
+from loki_py.ingester.own_holder import OwnHolder
+from loki_py.ring import repairs
+from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.holders import DataRing
+from loki_py.runtime.logs import logger_of
+from loki_py.runtime.tasks import TaskService
+
+CHECK_S = 1.0
+"""How often the ring is checked for repairs."""
+
+log = logger_of("ring")
+
+
+@dataclass
+class Repairer(TaskService):
+    """Does the repairs that wait for one ingester.
+
+    Attributes:
+        flush: flushes an ingester, this one or another.
+        push_s: how long a push may be under way.
+        index_s: how long queriers may take to notice a flush.
+    """
+
+    ring: DataRing
+    holder: OwnHolder
+    own_id: str
+    flush: Callable[[InstanceDesc], Awaitable[None]]
+    push_s: float
+    index_s: float
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(CHECK_S)
+            try:
+                await self.repair()
+            except LokiError as error:
+                log.warning("repair is delayed", reason=str(error))
+            except Exception:
+                log.exception("repair failed unexpectedly")
+
+    async def repair(self) -> None:
+        """Do our part of the repairs that run now.
+
+        Raises: Unavailable, CorruptData.
+        """
+        if not self.holder.is_claimed:
+            return
+        keys, weak_pushes = self.ring.keys, self.holder.weak_pushes
+        markers = {name: each for name, each in keys.items() if each.repair}
+        if any(repairs.signed(each, (), keys) != each for each in markers.values()):
+            await self.ring.writes.sign(markers, ())  # some holder has left meanwhile
+        waiting = {n for m in markers.values() for n in repairs.waiting_for(m, keys)}
+        is_weak = self.holder.is_weak
+        if not (is_weak or self._ours_among(waiting)):
+            return
+        await asyncio.sleep(self.push_s)
+        is_weak = is_weak and weak_pushes == self.holder.weak_pushes
+        due = self._ours_among(waiting | {self.own_id} if is_weak else waiting)
+        outcomes = await asyncio.gather(*map(self._flushed, due))
+        flushed = {i.instance_id for i, ok in zip(due, outcomes, strict=True) if ok}
+        if not flushed:
+            return
+        await asyncio.sleep(self.index_s)
+        await self.ring.writes.sign(markers, flushed)
+        if is_weak and self.own_id in flushed:
+            await self.holder.strengthen(weak_pushes)
+
+    def _ours_among(self, names: set[str]) -> Sequence[InstanceDesc]:
+        """Return those we sign for: ourselves, and releases that know no repairs."""
+        return [
+            each
+            for each in (self.ring.read_set().asked if names else ())
+            if each.instance_id in names
+            and (each.instance_id == self.own_id or not each.disk_id)
+        ]
+
+    async def _flushed(self, instance: InstanceDesc) -> bool:
+        try:
+            await self.flush(instance)
+        except LokiError as error:
+            name = instance.instance_id
+            log.warning("repair is delayed", ingester=name, reason=str(error))
+            return False
+        return True

@@ -1,0 +1,161 @@
+"""Change the holder keys and repair markers of a ring, each time in one transaction.
+
+A change is decided on keys that were just read, and is written on the condition that
+those it touches are unchanged. A new marker also writes the epoch key, so that of two
+disks that are lost at once, the second marker knows of the first.
+"""
+
+from collections.abc import Callable, Collection, Mapping
+from typing import TypeAlias
+
+from loki_py.errors import ValidationFailed
+from loki_py.kv.abc import KvStore, KvUnavailable, RevisionConflict
+from loki_py.ring import repairs
+from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
+from loki_py.ring.lifecycler import InstanceSuperseded
+from loki_py.ring.repairs import Keys
+from loki_py.ring.settings import RingSettings
+from loki_py.runtime.clock import Clock, new_ulid
+from loki_py.runtime.logs import logger_of
+
+ATTEMPTS_MAX = 1_000
+"""Attempts at one change; one fails only if another process has made its own."""
+
+Changes: TypeAlias = Mapping[str, InstanceDesc | None]
+"""New values by name; None deletes the key."""
+
+Claim: TypeAlias = Callable[[InstanceDesc | None], tuple[InstanceDesc, str | None]]
+"""Takes the stored key of our id, if any. Returns our key, and the cause of a repair if
+the entries that the stored one stood for are gone."""
+
+_log = logger_of("ring")
+
+
+class HolderKeys:
+    """The writes of one process. All raise KvUnavailable and CorruptData."""
+
+    def __init__(self, kv: KvStore, settings: RingSettings, clock: Clock) -> None:
+        self._kv = kv
+        self._ring = settings
+        self._holders = settings.of_holders
+        self._clock = clock
+
+    async def claim(self, own: InstanceDesc, decide: Claim) -> InstanceDesc:
+        """Write the key of this process, whose ring entry is `own`; return it.
+
+        Raises: InstanceSuperseded if another process has the ring entry.
+        """
+        name = own.instance_id
+
+        def changes_of(keys: Keys) -> Changes:
+            key, cause = decide(keys.get(name))
+            return {name: key, **(self._marker(name, cause, keys) if cause else {})}
+
+        written = (await self._change(changes_of, owner=own))[name]
+        assert written is not None
+        return written
+
+    async def release(self, own: InstanceDesc) -> None:
+        """Delete the key of a disk whose entries are all elsewhere too."""
+
+        def changes_of(keys: Keys) -> Changes:
+            key = keys.get(own.instance_id)
+            return {own.instance_id: None} if key and key.disk_id == own.disk_id else {}
+
+        await self._change(changes_of)
+
+    async def forget(self, instance_id: str) -> None:
+        """Give up the data of an instance, and begin the repair."""
+
+        def changes_of(keys: Keys) -> Changes:
+            if instance_id not in repairs.holders_in(keys):
+                return {}
+            marker = self._marker(instance_id, repairs.FORGOTTEN, keys)
+            return {instance_id: None, **marker}
+
+        await self._change(changes_of)
+
+    async def sign(self, markers: Collection[str], signers: Collection[str]) -> None:
+        """Record that holders have flushed; delete the markers that this completes."""
+
+        def changes_of(keys: Keys) -> Changes:
+            new = {
+                n: repairs.signed(keys[n], signers, keys) for n in markers if n in keys
+            }
+            return {name: each for name, each in new.items() if each != keys[name]}
+
+        for name, marker in (await self._change(changes_of)).items():
+            if marker is None or not (marker.repair and marker.repair.waiting):
+                _log.info("repair ended", marker=name)
+
+    async def accept(self, name: str) -> None:
+        """End the warning about a possible loss; its repair goes on if it still runs.
+
+        Raises: ValidationFailed if there is no such loss.
+        """
+
+        def changes_of(keys: Keys) -> Changes:
+            if name not in repairs.losses_in(keys):
+                raise ValidationFailed(f"no possible loss {name!r} in the ring")
+            return {name: repairs.signed(repairs.accepted(keys[name]), (), keys)}
+
+        await self._change(changes_of)
+        _log.warning("possible loss accepted", marker=name)
+
+    def _marker(self, instance_id: str, cause: str, keys: Keys) -> Changes:
+        now_ns, placement = self._clock.now_ns(), self._ring.placement
+        marker = repairs.marker_of(
+            keys[instance_id], cause, keys, placement, now_ns=now_ns
+        )
+        return {f"{instance_id}~{new_ulid(now_ns)}": marker}
+
+    async def _change(
+        self,
+        changes_of: Callable[[Keys], Changes],
+        *,
+        owner: InstanceDesc | None = None,
+    ) -> Changes:
+        """Write what the function decides, while `owner` has its ring entry."""
+        prefix = self._holders.instances_prefix
+        for _ in range(ATTEMPTS_MAX):
+            expected = await self._entry_of(owner) if owner else {}
+            listing = await self._kv.read(self._holders.keys_prefix)
+            keys = {
+                key.removeprefix(prefix): decode_instance(entry.value)
+                for key, entry in listing.entries.items()
+                if key.startswith(prefix)
+            }
+            changes = changes_of(keys)
+            puts = {
+                prefix + name: encode_instance(each) if each else None
+                for name, each in changes.items()
+            }
+            new = {n: m for n, m in changes.items() if m and m.repair and n not in keys}
+            if new:
+                puts[self._holders.epoch_key] = min(new).encode()
+            expected |= {key: listing.revision_of(key) for key in puts}
+            try:
+                if puts:
+                    await self._kv.write(puts, expected=expected)
+            except RevisionConflict:
+                continue
+            for name, marker in new.items():
+                _log_marker(name, marker)
+            return changes
+        raise KvUnavailable(f"{ATTEMPTS_MAX} attempts to change a holder conflicted")
+
+    async def _entry_of(self, owner: InstanceDesc) -> dict[str, int]:
+        """Return the revision of the owner's ring entry, by its key."""
+        key = self._ring.instance_key(owner.instance_id)
+        entry = (await self._kv.read(key)).entries.get(key)
+        if entry is None or decode_instance(entry.value).started_ns != owner.started_ns:
+            raise InstanceSuperseded(
+                f"the ring entry of {owner.instance_id} is not that of this process"
+            )
+        return {key: entry.revision}
+
+
+def _log_marker(name: str, marker: InstanceDesc) -> None:
+    _log.warning("repair began", marker=name, reason=repairs.event_of(marker))
+    if marker.repair and marker.repair.lost_with:
+        _log.error("possible loss", marker=name, reason=repairs.warning_of(marker))

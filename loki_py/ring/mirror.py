@@ -1,0 +1,191 @@
+"""The last known state of a ring, and the age of its heartbeats.
+
+Trouble in the store must not look like the death of instances:
+
+- Ages are measured in *contact time*, which passes only when some heartbeat arrives.
+  So it stands still while the store cannot be reached or refuses writes. A long silence
+  counts only in part: heartbeats from that time are still to come.
+- Instances whose entries vanish during or right after an outage get time to register
+  again, because their leases may have ended only for that reason.
+- If the store has gone back to a snapshot or lost its data, what we remember counts,
+  and `corrections` says how to bring the store up to date.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import CorruptData
+from loki_py.kv.abc import KvChange, KvEntry, KvListing
+from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc, decode_instance
+from loki_py.ring.settings import RingSettings
+from loki_py.runtime.clock import Clock
+
+
+@dataclass(frozen=True, slots=True)
+class Correction:
+    """A key that is out of date in the store.
+
+    Attributes:
+        revision: that it has there; 0 if it is absent.
+        instance: its right value; None if it should not exist.
+    """
+
+    key: str
+    revision: int
+    instance: InstanceDesc | None
+
+
+class RingMirror:
+    """One ring, as the listings and changes of its store describe it.
+
+    Attributes:
+        refused: instances whose entries this program cannot read, and why.
+    """
+
+    def __init__(self, settings: RingSettings, clock: Clock) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._instances: dict[str, InstanceDesc] = {}
+        self._revisions: dict[str, int] = {}  # of the keys that the store has
+        self._revision = 0
+        self._outdated: set[str] = set()
+        self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
+        self._contact_ns = 0
+        self._beaten_ns = 0  # monotonic
+        self._heard_ns = 0  # wall clock
+        self.refused: dict[str, str] = {}
+        self.is_loaded = False
+        self.is_away = True
+
+    def ring(self) -> RingDesc:
+        """Return the ring; instances silent for too long are not in it."""
+        ring = RingDesc(self._instances, self._contact_ns)
+        return ring.without_forgotten(forget_ns=self._settings.forget_ns)
+
+    def away(self) -> None:
+        """Record that the store does not respond."""
+        self.is_away = True
+        if self._settings.is_leased:
+            self._unconfirmed = set(self._instances)
+
+    def load(self, listing: KvListing) -> bool:
+        """Take over all keys; return whether the store has gone back in time."""
+        found = {self._name_of(key): entry for key, entry in listing.entries.items()}
+        changed = {
+            n: e for n, e in found.items() if self._revisions.get(n) != e.revision
+        }
+        # In one history, we would have seen every write up to our revision.
+        went_back = listing.revision < self._revision or any(
+            entry.revision <= self._revision for entry in changed.values()
+        )
+        self._instances = dict(self._instances)
+        if went_back:
+            self._keep_ours(found)
+        else:
+            self._pass_time(has_heartbeat=bool(changed))
+            for name in self._revisions.keys() - found.keys():
+                self._delete(name)
+            for name, entry in changed.items():
+                self._put(name, entry)
+        self._drop_expired()
+        self._revision = listing.revision
+        self._heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
+        return went_back
+
+    def apply(self, changes: Sequence[KvChange]) -> None:
+        """Take over the changes of a watch."""
+        self._pass_time(has_heartbeat=any(change.entry for change in changes))
+        self._instances = dict(self._instances)
+        for change in changes:
+            name = self._name_of(change.key)
+            if change.entry is None:
+                self._delete(name)
+            else:
+                self._put(name, change.entry)
+                self._unconfirmed.discard(name)
+                self._revision = max(self._revision, change.entry.revision)
+        self._heard_ns = self._clock.now_ns()
+
+    def corrections(self) -> list[Correction]:
+        """Return what the store has wrong since it went back; repair markers last."""
+        found = [
+            Correction(
+                self._settings.instance_key(name),
+                self._revisions.get(name, 0),
+                self._instances.get(name),
+            )
+            for name in sorted(self._outdated)
+        ]
+        return sorted(found, key=lambda c: bool(c.instance and c.instance.repair))
+
+    def _pass_time(self, *, has_heartbeat: bool) -> None:
+        now_ns = self._clock.monotonic_ns()
+        if self.is_away:
+            self._beaten_ns = now_ns
+        elif has_heartbeat:
+            silence_ns = max(now_ns - self._beaten_ns, 0)
+            counted_ns_max = self._settings.heartbeat_timeout_ns // 2
+            self._contact_ns += min(silence_ns, counted_ns_max or silence_ns)
+            self._beaten_ns = now_ns
+
+    def _put(self, name: str, entry: KvEntry) -> None:
+        self._revisions[name] = entry.revision
+        self._outdated.discard(name)
+        if (instance := self._decoded(name, entry)) is not None:
+            self._instances[name] = replace(instance, seen_ns=self._contact_ns)
+
+    def _delete(self, name: str) -> None:
+        self._revisions.pop(name, None)
+        self.refused.pop(name, None)
+        known = self._instances.get(name)
+        if known is None:
+            self._outdated.discard(name)
+        elif name not in self._unconfirmed or known.state is InstanceState.LEAVING:
+            del self._instances[name]
+            self._outdated.discard(name)
+
+    def _drop_expired(self) -> None:
+        """Drop the instances without a key that have not registered again in time."""
+        if self._settings.is_leased:
+            oldest_ns = self._contact_ns - self._settings.lease_s * NS_PER_S
+            for name in self._instances.keys() - self._revisions.keys():
+                if self._instances[name].seen_ns < oldest_ns:
+                    del self._instances[name]
+        self._unconfirmed &= self._instances.keys()
+
+    def _keep_ours(self, found: Mapping[str, KvEntry]) -> None:
+        """Take from a store that went back only what was written there since."""
+        self.away()
+        self._pass_time(has_heartbeat=False)
+        self._revisions, self.refused = {}, {}
+        # An instance writes its leased entry again by itself.
+        self._outdated = set() if self._settings.is_leased else set(self._instances)
+        for name, entry in found.items():
+            stored, known = self._decoded(name, entry), self._instances.get(name)
+            if stored is None or self._is_current(stored, known):
+                self._put(name, entry)
+            else:
+                self._revisions[name] = entry.revision
+                if known is None:
+                    self._outdated.add(name)
+
+    def _is_current(self, stored: InstanceDesc, known: InstanceDesc | None) -> bool:
+        if known is not None:
+            return stored.heartbeat_ns >= known.heartbeat_ns
+        # If it is older than our last contact, it had been deleted by then. Clocks may
+        # differ, but a live instance writes its keys again, and a marker is kept:
+        # repeating a repair does no harm.
+        return stored.heartbeat_ns > self._heard_ns or stored.repair is not None
+
+    def _decoded(self, name: str, entry: KvEntry) -> InstanceDesc | None:
+        try:
+            instance = decode_instance(entry.value)
+        except CorruptData as error:
+            self.refused[name] = str(error)
+            return None
+        self.refused.pop(name, None)
+        return instance
+
+    def _name_of(self, key: str) -> str:
+        return key.removeprefix(self._settings.instances_prefix)

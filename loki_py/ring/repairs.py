@@ -1,0 +1,134 @@
+"""What follows when the entries of a holder are gone. Pure.
+
+Entries that were on a quorum are then on fewer disks. The holder's key becomes a
+*repair marker*, which reads count as a missing instance. Every other holder flushes
+what it has and signs the marker; the last signature removes it, because the object
+store has those entries now. If several lost holders may have been the whole quorum of
+an entry, the marker stays as a warning until an operator accepts the loss.
+
+`keys` are the holder keys and markers of one ring, by name.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import TypeAlias
+
+from msgspec import structs
+
+from loki_py.config.units import print_time
+from loki_py.ring.desc import Holding, InstanceDesc, InstanceState, Placement, Repair
+from loki_py.ring.replication import may_be_quorum, placement_of
+
+Keys: TypeAlias = Mapping[str, InstanceDesc]
+
+NEW_DISK = "new_disk"
+OLD_COPY = "old_copy"
+FORGOTTEN = "forgotten"
+CAUSES = {
+    NEW_DISK: "returned with another disk",
+    OLD_COPY: "returned with an old copy of its disk",
+    FORGOTTEN: "was forgotten",
+}
+
+
+def holders_in(keys: Keys) -> dict[str, InstanceDesc]:
+    return {name: each for name, each in keys.items() if each.repair is None}
+
+
+def waiting_for(marker: InstanceDesc, holders: Collection[str]) -> tuple[str, ...]:
+    """Return who has yet to sign; one that left for good has flushed everything."""
+    assert marker.repair is not None
+    return tuple(name for name in marker.repair.waiting if name in holders)
+
+
+def running_in(keys: Keys) -> dict[str, InstanceDesc]:
+    """Return the markers that lack a signature."""
+    return {
+        n: each for n, each in keys.items() if each.repair and waiting_for(each, keys)
+    }
+
+
+def losses_in(keys: Keys) -> dict[str, InstanceDesc]:
+    """Return the markers that stand for entries of which no copy may be left."""
+    return {
+        n: each for n, each in keys.items() if each.repair and each.repair.lost_with
+    }
+
+
+def cause_of(
+    former: InstanceDesc, own: InstanceDesc, *, was_member: bool
+) -> str | None:
+    """Return why a starting holder lacks what its former key stood for; None if not.
+
+    Args:
+        was_member: whether the disk was used in a ring before. It is the only evidence
+            if the key is of a release without disk ids.
+    """
+    if not former.disk_id:
+        return None if was_member else NEW_DISK
+    if former.disk_id != own.disk_id:
+        return NEW_DISK
+    if former.holding and own.holding and former.holding.serial > own.holding.serial:
+        return OLD_COPY
+    return None
+
+
+def marker_of(
+    lost: InstanceDesc, cause: str, keys: Keys, configured: Placement, *, now_ns: int
+) -> InstanceDesc:
+    """Return the marker that takes the place of a holder's key."""
+    name = lost.instance_id
+    # Earlier losses count if they relied on copies that this holder had not flushed.
+    earlier = [m for m in keys.values() if m.repair and name in m.repair.waiting]
+    together = [lost, *earlier]
+    lost_with: tuple[str, ...] = ()
+    if may_be_quorum(together, configured):
+        lost_with = tuple(sorted({each.instance_id for each in together}))
+    since_ns = min(_since_ns_of(each) for each in together)
+    waiting = tuple(sorted(holders_in(keys).keys() - {name}))
+    return replace(
+        lost,
+        state=InstanceState.LEAVING,
+        heartbeat_ns=now_ns,
+        holding=Holding(placement_of([lost], configured), since_ns),
+        repair=Repair(cause, now_ns, waiting, lost_with),
+    )
+
+
+def signed(
+    marker: InstanceDesc, signers: Collection[str], keys: Keys
+) -> InstanceDesc | None:
+    """Return the marker with these signatures; None if it is no longer needed."""
+    assert marker.repair is not None
+    waiting = tuple(name for name in waiting_for(marker, keys) if name not in signers)
+    if not (waiting or marker.repair.lost_with):
+        return None
+    return replace(marker, repair=structs.replace(marker.repair, waiting=waiting))
+
+
+def accepted(marker: InstanceDesc) -> InstanceDesc:
+    """Return the marker without its possible loss."""
+    assert marker.repair is not None
+    return replace(marker, repair=structs.replace(marker.repair, lost_with=()))
+
+
+def event_of(marker: InstanceDesc) -> str:
+    """Return what happened, such as `ingester b was forgotten`."""
+    assert marker.repair is not None
+    cause = marker.repair.cause
+    return f"ingester {marker.instance_id} {CAUSES.get(cause, cause)}"
+
+
+def warning_of(marker: InstanceDesc) -> str:
+    """Return what responses say about a possible loss."""
+    assert marker.repair is not None
+    return (
+        f"entries pushed between {print_time(_since_ns_of(marker))} and "
+        f"{print_time(marker.repair.began_ns)} may be missing: the unflushed data of "
+        f"ingester {' and '.join(marker.repair.lost_with)} is lost, and no other copy "
+        "may exist"
+    )
+
+
+def _since_ns_of(holder: InstanceDesc) -> int:
+    return holder.holding.since_ns if holder.holding else holder.registered_ns

@@ -1,0 +1,70 @@
+"""A disk keeps its id, and the ingester knows since when it has unflushed entries."""
+
+import pytest
+from test_ingester_service import SECOND, Cell
+
+from loki_py.ingester import disk_id
+from loki_py.ingester.disk_id import DiskId
+
+FIRST, SECOND_ID = f"{1:026}", f"{2:026}"
+
+
+def opened(folder, new_id):
+    disk = DiskId([folder / "wal", folder / "blocks"])
+    disk.open(new_id)
+    return disk
+
+
+def test_id_and_serial_outlast_a_restart(tmp_path):
+    first = opened(tmp_path, FIRST)
+    first.advance()
+
+    again = opened(tmp_path, SECOND_ID)
+
+    assert (again.id, again.serial) == (FIRST, 2)
+    assert (first.had_folders, again.had_folders) == (False, True)
+
+
+def test_older_of_two_volumes_gives_the_serial(tmp_path):
+    first = opened(tmp_path, FIRST)
+    backup = (tmp_path / "wal/disk-id").read_bytes()
+    first.advance()
+    (tmp_path / "wal/disk-id").write_bytes(backup)
+
+    assert opened(tmp_path, SECOND_ID).serial == 1
+
+
+@pytest.mark.parametrize("content", ["", "\xff", f"{FIRST} x\n", f"{3:026} 1\n"])
+def test_volume_with_a_damaged_or_foreign_id_makes_it_another_disk(tmp_path, content):
+    opened(tmp_path, FIRST)
+    (tmp_path / "blocks/disk-id").write_text(content)
+
+    assert opened(tmp_path, SECOND_ID).id == SECOND_ID
+
+
+def test_full_disk_keeps_its_serial(tmp_path, monkeypatch):
+    disk = opened(tmp_path, FIRST)
+
+    def refuse(*_):
+        raise OSError("No space left on device")
+
+    monkeypatch.setattr(disk_id, "write_durably", refuse)
+    disk.advance()
+
+    assert disk.serial == 1
+
+
+async def test_oldest_unflushed_push_is_known_until_a_restart(tmp_path):
+    cell = Cell(tmp_path)
+    async with cell.ingester() as ingester:
+        assert ingester.unflushed_since_ns() is None
+        cell.clock.advance(SECOND)
+        await ingester.push("t", cell.batch((0, -100, "old")))
+        pushed_ns = cell.clock.now_ns()
+        cell.clock.advance(SECOND)
+        assert ingester.unflushed_since_ns() == pushed_ns
+
+    async with cell.ingester() as ingester:
+        assert ingester.unflushed_since_ns() == 0
+        await ingester.flush()
+        assert ingester.unflushed_since_ns() is None

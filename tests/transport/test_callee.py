@@ -1,0 +1,74 @@
+"""A call is served only by the process that the caller found in the ring."""
+
+from types import SimpleNamespace
+
+import pytest
+from fakes.ingesters import FakeIngester, batch_of
+from fakes.served import served
+
+from loki_py.errors import NotReady
+from loki_py.model.components import InstanceLost
+from loki_py.ring.desc import Placement
+from loki_py.transport import grpc_names as names
+from loki_py.transport import grpc_server
+
+ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d", "reads": {"calls": 2}}
+BATCH = batch_of([({"app": "a"}, 1, "one")])
+
+
+class Callee:
+    identity = "c/i-1/d"
+
+    def __init__(self, error=None):
+        self.admitted, self.error = [], error
+
+    async def admit(self, placement):
+        if self.error:
+            raise self.error
+        self.admitted.append(placement)
+
+
+CALLS = {
+    "push": lambda client: client.push("t", BATCH),
+    "series": lambda client: client.series("t", (), start_ns=0, end_ns=1),
+    "tail": lambda client: client.tail("t", ()).begun(),
+}
+
+
+async def test_pushes_say_how_they_are_replicated():
+    callee = Callee()
+    async with served(FakeIngester(), callee=callee, **ENTRY) as (client, _):
+        await CALLS["push"](client)
+        await CALLS["series"](client)
+
+    assert callee.admitted == [Placement(3), None]
+
+
+@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+@pytest.mark.parametrize("field", ["name", "cluster_id", "disk_id"])
+async def test_call_for_another_process_counts_as_unreachable(call, field):
+    callee, entry = Callee(), ENTRY | {field: "other"}
+    async with served(FakeIngester(), callee=callee, **entry) as (client, _):
+        with pytest.raises(InstanceLost, match="belongs to another process, c/i-1/d"):
+            await call(client)
+
+    assert callee.admitted == []
+
+
+async def test_process_that_does_not_admit_a_call_counts_as_unreachable():
+    callee = Callee(NotReady("not registered"))
+    async with served(FakeIngester(), callee=callee, **ENTRY) as (client, _):
+        with pytest.raises(InstanceLost, match="unreachable: not registered"):
+            await CALLS["push"](client)
+
+
+async def test_earlier_release_serves_only_calls_that_were_meant_for_one(monkeypatch):
+    """It checks nothing, so it must not answer at the address of a newer process."""
+    earlier = SimpleNamespace(**vars(names) | {"CALLS_VERSION": 1})
+    monkeypatch.setattr(grpc_server, "names", earlier)
+
+    async with served(FakeIngester()) as (client, _):
+        assert not (await CALLS["push"](client)).rejected
+    async with served(FakeIngester(), **ENTRY) as (client, _):
+        with pytest.raises(InstanceLost, match="unimplemented"):
+            await CALLS["push"](client)
