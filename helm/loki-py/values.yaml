@@ -157,10 +157,10 @@ singleBinary:
       enabled: false
       size: 10Gi
       storageClass: ""
-  # Time for requests under way and, with flushOnStop, for the flush.
+  # Time for requests under way and, when a pod leaves for good, for its flush and 40 s.
   terminationGracePeriodSeconds: 300
-  # Flush everything to the bucket before the process ends. The WAL keeps what is
-  # not flushed, so this is for volumes that will not come back: scaling down.
+  # Flush everything and leave the ring at every stop, also for a restart. This is for
+  # volumes that may not come back; scaling down does not need it.
   flushOnStop: false
   podDisruptionBudget: {enabled: true, maxUnavailable: 1}
   antiAffinity: soft
@@ -336,6 +336,11 @@ serviceAccount:
   name: ""
   # For example eks.amazonaws.com/role-arn.
   annotations: {}
+
+rbac:
+  # Let the writers of a cluster read the replicas of their own StatefulSets, so that
+  # they flush when they are scaled away. README.md says what to do without it.
+  create: true
 
 podSecurityContext:
   runAsNonRoot: true

@@ -8,7 +8,7 @@ import time
 
 import httpx
 import pytest
-from chart_cases import SCALABLE, VALUE_SETS, each_set, of_kind
+from chart_cases import CLUSTER, SCALABLE, VALUE_SETS, ZONES, each_set, of_kind
 from fakes.certificates import Authority
 from fakes.etcd_server import EtcdServer
 from fakes.programs import start_listening
@@ -16,6 +16,8 @@ from fakes.required import require
 from helm_program import FOLDER, HelmFailed, helm, merged
 
 from bench.ports import free_port
+from loki_py.app.stateful_set import is_scaled_away
+from loki_py.config.schema import StatefulSetConfig
 
 pytestmark = [pytest.mark.nightly, pytest.mark.timeout(600)]
 
@@ -50,8 +52,8 @@ SERVICE_MONITORS = {
 
 
 class Kubernetes:
-    def __init__(self, api, kubeconfig):
-        self.api, self.kubeconfig = api, kubeconfig
+    def __init__(self, api, kubeconfig, authority):
+        self.api, self.kubeconfig, self.authority = api, kubeconfig, authority
 
     def helm(self, verb, release, values):
         helm(verb, release, FOLDER, values=values, kubeconfig=self.kubeconfig)
@@ -129,7 +131,7 @@ def kubernetes(tmp_path_factory):
         ]
         process = subprocess.Popen(controllers, stderr=subprocess.DEVNULL)
         stack.callback(stack.enter_context(process).kill)
-        yield prepared(Kubernetes(api, kubeconfig))
+        yield prepared(Kubernetes(api, kubeconfig, authority))
 
 
 def prepared(kubernetes):
@@ -178,3 +180,45 @@ def test_claim_templates_grow_as_the_readme_says_and_the_pods_stay(kubernetes):
     assert [claim["metadata"]["name"] for claim in claims["items"]] == [
         f"data-grown-loki-py-write-{number}" for number in range(3)
     ]
+
+
+@pytest.mark.parametrize("zones", [[], ZONES], ids=["plain", "zones"])
+@pytest.mark.parametrize("part", ["write", "singleBinary"])
+def test_upgrade_to_fewer_writers_is_recognized_by_the_pods_that_go(
+    kubernetes, tmp_path, monkeypatch, part, zones
+):
+    """Each asks with the token of its service account, as it would at SIGTERM."""
+    release = f"fewer-{part.lower()}-{len(zones)}"
+    base = merged(SCALABLE if part == "write" else CLUSTER, {"ring": {"zones": zones}})
+    many, few = (2, 1) if zones else (5, 3)
+
+    def writers():
+        found = kubernetes.pods(release).items()
+        kinds = {"write", "single-binary"}
+        return {
+            uid: pod["name"]
+            for uid, pod in found
+            if pod["labels"]["app.kubernetes.io/component"] in kinds
+        }
+
+    kubernetes.helm("install", release, merged(base, {part: {"replicas": many}}))
+    until(lambda: len(writers()) == many * (len(zones) or 1), "pods are missing")
+    before = writers()
+    account = f"/api/v1/namespaces/obs/serviceaccounts/{release}-loki-py/token"
+    token = kubernetes.api.post(account, json={"spec": {}}).json()["status"]["token"]
+    (tmp_path / "token").write_text(token)
+    (tmp_path / "namespace").write_text("obs")
+    (tmp_path / "ca.crt").write_bytes(kubernetes.authority.file.read_bytes())
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "localhost")
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kubernetes.api.base_url.port))
+
+    def leaves(pod):
+        name = pod.rpartition("-")[0]
+        config = StatefulSetConfig(name=name, credentials_directory=str(tmp_path))
+        return is_scaled_away(config, pod)
+
+    assert not any(map(leaves, before.values()))
+    kubernetes.helm("upgrade", release, merged(base, {part: {"replicas": few}}))
+    until(lambda: len(writers()) == 3, "no pod is deleted")
+
+    assert writers() == {uid: pod for uid, pod in before.items() if not leaves(pod)}

@@ -1,6 +1,17 @@
 """What the chart tells the program: its configuration, read by its own reader."""
 
-from chart_cases import PROGRAM, VALUE_SETS, containers, each_set, named, of_kind, pods
+import pytest
+from chart_cases import (
+    PROGRAM,
+    SCALABLE,
+    VALUE_SETS,
+    containers,
+    each_set,
+    named,
+    of_kind,
+    pods,
+)
+from helm_program import rendered
 
 from loki_py.app.components import TARGETS, roles_of
 from loki_py.config.limits import Limits, parse_overrides
@@ -99,6 +110,32 @@ def test_what_is_not_on_a_volume_is_flushed_at_the_end():
     [(config, _)] = started("no-volumes", "single-binary")
 
     assert config.ingester.flush_on_shutdown
+
+
+@each_set
+def test_writers_of_a_cluster_may_read_their_own_scale_and_nobody_else(name):
+    roles = of_kind(name, "Role")
+    allowed = [each for role in roles for each in role["rules"][0]["resourceNames"]]
+    writers = []
+    for item, labels, spec in pods(name):
+        is_writer = labels["app.kubernetes.io/component"] in {"write", "single-binary"}
+        asks = is_writer and "store: etcd" in config_text(name)
+        own = f"--set=ingester.stateful_set.name={item['metadata']['name']}"
+
+        assert (own in spec["containers"][0].get("args", ())) == asks
+        assert ("serviceAccountToken" in str(spec.get("volumes"))) == asks
+        writers += [item["metadata"]["name"]] * asks
+
+    assert allowed == writers
+    assert "stateful_set" not in config_text(name)  # older pods read that file too
+
+
+@pytest.mark.parametrize(("rbac", "asks"), [({"create": False}, False), (None, True)])
+def test_role_can_be_turned_off_and_is_there_for_reused_values(rbac, asks):
+    text = str(rendered({**SCALABLE, "rbac": rbac}))
+
+    for word in ("RoleBinding", "serviceAccountToken", "stateful_set"):
+        assert (word in text) == asks
 
 
 def test_instances_meet_in_the_charts_etcd():

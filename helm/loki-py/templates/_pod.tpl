@@ -92,6 +92,9 @@ volumeMounts:
   {{- if .root.Values.etcd.external.tls.enabled }}
   - {name: etcd-tls, mountPath: /etc/loki-py/etcd-tls, readOnly: true}
   {{- end }}
+  {{- if include "loki-py.readsOwnScale" . }}
+  - {name: kubernetes-api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+  {{- end }}
   {{- with .values.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
@@ -109,6 +112,10 @@ volumeMounts:
 {{- if or .values.flushOnStop (not .values.persistence.enabled) }}
 - --set=ingester.flush_on_shutdown=true
 {{- end }}
+{{- end }}
+{{- if include "loki-py.readsOwnScale" . }}
+{{- /* Not in the ConfigMap: pods of an earlier release would refuse the key. */}}
+- --set=ingester.stateful_set.name={{ include "loki-py.statefulSetName" . }}
 {{- end }}
 {{- with .values.extraArgs }}
 {{ toYaml . }}
@@ -156,6 +163,15 @@ volumeMounts:
 {{- end -}}
 {{- end -}}
 
+{{/*
+Whether pods ask Kubernetes at their stop if they are scaled away: "true" or nothing.
+Takes root, component. `helm upgrade --reuse-values` may bring no `rbac`.
+*/}}
+{{- define "loki-py.readsOwnScale" -}}
+{{- $isAllowed := dig "create" true (default dict .root.Values.rbac) -}}
+{{- if and $isAllowed (include "loki-py.takesPushes" .) (include "loki-py.hasEtcd" .root) -}}true{{- end -}}
+{{- end -}}
+
 {{- define "loki-py.volumes" -}}
 - name: config
   configMap: {name: {{ include "loki-py.fullname" .root }}-config}
@@ -175,6 +191,15 @@ volumeMounts:
 - name: etcd-tls
   secret: {secretName: {{ .existingSecret }}, defaultMode: 0440}
 {{- end }}
+{{- end }}
+{{- if include "loki-py.readsOwnScale" . }}
+- name: kubernetes-api
+  projected:
+    defaultMode: 0440
+    sources:
+      - serviceAccountToken: {path: token}
+      - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+      - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
 {{- end }}
 {{- with .values.extraVolumes }}
 {{ toYaml . }}

@@ -52,6 +52,10 @@ spec:
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
+    {{- if include "loki-py.readsOwnScale" (dict "root" . "component" "write") }}
+    # The usual ports of Kubernetes' API server, which writers ask when they stop.
+    - ports: [{port: 443}, {port: 6443}]
+    {{- end }}
     {{- with include "loki-py.egressPorts" . | fromJsonArray }}
     - ports:
         {{- range $port := . }}
