@@ -162,10 +162,11 @@ class EtcdKv:
         request = rpc.LeaseKeepAliveRequest(ID=lease)
 
         async def call(channel: Any, metadata: Metadata) -> Any:
-            stub = rpc.LeaseStub(channel)
-            stream = stub.LeaseKeepAlive(timeout=self._timeout_s, metadata=metadata)
+            # `stream.write` would never return if the channel closes as it connects.
+            stream = rpc.LeaseStub(channel).LeaseKeepAlive(
+                [request], timeout=self._timeout_s, metadata=metadata
+            )
             try:
-                await stream.write(request)
                 return await stream.read()
             finally:
                 stream.cancel()

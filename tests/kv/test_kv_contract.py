@@ -214,3 +214,14 @@ async def test_watch_from_a_compacted_revision_says_so(case):
     async with contextlib.aclosing(case.kv.watch("/a", after_revision=first)) as watch:
         with pytest.raises(RevisionCompacted):
             await drained(watch)
+
+
+async def test_keys_are_deleted_together_with_a_write_or_not_at_all(case):
+    kv = case.kv
+    revision = await kv.write({"/a": b"1"})
+
+    with pytest.raises(RevisionConflict):
+        await kv.write({"/a": None, "/b": b"2"}, expected={"/a": revision + 1})
+    assert list((await kv.read("/")).entries) == ["/a"]
+    await kv.write({"/a": None, "/b": b"2", "/c": None}, expected={"/a": revision})
+    assert list((await kv.read("/")).entries) == ["/b"]

@@ -247,6 +247,20 @@ async def test_frozen_etcd_blocks_no_call_beyond_its_deadline(cluster, etcd):
     assert (await kv.read("/a")).entries["/a"].value == b"1"
 
 
+async def test_change_of_server_ends_the_calls_that_are_still_connecting(cluster, etcd):
+    """A keep-alive that went on waiting would end the heartbeats for good."""
+    kv = cluster.store()
+    etcd.pause()
+    calls = kv.keep_alive(1), kv.read("/a"), anext(kv.watch("/a", after_revision=1))
+    ended = asyncio.gather(*calls, return_exceptions=True)
+    await asyncio.sleep(0.1)
+
+    await kv.close()
+
+    errors = await asyncio.wait_for(ended, UNTIL_S_MAX)
+    assert [type(error) for error in errors] == [KvUnavailable] * 3
+
+
 async def test_frozen_etcd_stops_nothing(cluster, etcd):
     watcher = await cluster.watcher()
     a = await cluster.instance("a")
