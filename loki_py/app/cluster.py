@@ -49,6 +49,7 @@ from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
 from loki_py.transport.pool import IngesterPool
@@ -89,14 +90,10 @@ class Cluster:
         settings = RingSettings.of(ring, name="ingester", replication_factor=factor)
         self._ring = DataRing(kv, settings, clock=clock)
         self._make_rings()
-        pool = partial(
-            IngesterPool,
-            config.ingester_client,
-            clock=clock,
-            placement=settings.placement,
-        )
-        self._pool = pool(local=self._local_of)
-        self._queriers_pool = pool()
+        pool = partial(IngesterPool, config.ingester_client, clock=clock)
+        caller = Caller(settings.placement, self._stale_digest)
+        self._pool = pool(caller=caller, local=self._local_of)
+        self._queriers_pool = pool(caller=Caller(settings.placement))
         self._sent = TransferCounters(registry, "sent")
         self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
@@ -271,6 +268,9 @@ class Cluster:
         ingester.ownership = membership.ownership
         return membership
 
+    def _stale_digest(self) -> str | None:
+        return self._ring.digest() if self._ring.is_away else None
+
     def _local_of(self, instance: InstanceDesc) -> Ingester | None:
         """Return our ingester if the entry is that of this very process."""
         if self.membership is None or instance.instance_id != self._own.instance_id:
@@ -297,7 +297,7 @@ class Cluster:
         ingester = self._ingester
         why_not = ingester.reason_not_ready if ingester else lambda: None
         holder = self.membership.holder if self.membership else None
-        callee = _Callee(self.identity, self._own.instance_id, holder)
+        callee = _Callee(self.identity, self._own.instance_id, self._ring, holder)
         return GrpcServer(self._config.server, why_not, callee=callee)
 
 
@@ -307,11 +307,15 @@ class _Callee:
 
     own: OwnIdentity
     instance_id: str
+    ring: DataRing
     holder: OwnHolder | None
 
     @property
     def identity(self) -> str:
         return identity_of(self.own.cluster_id, self.instance_id, self.own.disk_id)
+
+    def ring_digest(self) -> str | None:
+        return None if self.ring.is_away else self.ring.digest()
 
     async def admit(self, placement: Placement | None) -> None:
         if self.holder is not None:

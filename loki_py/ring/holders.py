@@ -13,6 +13,9 @@ Owns two watchers. Start it before the components that use it, and stop it after
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+import mmh3
+import msgspec
+
 from loki_py.kv.abc import KvStore
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
@@ -52,6 +55,18 @@ class DataRing(RingWatcher):
     def holders(self) -> Mapping[str, InstanceDesc]:
         """The instances that may hold data, by id."""
         return repairs.holders_in(self.keys)
+
+    @property
+    def is_away(self) -> bool:
+        return super().is_away or self._holders.is_away
+
+    def digest(self) -> str:
+        """Return a hash of what reads rely on, to compare it between processes."""
+        facts = [
+            (name, each.disk_id, each.holding and each.holding.placement)
+            for name, each in sorted(self.keys.items())
+        ]
+        return f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
 
     def _gone(self, known: Iterable[str]) -> list[InstanceDesc]:
         holders = self.holders

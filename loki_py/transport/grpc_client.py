@@ -5,7 +5,7 @@ Every call has a deadline. Errors are those of `grpc_calls`.
 
 import asyncio
 import weakref
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -62,6 +62,19 @@ RELEASE_S = 0.2
 """How long the release of a session may wait to be sent together with others."""
 
 
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """What this process says about itself in its calls.
+
+    Attributes:
+        placement: of its pushes. With replicas, its selections ask for range digests.
+        stale_digest: returns `DataRing.digest` while etcd cannot be reached, else None.
+    """
+
+    placement: Placement
+    stale_digest: Callable[[], str | None] = lambda: None
+
+
 class PushEncoder:
     """Encodes a push once for all instances that get the same batch.
 
@@ -92,7 +105,6 @@ class GrpcIngester:
         instance: its ring entry. Every call names its identity, in the newest version
             of the protocol that it reads.
         encoder, labels: shared by the clients of a pool.
-        placement: of the pushes. With replicas, selections come with range digests.
     """
 
     def __init__(
@@ -103,7 +115,7 @@ class GrpcIngester:
         encoder: PushEncoder,
         labels: LabelCache,
         *,
-        placement: Placement,
+        caller: Caller,
     ) -> None:
         self.instance_id = instance.instance_id
         self.channel = channel
@@ -111,18 +123,29 @@ class GrpcIngester:
         self._labels = labels
         self._deadline_s = config.call_ns_max / NS_PER_S
         self._message_bytes_max = config.grpc.message_bytes_max
-        self._compares = placement.replication_factor > 1
+        self._compares = caller.placement.replication_factor > 1
+        self._callee = names.CALLEE_KEY, instance.identity
+        self._placed = (
+            names.PLACEMENT_KEY,
+            msgspec.json.encode(caller.placement).decode(),
+        )
+        self._stale_digest = caller.stale_digest
         self._methods = {}
         version = min(instance.reads.get(names.CALLS, 1), names.CALLS_VERSION)
-        callee = names.CALLEE_KEY, instance.identity
-        placed = names.PLACEMENT_KEY, msgspec.json.encode(placement).decode()
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
-            metadata = (callee, placed) if name in wire.PUSHES else (callee,)
-            method = new(names.method_of(name, version))
-            self._methods[name] = partial(method, metadata=metadata)
+            self._methods[name] = new(names.method_of(name, version))
         self._ended: list[str] = []
         self._releases = Tasks()
+
+    def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
+        """Begin a call. Pushes are safe with any ring; reads could miss a holder."""
+        metadata = [self._callee]
+        if method in wire.PUSHES:
+            metadata.append(self._placed)
+        elif digest := self._stale_digest():
+            metadata.append((names.RING_KEY, digest))
+        return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
         """Store the batch there; see `IngesterClient.push`.
@@ -156,7 +179,7 @@ class GrpcIngester:
                 f"{self._message_bytes_max}"
             )
         with failures_of(self.instance_id):
-            response = await self._methods[method](data, timeout=self._deadline_s)
+            response = await self._call(method, data, self._deadline_s)
             return decode_message(response, kind)[0]
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
@@ -192,7 +215,7 @@ class GrpcIngester:
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
         request = wire.TailRequest(tenant, tuple(matchers))
         with failures_of(self.instance_id):
-            call = self._methods["Tail"](encode_message(request))
+            call = self._call("Tail", encode_message(request))
         return RemoteFollowing(self.instance_id, call, self._labels)
 
     async def flush(self) -> None:
@@ -225,7 +248,7 @@ class GrpcIngester:
         clock = asyncio.get_running_loop().time
         found: list[bytes] = []
         with failures_of(self.instance_id):
-            call = self._methods[method](data, timeout=timeout_s)
+            call = self._call(method, data, timeout_s)
             if method not in wire.STREAMED:
                 return [await call]
             try:
@@ -240,7 +263,7 @@ class GrpcIngester:
     async def _unary(
         self, method: str, request: Any, kind: type[Header]
     ) -> tuple[Header, memoryview]:
-        call = self._methods[method](encode_message(request), timeout=self._deadline_s)
+        call = self._call(method, encode_message(request), self._deadline_s)
         return decode_message(await call, kind)
 
     def _forgotten(self, loop: asyncio.AbstractEventLoop, session: str) -> None:

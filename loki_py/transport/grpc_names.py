@@ -17,6 +17,9 @@ CALLEE_KEY = "loki-py-callee"
 PLACEMENT_KEY = "loki-py-placement"
 """Metadata of a push with its `Placement` as JSON."""
 
+RING_KEY = "loki-py-ring"
+"""Metadata of a caller that cannot reach etcd: the digest of the ring that it knows."""
+
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 RECONNECT_MS_MIN = 100

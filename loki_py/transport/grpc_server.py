@@ -47,6 +47,9 @@ class Callee(Protocol):
     def identity(self) -> str:
         """See `InstanceDesc.identity`."""
 
+    def ring_digest(self) -> str | None:
+        """Return `DataRing.digest`; None if this process cannot reach etcd."""
+
     async def admit(self, placement: Placement | None) -> None:
         """Return when a call may be served; a push comes with its placement.
 
@@ -174,6 +177,9 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
     wanted = metadata.get(names.CALLEE_KEY)
     if wanted is not None and wanted != callee.identity:
         return f"its address belongs to another process, {callee.identity}"
+    digest = metadata.get(names.RING_KEY)
+    if digest is not None and callee.ring_digest() not in {None, digest}:
+        return "the ring has changed since the caller lost contact with etcd"
     text = metadata.get(names.PLACEMENT_KEY) if name in PUSHES else None
     try:
         await callee.admit(decoder_of(Placement).decode(text) if text else None)

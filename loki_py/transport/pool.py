@@ -18,10 +18,10 @@ import grpc
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.units import NS_PER_S
 from loki_py.model.components import ServedIngester
-from loki_py.ring.desc import InstanceDesc, Placement
+from loki_py.ring.desc import InstanceDesc
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.tasks import Tasks
-from loki_py.transport.grpc_client import GrpcIngester, PushEncoder
+from loki_py.transport.grpc_client import Caller, GrpcIngester, PushEncoder
 from loki_py.transport.grpc_names import client_options
 from loki_py.wire.label_cache import LabelCache
 
@@ -57,7 +57,6 @@ class IngesterPool:
     """Clients by instance; a service. Used on one event loop.
 
     Args:
-        placement: of this process's pushes.
         local: returns this process's ingester if an entry is its own; that one is
             called without gRPC.
     """
@@ -67,13 +66,13 @@ class IngesterPool:
         config: IngesterClientConfig,
         *,
         clock: Clock,
-        placement: Placement,
+        caller: Caller,
         local: Callable[[InstanceDesc], ServedIngester | None] = lambda _: None,
     ) -> None:
         self._config = config
         self._clock = clock
         self._local = local
-        self._placement = placement
+        self._caller = caller
         self._clients: dict[str, _Client] = {}
         self._encoder = PushEncoder()
         self._labels = LabelCache()
@@ -149,7 +148,7 @@ class IngesterPool:
             self._config,
             self._encoder,
             self._labels,
-            placement=self._placement,
+            caller=self._caller,
         )
 
     def _close_idle(self, replaced: str, now_ns: int) -> None:

@@ -18,6 +18,7 @@ from fakes.etcd_server import EtcdCluster
 from fakes.kubernetes_api import KubernetesApi
 from fakes.memcached_server import MemcachedServer
 from fakes.minio_server import MinioServer
+from fakes.wires import Wire
 
 from bench.ports import free_port
 
@@ -395,6 +396,32 @@ def test_etcd_of_three_loses(new_cluster, tmp_path, lost):
 
     report(f"etcd loses its {lost}", load, whole_s)
     assert_unnoticed(load)
+
+
+def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
+    cluster = new_cluster()
+    front, _ = started(cluster)
+    wire = Wire(cluster.etcd.port)
+    through = {"common.ring.kvstore.etcd.endpoints": f"[127.0.0.1:{wire.port}]"}
+    [reader] = cluster.add("read", target="read", **through)
+    with contextlib.ExitStack() as stack:
+        stack.callback(wire.stop)
+        load = stack.enter_context(Numbered([front], [reader]))
+        wire.cut()
+        until(lambda: reader.metric("loki_py_etcd_unreachable"))
+        load.goes_on()
+        assert load.failed == []
+        for number in range(3, 6):
+            cluster.spawn(f"write-{number}", target="ingester")
+        until(lambda: len(front.ring()) == 6)
+        acked = load.acked
+        until(lambda: load.acked > acked + 1_000 and len(load.failed) > 10)
+        wire.heal()
+        whole_s = seconds_until_whole(reader, time.monotonic())
+        load.goes_on()
+
+    report("scaled up while the querier is cut off from etcd", load, whole_s)
+    assert all("the ring has changed" in text for text in load.failed)
 
 
 @pytest.fixture(scope="module")

@@ -7,13 +7,16 @@ from loki_py.config.schema import ServerConfig
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 from loki_py.runtime.clock import SystemClock
+from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
 from loki_py.transport.pool import IngesterPool
 
 
 @contextlib.asynccontextmanager
-async def served(ingester, *, client=None, tls=None, name="i-1", callee=None, **entry):
+async def served(
+    ingester, *, client=None, tls=None, name="i-1", callee=None, digest=None, **entry
+):
     """Yield a client of the ingester with that ring entry, over a real connection."""
     calls = IngesterCalls(ingester, leaves=ServedLeaves())
     given = ServerConfig(
@@ -25,7 +28,9 @@ async def served(ingester, *, client=None, tls=None, name="i-1", callee=None, **
     await server.start()
     settings = {"grpc_client_config": {"max_recv_msg_size": 4 << 20}}
     config = IngesterClientConfig.model_validate(settings | (client or {}))
-    pool = IngesterPool(config, clock=SystemClock(), placement=Placement(3))
+    pool = IngesterPool(
+        config, clock=SystemClock(), caller=Caller(Placement(3), lambda: digest)
+    )
     await pool.start()
     address = f"127.0.0.1:{server.port}"
     try:

@@ -320,6 +320,19 @@ def test_real_logs_have_levels_and_patterns(open_page, store):
     expect(page.locator(".row").first).to_be_visible()
 
 
+def test_operators_see_the_problems_of_a_cluster_as_text(open_page):
+    page = open_page(query='{app="shop"}')
+    ring = {"shards": [], "problems": ["Missing with their data: <b>write-1</b>."]}
+    page.route("**/ring", lambda route: route.fulfill(json=ring))
+    try:
+        open_page(view="running")
+
+        alert = page.get_by_role("region", name="Ring").get_by_role("alert")
+        expect(alert).to_have_text(ring["problems"][0])
+    finally:
+        page.unroute("**/ring")
+
+
 def test_operators_see_streams_and_what_a_delete_would_take(open_page, store):
     push(
         store,

@@ -56,6 +56,16 @@ def test_written_text_is_the_documented_one():
     assert decode_instance(example.encode()) == ONE
 
 
+def test_documented_marker_is_read_and_written_unchanged():
+    page = (FORMATS / "ring.md").read_text()
+    example = page.partition("```json ring-marker\n")[2].partition("\n```")[0].encode()
+
+    marker = decode_instance(example)
+
+    assert (marker.identity, marker.repair.waiting) == ("C/b/D", ("a", "c"))
+    assert encode_instance(marker) == example
+
+
 def test_unknown_fields_are_ignored():
     assert decode_instance(changed(color="blue")) == ONE
 

@@ -19,8 +19,11 @@ BATCH = batch_of([({"app": "a"}, 1, "one")])
 class Callee:
     identity = "c/i-1/d"
 
-    def __init__(self, error=None):
-        self.admitted, self.error = [], error
+    def __init__(self, error=None, digest="now"):
+        self.admitted, self.error, self.digest = [], error, digest
+
+    def ring_digest(self):
+        return self.digest
 
     async def admit(self, placement):
         if self.error:
@@ -60,6 +63,28 @@ async def test_process_that_does_not_admit_a_call_counts_as_unreachable():
     async with served(FakeIngester(), callee=callee, **ENTRY) as (client, _):
         with pytest.raises(InstanceLost, match="unreachable: not registered"):
             await CALLS["push"](client)
+
+
+async def test_caller_with_an_outdated_ring_may_push_but_not_read():
+    async with served(FakeIngester(), callee=Callee(), digest="old", **ENTRY) as (
+        client,
+        _,
+    ):
+        await CALLS["push"](client)
+        with pytest.raises(InstanceLost, match="the ring has changed"):
+            await CALLS["series"](client)
+
+
+@pytest.mark.parametrize("digest", ["old", None], ids=["unchanged", "etcd is down"])
+async def test_caller_without_etcd_reads_unless_the_callee_knows_better(digest):
+    callee = Callee(digest=digest)
+    async with served(FakeIngester(), callee=callee, digest="old", **ENTRY) as (
+        client,
+        _,
+    ):
+        await CALLS["series"](client)
+
+    assert callee.admitted == [None]
 
 
 async def test_earlier_release_serves_only_calls_that_were_meant_for_one(monkeypatch):

@@ -123,7 +123,7 @@ async function refused(_, signal) {
 }
 
 async function ring(_, signal) {
-  const { shards, problems } = await ask("ring", {}, { signal });
+  const { shards, problems = [] } = await ask("ring", {}, { signal });
   const rows = shards.map(({ id, state: its, address, ownership }) => [
     id,
     its,
