@@ -150,6 +150,9 @@ ingester:
                                     # half of max_chunk_age if it is not set
   memory_ceiling: 0B                # lines in memory; 0: a quarter of the memory
   disk_ceiling_ratio: 0.95          # pushes are refused beyond this disk usage
+  stateful_set:                     # in Kubernetes: flush and leave if scaled away
+    name: ""
+    credentials_dir: /var/run/secrets/kubernetes.io/serviceaccount
   wal:
     dir: ""                         # <path_prefix>/wal
     # always: an acknowledged push is on disk, with fsync: nothing can be lost.

@@ -67,6 +67,62 @@ groups:
             {{ $labels.instance }} found damage in its write-ahead log
             ({{ $labels.type }}).
 
+      - alert: LokiPyEntriesPossiblyLost
+        expr: max by (job) (loki_py_ring_possible_losses) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Lost disks may have had the only copies of entries; /ring says of which time.
+
+      - alert: LokiPyIngestersMissing
+        expr: max by (job) (loki_py_ring_missing_ingesters) > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value }} ingesters with data are down; /ring names them. Start them, or
+            forget them if their disks are lost.
+
+      - alert: LokiPyMembersUnhealthy
+        expr: max by (job, name) (loki_ring_members{state="Unhealthy"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} members of the {{ $labels.name }} ring send no heartbeats."
+
+      - alert: LokiPyRepairStalled
+        expr: max by (job) (loki_py_ring_repairs) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            A repair does not end, and queries fail if an ingester is down; /ring says
+            whose flush it waits for.
+
+      - alert: LokiPyMixedVersions
+        expr: max by (job) (loki_py_ring_releases) > 1
+        for: 4h
+        labels: {severity: warning}
+        annotations:
+          summary: An upgrade is not complete; /ring lists who runs which release.
+
+      - alert: LokiPyEtcdUnreachable
+        expr: loki_py_etcd_unreachable == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot reach etcd, and goes on with the last ring it saw.
+
+      - alert: LokiPyEtcdUnwritable
+        expr: loki_py_etcd_unwritable - loki_py_etcd_unreachable == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} cannot write to etcd, which may be full. No process
+            can start until it can.
+
       - alert: LokiPyOverridesNotReloaded
         expr: loki_runtime_config_last_reload_successful == 0
         for: 10m
