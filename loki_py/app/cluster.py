@@ -118,7 +118,8 @@ class Cluster:
         shared = self.identity, self._clock
         listed = replace(own, tokens_count=0)
         # Processes without data may share an instance id, but each has to be seen.
-        process = replace(listed, instance_id=f"{own.instance_id}~{shared[0].new_id}")
+        process_id = f"{own.instance_id}~{new_ulid(self._clock.now_ns())}"
+        process = replace(listed, instance_id=process_id)
         self._processes = Member.of(config, "member", process, *shared)
         self._distributors = Member.of(config, "distributor", listed, *shared)
         self._queriers = self.member_of("querier")
@@ -181,6 +182,8 @@ class Cluster:
                 services[f"{name}-ring"] = watcher
         if self.membership is not None:
             services["ring-lifecycler"] = self.membership.lifecycler
+        else:
+            services["ring-repair"] = self._repairer()
         return services
 
     def ingester_services(self) -> dict[str, Service]:
@@ -188,7 +191,11 @@ class Cluster:
         assert self.membership is not None
         assert self._ingester is not None
         self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
-        return {"grpc": self._grpc, "ring-membership": self.membership}
+        return {
+            "grpc": self._grpc,
+            "ring-membership": self.membership,
+            "ring-repair": self._repairer(),
+        }
 
     def querier_services(self, calls: ShardCalls) -> dict[str, Service]:
         """Return what lets other queriers give us shards of their queries."""
@@ -253,20 +260,27 @@ class Cluster:
         holder = OwnHolder(
             ring, lifecycler, self._disk, ingester.unflushed_since_ns, clock
         )
-        index_s = index_lag_ns(config) / NS_PER_S
-        repairer = Repairer(
-            ring,
-            holder,
-            self._own.instance_id,
-            flush=lambda each: self._pool.client_of(each).flush(),
-            push_s=config.ingester_client.call_ns_max / NS_PER_S,
-            index_s=index_s,
-        )
         membership = IngesterMembership(
-            ring, lifecycler, ingester, holder, repairer, index_s, successors
+            ring,
+            lifecycler,
+            ingester,
+            holder,
+            index_lag_ns(config) / NS_PER_S,
+            successors,
+            holds_up_rollouts=bool(config.ingester.stateful_set.name),
         )
         ingester.ownership = membership.ownership
         return membership
+
+    def _repairer(self) -> Repairer:
+        return Repairer(
+            self._ring,
+            self.membership.holder if self.membership else None,
+            self._own.instance_id,
+            flush=lambda each: self._pool.client_of(each).flush(),
+            push_s=self._config.ingester_client.call_ns_max / NS_PER_S,
+            index_s=index_lag_ns(self._config) / NS_PER_S,
+        )
 
     def _stale_digest(self) -> str | None:
         return self._ring.digest() if self._ring.is_away else None
@@ -317,6 +331,10 @@ class _Callee:
     def ring_digest(self) -> str | None:
         return None if self.ring.is_away else self.ring.digest()
 
-    async def admit(self, placement: Placement | None) -> None:
+    async def admit(self) -> None:
         if self.holder is not None:
-            await self.holder.admit(placement)
+            await self.holder.admit()
+
+    async def admit_push(self, placement: Placement | None) -> None:
+        if self.holder is not None:
+            await self.holder.admit_push(placement)

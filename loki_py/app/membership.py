@@ -24,6 +24,7 @@ from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.lookup import EVERYTHING, Ownership
+from loki_py.ring.repairs import running_in
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.ruler.service import Place
@@ -46,19 +47,20 @@ class IngesterMembership:
     """Joins the ring of ingesters when the ingester serves, and leaves it.
 
     Attributes:
-        repairer: runs while we are in the ring.
         index_s: how long queriers may take to notice a flush.
         successors: ingesters that get our small chunks when we leave for good; None
             uploads small chunks too.
+        holds_up_rollouts: whether we are not ready during the repair of our own disk,
+            because Kubernetes stops the next pod when we are.
     """
 
     ring: DataRing
     lifecycler: Lifecycler
     ingester: Ingester
     holder: OwnHolder
-    repairer: Service
     index_s: float
     successors: Successors | None = None
+    holds_up_rollouts: bool = False
     _task: asyncio.Task[None] | None = None
     _left: bool = False
     _holds_nothing: bool = False
@@ -66,7 +68,6 @@ class IngesterMembership:
     async def start(self) -> None:
         """Begin to join; while etcd cannot be reached, try again."""
         self._task = asyncio.create_task(self._run(), name="ring-membership")
-        await self.repairer.start()
 
     async def stop(self) -> None:
         """Leave the ring; for good if the ingester flushes everything anyway."""
@@ -74,8 +75,6 @@ class IngesterMembership:
             await self.leave(for_good=self.ingester.flush_on_stop)
         except KvUnavailable as error:
             _log.warning("flushed, but the ring still misses us", error=str(error))
-        finally:
-            await self.repairer.stop()
 
     async def leave(self, *, for_good: bool) -> None:
         """Stop taking pushes; with `for_good`, also flush everything.
@@ -117,10 +116,20 @@ class IngesterMembership:
             seen is None
             or seen.started_ns != own.started_ns
             or seen.state is not InstanceState.ACTIVE
-            or (holder is not None and holder.disk_id != own.disk_id)
+            or (holder is not None and holder.started_ns != own.started_ns)
         ):
             return "ingester ring: this instance is not seen as ACTIVE yet"
+        if reason is None and self.holds_up_rollouts and self._is_being_repaired():
+            return "ingester ring: the repair of this instance's lost disk is running"
         return reason
+
+    def _is_being_repaired(self) -> bool:
+        """Whether entries of our former disk depend on the others staying up."""
+        return any(
+            marker.instance_id == self.lifecycler.desc.instance_id
+            and not (marker.repair and marker.repair.lost_with)
+            for marker in running_in(self.ring.keys).values()
+        )
 
     def ownership(self) -> Ownership:
         """Return our streams; all that we get, while the ring gives us none."""

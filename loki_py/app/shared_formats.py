@@ -1,7 +1,8 @@
 """The formats that processes read from each other, and their newest versions.
 
-Every process advertises them in the rings. A writer may use a version only if all its
-readers read it, so that a cluster can be upgraded in any order; see decision 19.
+Every process advertises them in the rings, so that writers can choose a version that
+their readers read (decision 19). So far only calls have such a choice: the other
+versions are those of `f25f94c5`, and a test keeps them so.
 """
 
 from collections.abc import Mapping

@@ -6,17 +6,20 @@ at most as strong as that of the push. Used on the event loop.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
 from loki_py.errors import NotReady
 from loki_py.ingester.disk_id import DiskId
+from loki_py.kv.abc import KvUnavailable
 from loki_py.ring import repairs
 from loki_py.ring.desc import Holding, InstanceDesc, Placement
 from loki_py.ring.holders import DataRing
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
+from loki_py.runtime.tasks import backoff_s
 
 REFRESH_NS = 10_000_000_000
 """How often the disk's serial is raised while there are unflushed entries. A backup
@@ -24,6 +27,13 @@ that is younger than this at the time of a crash passes for the disk itself."""
 
 NOTICE_S = 0.5
 """How long queriers get to notice a weaker placement, before it is used."""
+
+SETTLE_NS = 5_000_000_000
+"""How long a start waits after an outage of the store, so that running processes have
+written back what it may have lost, such as the key of our former disk."""
+
+RELEASE_ATTEMPTS_MAX = 20
+"""Attempts to delete the key, over about half a minute; nobody else would do it."""
 
 UNREPLICATED = Placement(1)
 """Assumed for entries that no key describes, such as those of a single process."""
@@ -36,7 +46,6 @@ class OwnHolder:
 
     Attributes:
         was_member: whether the disk has been in a ring before; set before `update`.
-        weak_pushes: counts pushes with a weaker placement than the configured one.
 
     Args:
         unflushed_since_ns: see `Ingester.unflushed_since_ns`.
@@ -51,7 +60,6 @@ class OwnHolder:
         clock: Clock,
     ) -> None:
         self.was_member = False
-        self.weak_pushes = 0
         self._ring = ring
         self._lifecycler = lifecycler
         self._disk = disk
@@ -59,6 +67,7 @@ class OwnHolder:
         self._clock = clock
         self._configured = ring.settings.placement
         self._holding: Holding | None = None
+        self._doubts = self._doubts_flushed = 0
         self._is_released = False
         self._refresh_ns = 0  # monotonic
         self._writing = asyncio.Lock()
@@ -68,8 +77,20 @@ class OwnHolder:
         return self._holding is not None
 
     @property
-    def is_weak(self) -> bool:
-        """Whether some entries may be less well replicated than is configured."""
+    def doubts(self) -> int:
+        """Counts the events after which entries may have too few replicas.
+
+        These are pushes with a weaker placement or, from earlier releases, an unknown
+        one, and setbacks of the store, which may have lost a marker.
+        """
+        return self._doubts + self._ring.all_setbacks
+
+    @property
+    def needs_flush(self) -> bool:
+        return self._is_weak or self.doubts != self._doubts_flushed
+
+    @property
+    def _is_weak(self) -> bool:
         return self._holding is not None and self._holding.placement != self._configured
 
     @property
@@ -89,7 +110,7 @@ class OwnHolder:
 
         Raises: Unavailable, CorruptData.
         """
-        if not self._lifecycler.is_registered:
+        if not self._lifecycler.is_registered or self._waits_for_others():
             return
         async with self._writing:
             if self._holding is None:
@@ -105,24 +126,27 @@ class OwnHolder:
                 holding = Holding(self._holding.placement, since_ns, self._disk.serial)
                 await self._write(partial(self._next_key, holding))
 
-    async def admit(self, placement: Placement | None) -> None:
-        """Return when a call may be served.
+    async def admit(self) -> None:
+        """Return when calls may be served.
 
-        Args:
-            placement: of a push, if its sender says.
+        Raises: NotReady.
+        """
+        if self._holding is None:
+            # Callers may see our key before its write has returned.
+            async with self._writing:
+                if self._holding is None:
+                    raise NotReady("it has not registered its disk in the ring yet")
+
+    async def admit_push(self, placement: Placement | None) -> None:
+        """Return when an admitted push may be stored; None is an unknown placement.
 
         Raises: Unavailable, CorruptData.
         """
-        if self._holding is None:
-            async with (
-                self._writing
-            ):  # callers may see our key before the write returns
-                if self._holding is None:
-                    raise NotReady("it has not registered its disk in the ring yet")
-        if placement is None or placement.covers(self._configured):
+        assert self._holding is not None
+        if placement is not None and placement.covers(self._configured):
             return
-        self.weak_pushes += 1
-        if placement.covers(self._holding.placement):
+        self._doubts += 1
+        if placement is None or placement.covers(self._holding.placement):
             return
         async with self._writing:
             before = self._holding
@@ -131,13 +155,14 @@ class OwnHolder:
                 await self._write(partial(self._next_key, weaker), pause_s=NOTICE_S)
                 self._log_if_weak()
 
-    async def strengthen(self, weak_pushes: int) -> None:
-        """Record that everything up to that count of weak pushes is flushed.
+    async def note_flush(self, doubts: int) -> None:
+        """Record a flush that began at that count of `doubts`, and that queriers know.
 
         Raises: Unavailable, CorruptData; `update` then writes the key.
         """
         async with self._writing:
-            if self._holding is not None and weak_pushes == self.weak_pushes:
+            self._doubts_flushed = doubts
+            if self._holding and self._is_weak and doubts == self.doubts:
                 # First in memory, so that the next weak push waits for its own write.
                 self._holding = _with_placement(self._holding, self._configured)
                 await self._write(partial(self._next_key, self._holding))
@@ -146,11 +171,30 @@ class OwnHolder:
     async def release(self) -> None:
         """Delete the key, because everything is flushed; unless it is another's now.
 
-        Raises: Unavailable.
+        Raises: Unavailable, CorruptData.
         """
+        for failures in range(1, RELEASE_ATTEMPTS_MAX):
+            with suppress(KvUnavailable):
+                return await self._release()
+            await asyncio.sleep(backoff_s(failures))
+        return await self._release()
+
+    async def _release(self) -> None:
         async with self._writing:
+            if self._holding is None and self._lifecycler.is_registered:
+                await self._write(self._first_key)  # the disk may not be the key's
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
+
+    def _waits_for_others(self) -> bool:
+        returned_ns = self._ring.returned_ns
+        return self._holding is None and (
+            self._ring.is_away
+            or (
+                returned_ns is not None
+                and self._clock.monotonic_ns() < returned_ns + SETTLE_NS
+            )
+        )
 
     async def _write(
         self,
@@ -174,6 +218,7 @@ class OwnHolder:
         if former is not None:
             cause = repairs.cause_of(former, own, was_member=self.was_member)
         if former is not None and cause is None:
+            self._doubts += former.holding is None
             before = former.holding or Holding(self._configured, former.registered_ns)
             # Replicas that were in different zones need not be so any more.
             is_in_zone = self._configured.zone_aware and former.zone == own.zone
@@ -199,7 +244,7 @@ class OwnHolder:
         return replace(own, tokens=(), heartbeat_ns=now_ns, holding=holding)
 
     def _log_if_weak(self) -> None:
-        if self._holding is not None and self.is_weak:
+        if self._holding is not None and self._is_weak:
             log.warning(
                 "entries may have fewer replicas than configured; they will be flushed",
                 replication_factor=self._holding.placement.replication_factor,

@@ -1,7 +1,8 @@
-"""This ingester's part in repairs: flush, wait until queriers know, and say so.
+"""A process's part in repairs: flush, wait until queriers know, and say so.
 
-It flushes for a repair marker that waits for it (`ring.repairs`), and if its entries
-have fewer replicas than is configured now. Owns one task.
+An ingester flushes for a repair marker that waits for it (`ring.repairs`), and if its
+entries may have fewer replicas than is configured now. Every process does the same for
+ingesters of releases that know no repairs. Owns one task.
 """
 
 import asyncio
@@ -24,16 +25,17 @@ log = logger_of("ring")
 
 @dataclass
 class Repairer(TaskService):
-    """Does the repairs that wait for one ingester.
+    """Does the repairs that wait for this process.
 
     Attributes:
+        holder: the key of its ingester; None without one.
         flush: flushes an ingester, this one or another.
         push_s: how long a push may be under way.
         index_s: how long queriers may take to notice a flush.
     """
 
     ring: DataRing
-    holder: OwnHolder
+    holder: OwnHolder | None
     own_id: str
     flush: Callable[[InstanceDesc], Awaitable[None]]
     push_s: float
@@ -54,35 +56,38 @@ class Repairer(TaskService):
 
         Raises: Unavailable, CorruptData.
         """
-        if not self.holder.is_claimed:
+        keys, holder = self.ring.keys, self.holder
+        if holder is not None and not holder.is_claimed:
             return
-        keys, weak_pushes = self.ring.keys, self.holder.weak_pushes
         markers = {name: each for name, each in keys.items() if each.repair}
         if any(repairs.signed(each, (), keys) != each for each in markers.values()):
             await self.ring.writes.sign(markers, ())  # some holder has left meanwhile
         waiting = {n for m in markers.values() for n in repairs.waiting_for(m, keys)}
-        is_weak = self.holder.is_weak
-        if not (is_weak or self._ours_among(waiting)):
+        doubts = holder.doubts if holder and holder.needs_flush else None
+        if doubts is None and not self._ours_among(waiting):
             return
         await asyncio.sleep(self.push_s)
-        is_weak = is_weak and weak_pushes == self.holder.weak_pushes
-        due = self._ours_among(waiting | {self.own_id} if is_weak else waiting)
+        if holder and doubts == holder.doubts:  # else such pushes still arrive
+            waiting.add(self.own_id)
+        due = self._ours_among(waiting)
         outcomes = await asyncio.gather(*map(self._flushed, due))
         flushed = {i.instance_id for i, ok in zip(due, outcomes, strict=True) if ok}
         if not flushed:
             return
         await asyncio.sleep(self.index_s)
-        await self.ring.writes.sign(markers, flushed)
-        if is_weak and self.own_id in flushed:
-            await self.holder.strengthen(weak_pushes)
+        if markers:
+            await self.ring.writes.sign(markers, flushed)
+        if holder and doubts is not None and self.own_id in flushed:
+            await holder.note_flush(doubts)
 
     def _ours_among(self, names: set[str]) -> Sequence[InstanceDesc]:
         """Return those we sign for: ourselves, and releases that know no repairs."""
+        own_id = self.own_id if self.holder else None
         return [
             each
             for each in (self.ring.read_set().asked if names else ())
             if each.instance_id in names
-            and (each.instance_id == self.own_id or not each.disk_id)
+            and (each.instance_id == own_id or not each.disk_id)
         ]
 
     async def _flushed(self, instance: InstanceDesc) -> bool:

@@ -32,7 +32,7 @@ _log = logger_of("ring")
 
 
 class HolderKeys:
-    """The writes of one process. All raise KvUnavailable and CorruptData."""
+    """The writes of one process. All may raise KvUnavailable and CorruptData."""
 
     def __init__(self, kv: KvStore, settings: RingSettings, clock: Clock) -> None:
         self._kv = kv
@@ -56,11 +56,15 @@ class HolderKeys:
         return written
 
     async def release(self, own: InstanceDesc) -> None:
-        """Delete the key of a disk whose entries are all elsewhere too."""
+        """Delete the key of this process, whose entries are all elsewhere too."""
 
         def changes_of(keys: Keys) -> Changes:
             key = keys.get(own.instance_id)
-            return {own.instance_id: None} if key and key.disk_id == own.disk_id else {}
+            return (
+                {own.instance_id: None}
+                if key and key.started_ns == own.started_ns
+                else {}
+            )
 
         await self._change(changes_of)
 
@@ -148,7 +152,9 @@ class HolderKeys:
         """Return the revision of the owner's ring entry, by its key."""
         key = self._ring.instance_key(owner.instance_id)
         entry = (await self._kv.read(key)).entries.get(key)
-        if entry is None or decode_instance(entry.value).started_ns != owner.started_ns:
+        if entry is None:
+            raise KvUnavailable(f"{owner.instance_id} has not registered again yet")
+        if decode_instance(entry.value).started_ns != owner.started_ns:
             raise InstanceSuperseded(
                 f"the ring entry of {owner.instance_id} is not that of this process"
             )

@@ -60,6 +60,11 @@ class DataRing(RingWatcher):
     def is_away(self) -> bool:
         return super().is_away or self._holders.is_away
 
+    @property
+    def all_setbacks(self) -> int:
+        """Grows whenever either watcher finds that the store has gone back."""
+        return self.setbacks + self._holders.setbacks
+
     def digest(self) -> str:
         """Return a hash of what reads rely on, to compare it between processes."""
         facts = [

@@ -41,6 +41,7 @@ class RingMirror:
 
     Attributes:
         refused: instances whose entries this program cannot read, and why.
+        heard_ns: the wall clock when the store last responded.
     """
 
     def __init__(self, settings: RingSettings, clock: Clock) -> None:
@@ -53,7 +54,7 @@ class RingMirror:
         self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
         self._contact_ns = 0
         self._beaten_ns = 0  # monotonic
-        self._heard_ns = 0  # wall clock
+        self.heard_ns = 0
         self.refused: dict[str, str] = {}
         self.is_loaded = False
         self.is_away = True
@@ -69,29 +70,38 @@ class RingMirror:
         if self._settings.is_leased:
             self._unconfirmed = set(self._instances)
 
-    def load(self, listing: KvListing) -> bool:
-        """Take over all keys; return whether the store has gone back in time."""
-        found = {self._name_of(key): entry for key, entry in listing.entries.items()}
-        changed = {
-            n: e for n, e in found.items() if self._revisions.get(n) != e.revision
-        }
-        # In one history, we would have seen every write up to our revision.
-        went_back = listing.revision < self._revision or any(
-            entry.revision <= self._revision for entry in changed.values()
+    def has_gone_back(self, listing: KvListing) -> bool:
+        """Whether the listing cannot follow from what we have seen.
+
+        In one history, we would have seen every write up to our revision.
+        """
+        return listing.revision < self._revision or any(
+            entry.revision <= self._revision
+            and entry.revision != self._revisions.get(self._name_of(key))
+            for key, entry in listing.entries.items()
         )
+
+    def load(self, listing: KvListing, *, is_corrected: bool = False) -> None:
+        """Take over all keys.
+
+        Args:
+            is_corrected: others have dealt with a store that went back, and know more.
+        """
+        found = {self._name_of(key): entry for key, entry in listing.entries.items()}
         self._instances = dict(self._instances)
-        if went_back:
+        if self.has_gone_back(listing) and not is_corrected:
             self._keep_ours(found)
         else:
+            known = self._revisions
+            changed = {n: e for n, e in found.items() if known.get(n) != e.revision}
             self._pass_time(has_heartbeat=bool(changed))
-            for name in self._revisions.keys() - found.keys():
+            for name in known.keys() - found.keys():
                 self._delete(name)
             for name, entry in changed.items():
                 self._put(name, entry)
         self._drop_expired()
         self._revision = listing.revision
-        self._heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
-        return went_back
+        self.heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
 
     def apply(self, changes: Sequence[KvChange]) -> None:
         """Take over the changes of a watch."""
@@ -105,7 +115,7 @@ class RingMirror:
                 self._put(name, change.entry)
                 self._unconfirmed.discard(name)
                 self._revision = max(self._revision, change.entry.revision)
-        self._heard_ns = self._clock.now_ns()
+        self.heard_ns = self._clock.now_ns()
 
     def corrections(self) -> list[Correction]:
         """Return what the store has wrong since it went back; repair markers last."""
@@ -118,6 +128,12 @@ class RingMirror:
             for name in sorted(self._outdated)
         ]
         return sorted(found, key=lambda c: bool(c.instance and c.instance.repair))
+
+    def note_corrected(self, key: str) -> None:
+        """Record that some process has written the key; the store counts again."""
+        name = self._name_of(key)
+        self._outdated.discard(name)
+        self._revisions.setdefault(name, 0)
 
     def _pass_time(self, *, has_heartbeat: bool) -> None:
         now_ns = self._clock.monotonic_ns()
@@ -176,7 +192,7 @@ class RingMirror:
         # If it is older than our last contact, it had been deleted by then. Clocks may
         # differ, but a live instance writes its keys again, and a marker is kept:
         # repeating a repair does no harm.
-        return stored.heartbeat_ns > self._heard_ns or stored.repair is not None
+        return stored.heartbeat_ns > self.heard_ns or stored.repair is not None
 
     def _decoded(self, name: str, entry: KvEntry) -> InstanceDesc | None:
         try:

@@ -122,9 +122,10 @@ def event_of(marker: InstanceDesc) -> str:
 def warning_of(marker: InstanceDesc) -> str:
     """Return what responses say about a possible loss."""
     assert marker.repair is not None
+    since_ns, until = _since_ns_of(marker), print_time(marker.repair.began_ns)
+    when = f"between {print_time(since_ns)} and" if since_ns else "before"
     return (
-        f"entries pushed between {print_time(_since_ns_of(marker))} and "
-        f"{print_time(marker.repair.began_ns)} may be missing: the unflushed data of "
+        f"entries pushed {when} {until} may be missing: the unflushed data of "
         f"ingester {' and '.join(marker.repair.lost_with)} is lost, and no other copy "
         "may exist"
     )

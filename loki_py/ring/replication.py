@@ -96,11 +96,11 @@ def read_set(
 
 
 def _serves_entries_of(instance: InstanceDesc, holder: InstanceDesc | None) -> bool:
-    """Whether a process has read its disk, and that is the disk of its holder key."""
-    if holder is not None and holder.started_ns == instance.started_ns != 0:
-        return True  # it writes the key once it serves, before it joins
-    has_same_disk = holder is None or holder.disk_id == instance.disk_id
-    return has_same_disk and instance.state is not InstanceState.PENDING
+    """Whether a process serves the entries that its holder key stands for."""
+    if holder is not None and (holder.disk_id or instance.disk_id):
+        # It writes the key once it has read and checked its disk, before it joins.
+        return holder.started_ns == instance.started_ns
+    return instance.state is not InstanceState.PENDING
 
 
 @dataclass(slots=True)

@@ -74,6 +74,11 @@ class RingSettings:
         """
         return f"{self.keys_prefix}epoch"
 
+    @property
+    def corrected_key(self) -> str:
+        """The key that says when a store that went back was first corrected."""
+        return f"{self.keys_prefix}corrected"
+
     def instance_key(self, instance_id: str) -> str:
         return f"{self.instances_prefix}{instance_id}"
 

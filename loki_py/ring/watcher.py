@@ -25,14 +25,25 @@ from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import TaskService, backoff_s
 
+CORRECTING_NS = 15 * NS_PER_S
+"""How long after the first correction of a store other processes add theirs. One that
+comes later would bring back what has been deleted meanwhile."""
+
 _log = logger_of("ring")
 
 
 class RingWatcher(TaskService):
-    """One ring as this process sees it. Used on one event loop."""
+    """One ring as this process sees it. Used on one event loop.
+
+    Attributes:
+        returned_ns: when the store last came back from an outage; monotonic.
+        setbacks: how often it has gone back in time.
+    """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         self.settings = settings
+        self.returned_ns: int | None = None
+        self.setbacks = 0
         self._kv = kv
         self._clock = clock
         self._mirror = RingMirror(settings, clock)
@@ -97,10 +108,25 @@ class RingWatcher(TaskService):
         Raises: KvUnavailable.
         """
         listing = await self._kv.read(self.settings.instances_prefix)
-        if self._mirror.load(listing):
+        is_corrected = False
+        if self._mirror.has_gone_back(listing):
+            is_corrected = await self._was_corrected()
+            self.setbacks += 1
             _log.warning("etcd has gone back in time", ring=self.settings.name)
+        self._mirror.load(listing, is_corrected=is_corrected)
         await self._correct()
         return listing.revision
+
+    async def _was_corrected(self) -> bool:
+        """Return whether the setback was noticed long ago; else record the time."""
+        key, now_ns = self.settings.corrected_key, self._clock.now_ns()
+        entry = (await self._kv.read(key)).entries.get(key)
+        corrected_ns = int(entry.value) if entry and entry.value.isdigit() else 0
+        if corrected_ns > self._mirror.heard_ns:
+            return now_ns - corrected_ns > CORRECTING_NS
+        with contextlib.suppress(KvUnavailable):
+            await self._kv.write({key: b"%d" % now_ns})
+        return False
 
     async def _correct(self) -> None:
         """Write what the store has lost; the next full read finds what remains."""
@@ -111,16 +137,19 @@ class RingWatcher(TaskService):
                     {each.key: value}, expected={each.key: each.revision}
                 )
             except RevisionConflict:
-                continue  # another process was first
+                pass  # another process was first
             except KvUnavailable as error:
                 _log.warning("key not corrected", key=each.key, error=str(error))
                 return
+            self._mirror.note_corrected(each.key)
 
     async def _run(self) -> None:
         failures = 0
         while True:
             try:
                 revision = await self.load()
+                if failures:
+                    self.returned_ns = self._clock.monotonic_ns()
                 if self._trouble:
                     _log.info("ring loaded", ring=self.settings.name)
                 self._trouble, failures = "", 0

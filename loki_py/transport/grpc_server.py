@@ -50,11 +50,11 @@ class Callee(Protocol):
     def ring_digest(self) -> str | None:
         """Return `DataRing.digest`; None if this process cannot reach etcd."""
 
-    async def admit(self, placement: Placement | None) -> None:
-        """Return when a call may be served; a push comes with its placement.
+    async def admit(self) -> None:
+        """Return when a call may be served, or raise LokiError."""
 
-        Raises: LokiError.
-        """
+    async def admit_push(self, placement: Placement | None) -> None:
+        """Do the same for an admitted push, with its placement if the caller says."""
 
 
 class GrpcServer:
@@ -180,9 +180,13 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
     digest = metadata.get(names.RING_KEY)
     if digest is not None and callee.ring_digest() not in {None, digest}:
         return "the ring has changed since the caller lost contact with etcd"
-    text = metadata.get(names.PLACEMENT_KEY) if name in PUSHES else None
     try:
-        await callee.admit(decoder_of(Placement).decode(text) if text else None)
+        await callee.admit()
+        if name in PUSHES:
+            text = metadata.get(names.PLACEMENT_KEY)
+            await callee.admit_push(
+                decoder_of(Placement).decode(text) if text else None
+            )
     except (LokiError, msgspec.DecodeError) as error:
         return str(error)
     return None

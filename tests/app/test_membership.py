@@ -12,7 +12,7 @@ from loki_py.app.membership import IngesterMembership
 from loki_py.errors import NotReady, Unavailable, ValidationFailed
 from loki_py.ingester import own_holder
 from loki_py.ingester.disk_id import DiskId
-from loki_py.ingester.own_holder import REFRESH_NS, OwnHolder
+from loki_py.ingester.own_holder import REFRESH_NS, SETTLE_NS, OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.kv.abc import KvUnavailable
 from loki_py.ring import repairs
@@ -21,8 +21,8 @@ from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
+from loki_py.ring.watcher import CORRECTING_NS
 from loki_py.runtime.clock import ManualClock, new_ulid
-from loki_py.runtime.lifecycle import Hooks
 
 
 class FakeIngester:
@@ -68,7 +68,7 @@ class Process:
         self.holder = OwnHolder(self.ring, self.lifecycler, self.disk, unflushed, clock)
         self.repairer = Repairer(self.ring, self.holder, name, self._flush, 0, 0)
         self.member = IngesterMembership(
-            self.ring, self.lifecycler, self.ingester, self.holder, Hooks(), index_s=0
+            self.ring, self.lifecycler, self.ingester, self.holder, index_s=0
         )
 
     async def _flush(self, each):
@@ -81,6 +81,7 @@ class Process:
         return self.ring
 
     async def join(self):
+        await self.look()
         await self.lifecycler.beat()
         await self.holder.update()
         self.lifecycler.join()
@@ -131,6 +132,7 @@ class World:
 def world(tmp_path, monkeypatch):
     monkeypatch.setattr(membership, "LEAVING_S", 0)
     monkeypatch.setattr(own_holder, "NOTICE_S", 0)
+    monkeypatch.setattr(own_holder, "backoff_s", lambda _: 0)
     return World(tmp_path)
 
 
@@ -148,18 +150,18 @@ async def test_members_share_the_id_of_the_cluster_and_restore_it(world):
 async def test_no_call_is_served_before_the_key_is_written(world):
     a = Process(world, "a")
     await a.lifecycler.beat()
+    await a.look()
     world.kv.is_full = True
 
     with pytest.raises(KvUnavailable):
         await a.holder.update()
     with pytest.raises(NotReady):
-        await a.holder.admit(None)
+        await a.holder.admit()
 
 
 async def test_instance_is_not_ready_before_it_sees_itself_as_active(world):
     [before] = await world.start("a")
     a = Process(world, "a")
-    await a.look()
     await a.join()
 
     assert "not seen as ACTIVE" in a.member.reason_not_ready()
@@ -299,19 +301,19 @@ async def test_push_with_a_lower_factor_is_recorded_before_it_is_accepted(world)
     [a] = await world.start("a")
     world.kv.is_full = True
     with pytest.raises(KvUnavailable):
-        await a.holder.admit(Placement(1))
-    await a.holder.admit(Placement(5))
+        await a.holder.admit_push(Placement(1))
+    await a.holder.admit_push(Placement(5))
     world.kv.is_full = False
 
-    await a.holder.admit(Placement(1))
+    await a.holder.admit_push(Placement(1))
 
     assert await a.placement() == Placement(1)
 
 
 async def test_push_with_a_lower_factor_during_the_flush_needs_another_flush(world):
     [a] = await world.start("a")
-    await a.holder.admit(Placement(1))
-    a.repairer.flush = lambda _: a.holder.admit(Placement(1))
+    await a.holder.admit_push(Placement(1))
+    a.repairer.flush = lambda _: a.holder.admit_push(Placement(1))
 
     await a.repair()
 
@@ -400,3 +402,106 @@ async def test_flush_that_fails_gives_nothing_up_and_may_be_tried_again(world):
     await a.member.leave(for_good=True)
 
     assert not (await a.look()).holders
+
+
+async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
+    [a] = await world.start("a")
+    world.kv.is_reachable = False
+
+    def pause(failures):
+        world.kv.is_reachable = failures == 3
+        return 0
+
+    monkeypatch.setattr(own_holder, "backoff_s", pause)
+    await a.member.leave(for_good=True)
+
+    assert not (await a.look()).holders
+
+
+async def test_old_copy_that_leaves_before_it_has_joined_still_starts_a_repair(world):
+    a, b = await world.start("ab")
+    shutil.copytree(b.folder, world.folder / "backup")
+    b.ingester.since_ns = 1
+    await b.update()
+    copy = Process(world, "b", disk="backup")
+    await copy.lifecycler.beat()
+
+    await copy.member.leave(for_good=True)
+
+    assert await a.running() == [("b", "old_copy", ("a",))]
+
+
+async def test_pod_is_not_ready_while_its_lost_disk_is_repaired(world):
+    a, _ = await world.start("ab")
+    [b] = await world.start("b", disk="new")
+    await b.look()
+    assert b.member.reason_not_ready() is None
+
+    b.member.holds_up_rollouts = True
+
+    assert "repair" in b.member.reason_not_ready()
+    await a.repair()
+    await b.look()
+    assert b.member.reason_not_ready() is None
+
+
+async def test_process_without_an_ingester_signs_for_earlier_releases(world):
+    for name in "ab":
+        await world.add_earlier_release(name)
+    reader = Process(world, "reader")
+    reader.repairer.holder = None
+
+    await reader.ring.forget("b")
+    await reader.repair()
+
+    assert (await reader.running(), world.earlier_release.flushes) == ([], 1)
+
+
+@pytest.mark.parametrize("event", ["upgrade", "push of an earlier release", "setback"])
+async def test_entries_of_unknown_replication_are_flushed_once(world, event):
+    if event == "upgrade":
+        await world.add_earlier_release("a")
+    a = Process(world, "a")
+    a.holder.was_member = True
+    await a.join()
+    if event == "setback":
+        await a.look()
+        world.kv.restore()
+        await a.update()
+    elif event != "upgrade":
+        await a.holder.admit_push(None)
+
+    assert await a.placement() == Placement(3)
+    await a.repair()
+    await a.repair()
+    assert a.ingester.flushes == 1
+
+
+async def test_start_after_an_outage_lets_others_write_back_the_key_of_its_disk(world):
+    a, _ = await world.start("ab")
+    await a.look()
+    world.kv.restore()
+    b = Process(world, "b", disk="new")
+    b.ring.returned_ns = world.clock.monotonic_ns()
+
+    await b.update()
+    await a.update()
+    world.clock.advance(SETTLE_NS)
+    await b.update()
+
+    assert await a.running() == [("b", "new_disk", ("a",))]
+
+
+async def test_process_that_hears_of_a_restore_late_brings_nobody_back(world):
+    a, b, late = await world.start("abc")
+    for each in (a, late):
+        await each.look()
+    world.clock.advance(1)
+    world.kv.restore()
+    await a.update()
+    await b.member.leave(for_good=True)
+    world.clock.advance(CORRECTING_NS + 1)
+
+    await late.look()
+
+    assert set((await a.look()).holders) == set(late.ring.holders) == {"a", "c"}

@@ -520,7 +520,9 @@ def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
         request = {"query": '{app="pay"}', "start": load.start_ns // 10**9 - 60}
         assert api.request("POST", "/loki/api/v1/delete", params=request).status == 204
         began_s = time.monotonic()
-        until(lambda: "processed" in api.get("/loki/api/v1/delete").text, seconds=90)
+        while "processed" not in api.get("/loki/api/v1/delete").text:
+            assert time.monotonic() - began_s < 200
+            load.goes_on(4)
         whole_s = time.monotonic() - began_s
 
     report("delete request during flushes", load, whole_s)

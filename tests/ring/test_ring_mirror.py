@@ -42,7 +42,10 @@ class Mirrored:
 
     def load(self, *, after_s=0):
         self.clock.advance(after_s * NS_PER_S)
-        return self.mirror.load(KvListing(self.revision, dict(self.entries)))
+        listing = KvListing(self.revision, dict(self.entries))
+        went_back = self.mirror.has_gone_back(listing)
+        self.mirror.load(listing)
+        return went_back
 
     def beat(self, name, *, for_s=5):
         for _ in range(for_s // 5):

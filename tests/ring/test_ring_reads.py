@@ -119,7 +119,8 @@ def test_nobody_to_ask_is_never_an_empty_answer():
 @pytest.mark.parametrize(
     ("state", "holder", "is_asked"),
     [
-        (InstanceState.ACTIVE, {"disk_id": "one", "started_ns": 1}, True),
+        (InstanceState.ACTIVE, {"disk_id": "one", "started_ns": 2}, True),
+        (InstanceState.ACTIVE, {"disk_id": "one", "started_ns": 1}, False),
         (InstanceState.ACTIVE, {"disk_id": "other", "started_ns": 1}, False),
         (InstanceState.PENDING, {"disk_id": "one", "started_ns": 1}, False),
         (InstanceState.PENDING, {"disk_id": "one", "started_ns": 2}, True),

@@ -25,9 +25,12 @@ class Callee:
     def ring_digest(self):
         return self.digest
 
-    async def admit(self, placement):
+    async def admit(self):
         if self.error:
             raise self.error
+        self.admitted.append(None)
+
+    async def admit_push(self, placement):
         self.admitted.append(placement)
 
 
@@ -44,7 +47,7 @@ async def test_pushes_say_how_they_are_replicated():
         await CALLS["push"](client)
         await CALLS["series"](client)
 
-    assert callee.admitted == [Placement(3), None]
+    assert callee.admitted == [None, Placement(3), None]
 
 
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
