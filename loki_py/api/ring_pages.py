@@ -5,7 +5,7 @@ ours. Pure.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from html import escape
 from operator import itemgetter
 from typing import Any, Protocol
@@ -14,6 +14,7 @@ import msgspec
 
 from loki_py.api.pages import page_of
 from loki_py.config.units import print_duration, print_time
+from loki_py.errors import ValidationFailed
 from loki_py.ring.desc import InstanceState, RingDesc
 from loki_py.ring.status import ClusterStatus
 from loki_py.ring.tokens import shares_of
@@ -41,6 +42,16 @@ class ClusterView(Protocol):
     async def accept(self, loss_id: str) -> None: ...
 
 
+class NoCluster:
+    """The `ClusterView` of a single process."""
+
+    def status(self) -> ClusterStatus:
+        return ClusterStatus()
+
+    async def accept(self, loss_id: str) -> None:
+        raise ValidationFailed(f"no possible loss {loss_id!r} in the ring")
+
+
 @dataclass(frozen=True, slots=True)
 class Rings:
     """The rings that this process sees.
@@ -52,7 +63,7 @@ class Rings:
 
     views: Mapping[str, RingView]
     heartbeat_ns_max: int
-    cluster: ClusterView
+    cluster: ClusterView = field(default_factory=NoCluster)
 
 
 def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:

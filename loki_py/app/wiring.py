@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
-from loki_py.api.ring_pages import Rings
+from loki_py.api.ring_pages import NoCluster, Rings
 from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
@@ -22,9 +22,7 @@ from loki_py.app.security import api_of, sites_of
 from loki_py.app.stores import WiredStore
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
-from loki_py.errors import ValidationFailed
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
-from loki_py.ring.status import ClusterStatus
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
@@ -37,19 +35,13 @@ if TYPE_CHECKING:
 
 
 class AloneView:
-    """The ring and the cluster of a single process."""
+    """The ring of a single process."""
 
     def __init__(self, own: InstanceDesc) -> None:
         self.shown = RingDesc({own.instance_id: own})
 
     async def forget(self, instance_id: str) -> None:
         """Do nothing, because a running instance would register again."""
-
-    def status(self) -> ClusterStatus:
-        return ClusterStatus()
-
-    async def accept(self, loss_id: str) -> None:
-        raise ValidationFailed(f"no possible loss {loss_id!r} in the ring")
 
 
 _WHOLE_RING = (0,)
@@ -212,9 +204,9 @@ def _rings(parts: Parts) -> Rings:
         release=version_of("loki-py"),
     )
     names = "ingester", "distributor", "compactor", "ruler"
-    alone = AloneView(own)
-    views = parts.cluster.rings if parts.cluster else dict.fromkeys(names, alone)
+    alone = dict.fromkeys(names, AloneView(own))
+    views = parts.cluster.rings if parts.cluster else alone
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
-    rings = Rings(views, heartbeat_ns, parts.cluster or alone)
+    rings = Rings(views, heartbeat_ns, parts.cluster or NoCluster())
     register_ring_metrics(parts.registry, rings)
     return rings

@@ -94,7 +94,7 @@ class OwnHolder:
         return self._holding is not None and self._holding.placement != self._configured
 
     @property
-    def is_seen(self) -> bool:
+    def _is_seen(self) -> bool:
         """Whether the ring, as we see it, has our key as it should be."""
         seen = self._ring.keys.get(self._lifecycler.desc.instance_id)
         return (
@@ -116,7 +116,7 @@ class OwnHolder:
             if self._holding is None:
                 await self._write(self._first_key)
                 self._log_if_weak()
-            elif not self.is_seen:
+            elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))
             since_ns, now_ns = self._unflushed_since_ns(), self._clock.monotonic_ns()
             if self._holding and since_ns is not None and now_ns >= self._refresh_ns:

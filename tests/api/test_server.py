@@ -59,7 +59,6 @@ class FakeRing:
     """A ring of one that remembers whom it was told to forget."""
 
     shown = ring_of(instance("ingester-0"))
-    is_away = False
 
     def __init__(self):
         self.forgotten = []

@@ -6,6 +6,8 @@ from fakes.memory_kv import MemoryKv
 
 from loki_py.app.membership import CompactorRing
 from loki_py.config.schema import Config
+from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.settings import OwnInstance
 from loki_py.runtime.clock import SystemClock
 
 
@@ -20,9 +22,12 @@ async def until(condition):
 async def test_every_tenant_belongs_to_one_compactor():
     """Who is left takes over."""
     clock = SystemClock()
-    kv = MemoryKv(clock)
+    identity = OwnIdentity(MemoryKv(clock), "p/", f"{1:026}")
     rings = [
-        CompactorRing.of(Config(), "compactor", f"c-{n}", kv, clock) for n in range(2)
+        CompactorRing.of(
+            Config(), "compactor", OwnInstance(f"c-{n}", ""), identity, clock
+        )
+        for n in range(2)
     ]
     tenants = [f"team-{number}" for number in range(28)]
     for ring in rings:
