@@ -28,10 +28,6 @@ that is younger than this at the time of a crash passes for the disk itself."""
 NOTICE_S = 0.5
 """How long queriers get to notice a weaker placement, before it is used."""
 
-SETTLE_NS = 5_000_000_000
-"""How long a start waits after an outage of the store, so that running processes have
-written back what it may have lost, such as the key of our former disk."""
-
 RELEASE_ATTEMPTS_MAX = 20
 """Attempts to delete the key, over about half a minute; nobody else would do it."""
 
@@ -110,8 +106,10 @@ class OwnHolder:
 
         Raises: Unavailable, CorruptData.
         """
-        if not self._lifecycler.is_registered or self._waits_for_others():
+        if not self._lifecycler.is_registered:
             return
+        if self._holding is None and (self._ring.is_away or self._ring.is_settling):
+            return  # the store may yet learn of the key of our former disk
         async with self._writing:
             if self._holding is None:
                 await self._write(self._first_key)
@@ -185,16 +183,6 @@ class OwnHolder:
                 await self._write(self._first_key)  # the disk may not be the key's
             self._is_released = True
             await self._ring.writes.release(self._lifecycler.desc)
-
-    def _waits_for_others(self) -> bool:
-        returned_ns = self._ring.returned_ns
-        return self._holding is None and (
-            self._ring.is_away
-            or (
-                returned_ns is not None
-                and self._clock.monotonic_ns() < returned_ns + SETTLE_NS
-            )
-        )
 
     async def _write(
         self,

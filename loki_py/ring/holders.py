@@ -25,6 +25,8 @@ from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.runtime.clock import Clock
 
+_SETTLING = "etcd has just come back, and may not know all ingesters yet"
+
 
 class DataRing(RingWatcher):
     """One ring, and the instances that may hold data, as this process sees them.
@@ -36,6 +38,7 @@ class DataRing(RingWatcher):
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, settings, clock=clock)
         self._holders = RingWatcher(kv, settings.of_holders, clock=clock)
+        self._holders.on_change = self._drop_forgotten
         self.writes = HolderKeys(kv, settings, clock)
 
     async def start(self) -> None:
@@ -73,6 +76,13 @@ class DataRing(RingWatcher):
         ]
         return f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
 
+    def _drop_forgotten(self) -> None:
+        """Remove forgotten instances that we only remember from before an outage."""
+        keys = self.keys
+        for marker in keys.values():
+            if marker.repair and marker.instance_id not in keys:
+                self._mirror.drop_if_unstored(marker.instance_id)
+
     def _gone(self, known: Iterable[str]) -> list[InstanceDesc]:
         holders = self.holders
         return [holders[name] for name in sorted(holders.keys() - set(known))]
@@ -96,6 +106,8 @@ class DataRing(RingWatcher):
 
     def read_set(self) -> ReadSet:
         """Return the instances that a query must call now, and those missing."""
+        if self.is_settling:
+            return ReadSet((), (), why_empty=_SETTLING)
         keys, timeout_ns = self.keys, self.settings.heartbeat_timeout_ns
         holders = repairs.holders_in(keys)
         found = read_set(self.ring, holders, heartbeat_ns_max=timeout_ns)
@@ -109,7 +121,8 @@ class DataRing(RingWatcher):
 
     def reason_not_ready(self) -> str | None:
         """Return why the ring cannot be used yet, None if it can."""
-        return super().reason_not_ready() or self._holders.reason_not_ready()
+        reason = super().reason_not_ready() or self._holders.reason_not_ready()
+        return reason or (_SETTLING if self.is_settling else None)
 
     async def forget(self, instance_id: str) -> None:
         """Give up the data that an instance has, and remove it from the ring."""

@@ -129,6 +129,11 @@ class RingMirror:
         ]
         return sorted(found, key=lambda c: bool(c.instance and c.instance.repair))
 
+    def drop_if_unstored(self, name: str) -> None:
+        """Stop waiting for an instance to register again."""
+        if name in self._instances and name not in self._revisions:
+            self._instances = {n: i for n, i in self._instances.items() if n != name}
+
     def note_corrected(self, key: str) -> None:
         """Record that some process has written the key; the store counts again."""
         name = self._name_of(key)

@@ -65,6 +65,7 @@ class ReadSet:
         lost: the markers of running repairs.
         holders: the holder keys, by instance id.
         warnings: about entries that may be lost for good.
+        why_empty: the error if there are no instances.
     """
 
     asked: tuple[InstanceDesc, ...]
@@ -72,6 +73,7 @@ class ReadSet:
     lost: tuple[InstanceDesc, ...] = ()
     holders: Mapping[str, InstanceDesc] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
+    why_empty: str = "empty ring"
 
 
 def read_set(
@@ -141,7 +143,7 @@ class ReadTracker:
     def reason_lost(self) -> str:
         """Return which instances are missing, and how many may be."""
         if not self.instances.asked and not self.instances.missing:
-            return "empty ring"
+            return self.instances.why_empty
         gone: Mapping[str, str] = {
             **{i.instance_id: "unreachable" for i in self.instances.missing},
             **{

@@ -87,7 +87,7 @@ def repairs_in(keys: repairs.Keys, configured: Placement) -> tuple[RunningRepair
         if each.holding and not each.holding.placement.covers(configured)
     )
     if weak:
-        cause = "entries were written with fewer replicas or zones than are configured"
+        cause = "entries may have fewer replicas or zones than are configured"
         found.append(RunningRepair(cause, weak))
     return tuple(found)
 

@@ -8,6 +8,7 @@ read the ring is not ready.
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
@@ -25,6 +26,10 @@ from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import TaskService, backoff_s
 
+SETTLE_NS = 5 * NS_PER_S
+"""How long a process that started during an outage of the store distrusts it: running
+processes have by then written back what it may have lost."""
+
 CORRECTING_NS = 15 * NS_PER_S
 """How long after the first correction of a store other processes add theirs. One that
 comes later would bring back what has been deleted meanwhile."""
@@ -36,13 +41,14 @@ class RingWatcher(TaskService):
     """One ring as this process sees it. Used on one event loop.
 
     Attributes:
-        returned_ns: when the store last came back from an outage; monotonic.
-        setbacks: how often it has gone back in time.
+        setbacks: how often the store has gone back in time.
+        on_change: called after each change of the snapshot.
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         self.settings = settings
-        self.returned_ns: int | None = None
+        self.on_change: Callable[[], None] = lambda: None
+        self._settled_ns: int | None = None  # monotonic
         self.setbacks = 0
         self._kv = kv
         self._clock = clock
@@ -71,6 +77,12 @@ class RingWatcher(TaskService):
     @property
     def is_away(self) -> bool:
         return self._mirror.is_away
+
+    @property
+    def is_settling(self) -> bool:
+        """Whether all that we know is from a store that has only just come back."""
+        settled_ns = self._settled_ns
+        return settled_ns is not None and self._clock.monotonic_ns() < settled_ns
 
     @property
     def store_error(self) -> str:
@@ -108,12 +120,15 @@ class RingWatcher(TaskService):
         Raises: KvUnavailable.
         """
         listing = await self._kv.read(self.settings.instances_prefix)
+        if self._tried.is_set() and not self._mirror.is_loaded:
+            self._settled_ns = self._clock.monotonic_ns() + SETTLE_NS
         is_corrected = False
         if self._mirror.has_gone_back(listing):
             is_corrected = await self._was_corrected()
             self.setbacks += 1
             _log.warning("etcd has gone back in time", ring=self.settings.name)
         self._mirror.load(listing, is_corrected=is_corrected)
+        self.on_change()
         await self._correct()
         return listing.revision
 
@@ -148,8 +163,6 @@ class RingWatcher(TaskService):
         while True:
             try:
                 revision = await self.load()
-                if failures:
-                    self.returned_ns = self._clock.monotonic_ns()
                 if self._trouble:
                     _log.info("ring loaded", ring=self.settings.name)
                 self._trouble, failures = "", 0
@@ -178,6 +191,7 @@ class RingWatcher(TaskService):
         ):
             async for changes in batches:
                 self._mirror.apply(changes)
+                self.on_change()
 
     def _note_away(self, why: str) -> None:
         if not self._mirror.is_away or self._trouble == "not read yet":

@@ -12,7 +12,7 @@ from loki_py.app.membership import IngesterMembership
 from loki_py.errors import NotReady, Unavailable, ValidationFailed
 from loki_py.ingester import own_holder
 from loki_py.ingester.disk_id import DiskId
-from loki_py.ingester.own_holder import REFRESH_NS, SETTLE_NS, OwnHolder
+from loki_py.ingester.own_holder import REFRESH_NS, OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.kv.abc import KvUnavailable
 from loki_py.ring import repairs
@@ -20,8 +20,9 @@ from loki_py.ring.desc import Placement, encode_instance
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
+from loki_py.ring.replication import ReadTracker
 from loki_py.ring.settings import OwnInstance, RingSettings
-from loki_py.ring.watcher import CORRECTING_NS
+from loki_py.ring.watcher import CORRECTING_NS, SETTLE_NS
 from loki_py.runtime.clock import ManualClock, new_ulid
 
 
@@ -477,14 +478,19 @@ async def test_entries_of_unknown_replication_are_flushed_once(world, event):
     assert a.ingester.flushes == 1
 
 
-async def test_start_after_an_outage_lets_others_write_back_the_key_of_its_disk(world):
+async def test_start_during_an_outage_waits_for_what_others_write_back(world):
     a, _ = await world.start("ab")
     await a.look()
     world.kv.restore()
     b = Process(world, "b", disk="new")
-    b.ring.returned_ns = world.clock.monotonic_ns()
+    world.kv.is_reachable = False
+    await b.ring.start()
+    await b.ring.stop()
+    world.kv.is_reachable = True
 
     await b.update()
+    assert "just come back" in b.ring.reason_not_ready()
+    assert "just come back" in ReadTracker(b.ring.read_set(), 3, False).reason_lost()
     await a.update()
     world.clock.advance(SETTLE_NS)
     await b.update()
@@ -505,3 +511,15 @@ async def test_process_that_hears_of_a_restore_late_brings_nobody_back(world):
     await late.look()
 
     assert set((await a.look()).holders) == set(late.ring.holders) == {"a", "c"}
+
+
+async def test_instance_that_was_down_when_the_store_was_emptied_is_forgotten(world):
+    a, _ = await world.start("ab")
+    await a.look()
+    world.kv.restore()
+    await a.update()
+    assert "b" in a.ring.ring.instances
+
+    await a.ring.forget("b")
+
+    assert set((await a.look()).shown.instances) == {"a"}
