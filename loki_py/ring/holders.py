@@ -36,9 +36,9 @@ class DataRing(RingWatcher):
     """
 
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
-        super().__init__(kv, settings, clock=clock)
+        super().__init__(kv, replace(settings, announces_leaving=True), clock=clock)
         self._holders = RingWatcher(kv, settings.of_holders, clock=clock)
-        self._holders.on_change = self._drop_forgotten
+        self.on_change = self._holders.on_change = self._drop_forgotten
         self.writes = HolderKeys(kv, settings, clock)
 
     async def start(self) -> None:
@@ -77,11 +77,8 @@ class DataRing(RingWatcher):
         return f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
 
     def _drop_forgotten(self) -> None:
-        """Remove forgotten instances that we only remember from before an outage."""
-        keys = self.keys
-        for marker in keys.values():
-            if marker.repair and marker.instance_id not in keys:
-                self._mirror.drop_if_unstored(marker.instance_id)
+        """Remove the instances that have neither an entry nor a holder key any more."""
+        self._mirror.drop_unstored(but=self.keys)
 
     def _gone(self, known: Iterable[str]) -> list[InstanceDesc]:
         holders = self.holders

@@ -6,12 +6,14 @@ Trouble in the store must not look like the death of instances:
   So it stands still while the store cannot be reached or refuses writes. A long silence
   counts only in part: heartbeats from that time are still to come.
 - Instances whose entries vanish during or right after an outage get time to register
-  again, because their leases may have ended only for that reason.
+  again, because their leases may have ended only for that reason. A former leader of
+  etcd that wakes up ends leases too, so in a ring whose instances say when they leave,
+  an ACTIVE one always gets a few heartbeats.
 - If the store has gone back to a snapshot or lost its data, what we remember counts,
   and `corrections` says how to bring the store up to date.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from loki_py.config.units import NS_PER_S
@@ -20,6 +22,9 @@ from loki_py.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc, decode_instance
 from loki_py.ring.settings import RingSettings
 from loki_py.runtime.clock import Clock
+
+GRACE_HEARTBEATS = 3
+"""How long an ACTIVE instance outlives an entry that was deleted unannounced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +57,7 @@ class RingMirror:
         self._revision = 0
         self._outdated: set[str] = set()
         self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
+        self._grace_ns: dict[str, int] = {}  # its end, monotonic
         self._contact_ns = 0
         self._beaten_ns = 0  # monotonic
         self.heard_ns = 0
@@ -115,6 +121,7 @@ class RingMirror:
                 self._put(name, change.entry)
                 self._unconfirmed.discard(name)
                 self._revision = max(self._revision, change.entry.revision)
+        self._drop_expired()
         self.heard_ns = self._clock.now_ns()
 
     def corrections(self) -> list[Correction]:
@@ -129,10 +136,13 @@ class RingMirror:
         ]
         return sorted(found, key=lambda c: bool(c.instance and c.instance.repair))
 
-    def drop_if_unstored(self, name: str) -> None:
-        """Stop waiting for an instance to register again."""
-        if name in self._instances and name not in self._revisions:
-            self._instances = {n: i for n, i in self._instances.items() if n != name}
+    def drop_unstored(self, *, but: Container[str]) -> None:
+        """Stop waiting for instances to register again."""
+        self._instances = {
+            name: each
+            for name, each in self._instances.items()
+            if name in self._revisions or name in but
+        }
 
     def note_corrected(self, key: str) -> None:
         """Record that some process has written the key; the store counts again."""
@@ -153,6 +163,7 @@ class RingMirror:
     def _put(self, name: str, entry: KvEntry) -> None:
         self._revisions[name] = entry.revision
         self._outdated.discard(name)
+        self._grace_ns.pop(name, None)
         if (instance := self._decoded(name, entry)) is not None:
             self._instances[name] = replace(instance, seen_ns=self._contact_ns)
 
@@ -160,14 +171,23 @@ class RingMirror:
         self._revisions.pop(name, None)
         self.refused.pop(name, None)
         known = self._instances.get(name)
+        self._outdated.discard(name)
         if known is None:
-            self._outdated.discard(name)
-        elif name not in self._unconfirmed or known.state is InstanceState.LEAVING:
+            return
+        if name in self._unconfirmed and known.state is not InstanceState.LEAVING:
+            return
+        if self._settings.announces_leaving and known.state is InstanceState.ACTIVE:
+            grace_ns = GRACE_HEARTBEATS * self._settings.heartbeat_period_ns
+            self._grace_ns[name] = self._clock.monotonic_ns() + grace_ns
+        else:
             del self._instances[name]
-            self._outdated.discard(name)
 
     def _drop_expired(self) -> None:
         """Drop the instances without a key that have not registered again in time."""
+        for name, end_ns in list(self._grace_ns.items()):
+            if end_ns <= self._clock.monotonic_ns():
+                del self._grace_ns[name]
+                self._instances.pop(name, None)
         if self._settings.is_leased:
             oldest_ns = self._contact_ns - self._settings.lease_s * NS_PER_S
             for name in self._instances.keys() - self._revisions.keys():

@@ -23,6 +23,7 @@ class RingSettings:
             as unhealthy; 0 never.
         full_read_period_ns: how often a watcher reads all keys.
         is_leased: whether keys end with the process that wrote them.
+        announces_leaving: whether instances are LEAVING before their entries go.
     """
 
     name: str
@@ -33,6 +34,7 @@ class RingSettings:
     heartbeat_timeout_ns: int = 60 * NS_PER_S
     full_read_period_ns: int = 30 * NS_PER_S
     is_leased: bool = True
+    announces_leaving: bool = False
 
     @classmethod
     def of(

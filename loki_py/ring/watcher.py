@@ -2,8 +2,8 @@
 
 Owns one task. Start it before the components that use it, and stop it after them. While
 the store cannot be reached, the last snapshot stays in use; if the store has gone back
-in time, the snapshot is written to it. A process that has never
-read the ring is not ready.
+in time, the snapshot is written to it. A process that has never read the ring is not
+ready.
 """
 
 import asyncio

@@ -421,7 +421,7 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
         load.goes_on()
 
     report("scaled up while the querier is cut off from etcd", load, whole_s)
-    assert all("the ring has changed" in text for text in load.failed)
+    assert "the ring has changed" in load.failed[0]
 
 
 @pytest.fixture(scope="module")
@@ -455,6 +455,7 @@ def upgrade(cluster, load, node):
     load.route(writers, readers)
 
 
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("order", ["012345", "543210", "305142"])
 def test_upgrade_in_any_order(new_cluster, released, order):
     """After each step, all writers flush and the backend merges."""

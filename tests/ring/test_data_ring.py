@@ -61,7 +61,8 @@ async def test_living_holder_is_asked_and_not_missing(kv, ring):
 async def test_holder_without_an_entry_is_missing(kv, ring):
     """An entry goes with its lease; what was on the disk did not."""
     await claim(kv, "a")
-    await register(kv, instance("a", tokens=[1]), instance("b", tokens=[2]))
+    leaving = instance("a", tokens=[1], state=InstanceState.LEAVING)
+    await register(kv, leaving, instance("b", tokens=[2]))
     await kv.delete(SETTINGS.instance_key("a"))
     await until(lambda: ring.holders and list(ring.ring.instances) == ["b"])
 

@@ -159,6 +159,19 @@ def test_instance_whose_lease_ends_with_an_outage_gets_time_to_return(is_in_list
     assert ring.names() == ["a"]
 
 
+@pytest.mark.parametrize("returns", [True, False])
+def test_active_instance_outlives_a_revoked_lease_for_some_heartbeats(returns):
+    ring = Mirrored("a", "b", settings=replace(SETTINGS, announces_leaving=True))
+
+    ring.mirror.apply([ring.delete("a"), ring.delete("b")])
+    assert ring.writable() == ["a", "b"]
+    if returns:
+        ring.beat("a")
+    ring.load(after_s=30)
+
+    assert ring.names() == ["a"] * returns
+
+
 def test_instance_that_was_leaving_before_an_outage_is_gone_after_it():
     ring = Mirrored("a", "b")
     ring.mirror.apply([ring.put("b", state=InstanceState.LEAVING)])
