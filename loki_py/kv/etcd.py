@@ -57,9 +57,6 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.enable_http_proxy", 0),
 )
 
-_NEEDS_LEADER = ("hasleader", "true")
-"""Ends a watch whose server has no leader; otherwise it would only fall silent."""
-
 _SIGN_IN_AGAIN = (
     "invalid auth token",
     # A user, a role or a password has changed since the token was made.
@@ -136,7 +133,6 @@ class EtcdKv:
             async with self._failing_over():
                 async with asyncio.timeout(self._timeout_s):
                     channel, metadata = await self.connected()
-                    metadata = (*metadata, _NEEDS_LEADER)
                     call = rpc.WatchStub(channel).Watch(metadata=metadata)
                     await call.write(rpc.WatchRequest(create_request=create))
                     first = self._changes_in(await call.read())
