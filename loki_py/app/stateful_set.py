@@ -12,6 +12,7 @@ import msgspec
 import urllib3
 
 from loki_py.config.schema import StatefulSetConfig
+from loki_py.model.json_types import decoder_of
 from loki_py.runtime.logs import logger_of
 from loki_py.transport.grpc_names import host_port
 
@@ -76,4 +77,4 @@ def _replicas_of(config: StatefulSetConfig, address: str) -> int:
         )
     if response.status != 200:
         raise OSError(f"GET {path}: status {response.status}")
-    return msgspec.json.decode(response.data, type=_Scale).spec.replicas
+    return decoder_of(_Scale).decode(response.data).spec.replicas
