@@ -416,12 +416,13 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
         until(lambda: len(front.ring()) == 6)
         acked = load.acked
         until(lambda: load.acked > acked + 1_000 and len(load.failed) > 10)
+        failed_while_cut_off = list(load.failed)
         wire.heal()
         whole_s = seconds_until_whole(reader, time.monotonic())
         load.goes_on()
 
     report("scaled up while the querier is cut off from etcd", load, whole_s)
-    assert "the ring has changed" in load.failed[0]
+    assert all("the ring has changed" in text for text in failed_while_cut_off)
 
 
 @pytest.fixture(scope="module")
