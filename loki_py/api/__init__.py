@@ -3,7 +3,7 @@
 To add a route, write a function with FastAPI's decorators in the file of its topic:
 `query`, `labels`, `index`, `insights`, `tail`, `deletes`, `rules`, `ring`, `compactor`,
 `feeder`, `admin`. `parameters` has what several routes take, `dependencies` the tenant
-and the components that a function may depend on. `app/routes.py` lists the routers of a
+and the `backends` that a function may depend on. `app/routes.py` lists the routers of a
 process.
 
 Reading order: `front` is where requests arrive, with `path_prefix`, `sockets` and

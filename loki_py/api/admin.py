@@ -8,8 +8,7 @@ from prometheus_client import generate_latest
 from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import PlainTextResponse, Response
 
-from loki_py.api.context import Process
-from loki_py.api.dependencies import Limits, Tenant, component
+from loki_py.api.dependencies import Limits, Tenant, TheIngester, ThisProcess
 from loki_py.api.requests import LokiRequest
 from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
@@ -21,8 +20,6 @@ _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
-
-ThisProcess = Annotated[Process, component("process")]
 
 
 def parse_mode(text: str) -> str:
@@ -121,7 +118,7 @@ async def build_info(process: ThisProcess) -> EncodedResponse:
 
 
 @actions.api_route("/flush", methods=GET_POST, status_code=204)
-async def flush(process: ThisProcess) -> Response:
+async def flush(ingester: TheIngester) -> Response:
     """Flush everything to the object store; 204 when that is done."""
-    await process.flush()
+    await ingester.flush()
     return Response(status_code=204)

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.dependencies import component
+from loki_py.api.dependencies import TheCompactor
 from loki_py.api.pages import page_of
 from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
@@ -18,9 +18,6 @@ from loki_py.compaction.service import Compactor
 
 router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
-
-
-TheCompactor = Annotated[Compactor, component("compactor")]
 
 
 Closed = Annotated[
@@ -63,8 +60,8 @@ async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
         "done": [asdict(work) for work in progress.done],
         **_problems(compactor),
     }
-    if sinks := getattr(request.app.state, "sinks", ()):
-        shown["clickhouse"] = [row for sink in sinks for row in sink.status()]
+    if (backend := request.backends.compactor) and backend.sinks:
+        shown["clickhouse"] = [row for sink in backend.sinks for row in sink.status()]
     if "application/json" in request.headers.get("accept", ""):
         return json_response(shown)
     return HTMLResponse(_page(shown))

@@ -1,6 +1,6 @@
 """What all routes need from the process: tenants, security, metrics, clock."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
@@ -152,18 +152,13 @@ class StandingRight:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """What the routes need from the process.
-
-    Attributes:
-        flush: flushes everything to the object store.
-    """
+    """What the routes need from the process."""
 
     config: Config
     version: str
     registry: CollectorRegistry
     lifecycle: Lifecycle
     log_level: LogLevel
-    flush: Callable[[], Awaitable[None]]
 
     def readiness(self) -> PlainTextResponse:
         reason = self.lifecycle.reason_not_ready()

@@ -8,14 +8,13 @@ from typing import Annotated
 from fastapi import APIRouter, Depends, Query
 from starlette.responses import Response
 
-from loki_py.api.dependencies import Tenant, component
+from loki_py.api.dependencies import DeleteRequests, Tenant
 from loki_py.api.encode import encode_json
 from loki_py.api.parameters import LogQl, parse_time
 from loki_py.api.requests import LokiRequest, parameters_of
 from loki_py.api.route import LokiRoute
 from loki_py.config.units import NS_PER_S, parse_duration_ns
 from loki_py.deletion.requests import ListedRequest, deleting_query, has_filter
-from loki_py.deletion.service import Deletions
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.literals import print_go_duration
 
@@ -32,7 +31,6 @@ async def url_only(request: LokiRequest) -> None:
 
 router = APIRouter(route_class=LokiRoute, dependencies=[Depends(url_only)])
 
-Requests = Annotated[Deletions, component("deletions")]
 Start = Annotated[
     str,
     Query(
@@ -57,7 +55,7 @@ Force = Annotated[
 # First, so that it also handles HEAD, which must never delete.
 @router.get("/loki/api/v1/delete")
 async def listed(
-    tenant: Tenant, deletions: Requests, start: Start = "", end: End = ""
+    tenant: Tenant, deletions: DeleteRequests, start: Start = "", end: End = ""
 ) -> Response:
     """Delete requests that are not cancelled, the oldest first."""
     with http_errors():
@@ -78,7 +76,7 @@ async def listed(
 async def create(
     request: LokiRequest,
     tenant: Tenant,
-    deletions: Requests,
+    deletions: DeleteRequests,
     query: LogQl = "",
     start: Start = "",
     end: End = "",
@@ -99,7 +97,10 @@ async def create(
 
 @router.api_route("/loki/api/v1/delete", methods=["DELETE"])
 async def cancel(
-    tenant: Tenant, deletions: Requests, request_id: RequestId = "", force: Force = ""
+    tenant: Tenant,
+    deletions: DeleteRequests,
+    request_id: RequestId = "",
+    force: Force = "",
 ) -> Response:
     """Cancel a delete request."""
     with http_errors():

@@ -1,19 +1,38 @@
 """What functions of routes can have as arguments besides parameters.
 
-@router.get("/loki/api/v1/example")
-async def example(tenant: Tenant, queries: Queries, limit: Limit = 100) -> Response:
-    ...
+    @router.get("/loki/api/v1/example")
+    async def example(tenant: Tenant, queries: Queries) -> Response: ...
+
+Each dependency has the type that its function returns. mypy checks the function, and a
+test that the two types agree.
 """
 
-from collections.abc import Callable
-from typing import Annotated, Any
+from typing import Annotated, TypeVar
 
 from fastapi import Depends
 
+from loki_py.api.backends import (
+    IngesterBackend,
+    QuerierBackend,
+    RulerBackend,
+)
+from loki_py.api.context import Process
 from loki_py.api.requests import LokiRequest
+from loki_py.api.ring_pages import Rings
+from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
+from loki_py.deletion.service import Deletions
+from loki_py.errors import RequestRejected
+from loki_py.insights.service import InsightQuerier
+from loki_py.patterns.querier import PatternQuerier
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
+from loki_py.querier.tail.service import TailQuerier
+from loki_py.ruler.catalog import RuleCatalog
+from loki_py.ruler.trial import RuleTrials
+from loki_py.storage.abc import ObjectStore
+
+T = TypeVar("T")
 
 
 async def one_tenant(request: LokiRequest) -> str:
@@ -25,21 +44,89 @@ async def several_tenants(request: LokiRequest) -> str:
     return request.caller.tenant
 
 
-def component(name: str) -> Any:
-    """Return a dependency on a component of the process.
+def _present(backend: T | None) -> T:
+    if backend is None:
+        raise RequestRejected("not found", status=404)
+    return backend
 
-    `server.Part` names the components that its routes need.
-    """
 
-    async def found(request: LokiRequest) -> Any:
-        return getattr(request.app.state, name)
+def querier_of(request: LokiRequest) -> QuerierBackend:
+    return _present(request.backends.querier)
 
-    return Depends(found)
+
+def _ruler_of(request: LokiRequest) -> RulerBackend:
+    return _present(request.backends.ruler)
+
+
+async def _process(request: LokiRequest) -> Process:
+    return request.backends.process
+
+
+async def _overrides(request: LokiRequest) -> Overrides:
+    return request.backends.overrides
+
+
+async def _rings(request: LokiRequest) -> Rings:
+    return request.backends.rings
+
+
+async def _ingester(request: LokiRequest) -> IngesterBackend:
+    return _present(request.backends.ingester)
+
+
+async def _queries(request: LokiRequest) -> Querier:
+    return querier_of(request).queries
+
+
+async def _index(request: LokiRequest) -> IndexQuerier:
+    return querier_of(request).index
+
+
+async def _insights(request: LokiRequest) -> InsightQuerier:
+    return querier_of(request).insights
+
+
+async def _tails(request: LokiRequest) -> TailQuerier:
+    return querier_of(request).tails
+
+
+async def _patterns(request: LokiRequest) -> PatternQuerier:
+    return _present(querier_of(request).patterns)
+
+
+async def _deletions(request: LokiRequest) -> Deletions:
+    return _present(querier_of(request).deletions)
+
+
+async def _lake(request: LokiRequest) -> ObjectStore:
+    return querier_of(request).lake
+
+
+async def _compactor(request: LokiRequest) -> Compactor:
+    return _present(request.backends.compactor).compactor
+
+
+async def _rules(request: LokiRequest) -> RuleCatalog:
+    return _ruler_of(request).rules
+
+
+async def _trials(request: LokiRequest) -> RuleTrials:
+    return _ruler_of(request).trials
 
 
 Tenant = Annotated[str, Depends(one_tenant)]
 Tenants = Annotated[str, Depends(several_tenants)]
-Queries = Annotated[Querier, component("queries")]
-Index = Annotated[IndexQuerier, component("index")]
-PrintPretty = Annotated[Callable[[str], str], component("print_pretty")]
-Limits = Annotated[Overrides, component("overrides")]
+ThisProcess = Annotated[Process, Depends(_process)]
+Limits = Annotated[Overrides, Depends(_overrides)]
+TheRings = Annotated[Rings, Depends(_rings)]
+TheIngester = Annotated[IngesterBackend, Depends(_ingester)]
+Queries = Annotated[Querier, Depends(_queries)]
+Index = Annotated[IndexQuerier, Depends(_index)]
+Insights = Annotated[InsightQuerier, Depends(_insights)]
+Tails = Annotated[TailQuerier, Depends(_tails)]
+Patterns = Annotated[PatternQuerier, Depends(_patterns)]
+DeleteRequests = Annotated[Deletions, Depends(_deletions)]
+Lake = Annotated[ObjectStore, Depends(_lake)]
+TheCompactor = Annotated[Compactor, Depends(_compactor)]
+Rules = Annotated[RuleCatalog, Depends(_rules)]
+Trials = Annotated[RuleTrials, Depends(_trials)]

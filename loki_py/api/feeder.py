@@ -22,10 +22,10 @@ events = APIRouter(route_class=_EventRoute)
 
 
 async def _configured(request: LokiRequest) -> FeederParts:
-    parts: FeederParts | None = request.app.state.feeder
+    parts = request.backends.feeder
     if parts is None:
         raise RequestRejected("feeder.sources is empty", status=404)
-    request.app.state.context.check_running()
+    request.context.check_running()
     return parts
 
 

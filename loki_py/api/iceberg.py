@@ -6,13 +6,11 @@ So the routes admit any token, and each checks the tenant itself.
 
 import asyncio
 from collections.abc import Iterable
-from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter
 
-from loki_py.api.context import ApiContext
-from loki_py.api.dependencies import component
+from loki_py.api.dependencies import Lake
 from loki_py.api.requests import LokiRequest
 from loki_py.api.responses import EncodedResponse, json_response
 from loki_py.api.route import ActionRoute, LokiRoute
@@ -22,13 +20,10 @@ from loki_py.lake.snapshots import committed, read_current, snapshots_of
 from loki_py.lake.table import TABLE, Part
 from loki_py.model.json_types import decoder_of
 from loki_py.model.tenants import check_tenant
-from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
 
 router = APIRouter(prefix="/iceberg/v1", route_class=LokiRoute)
 refusals = APIRouter(prefix="/iceberg/v1", route_class=ActionRoute)
-
-Store = Annotated[ObjectStore, component("lake")]
 
 
 class _Metadata(msgspec.Struct):
@@ -43,7 +38,7 @@ async def config() -> EncodedResponse:
 
 @router.get("/namespaces")
 async def namespaces(
-    request: LokiRequest, store: Store, parent: str = ""
+    request: LokiRequest, store: Lake, parent: str = ""
 ) -> EncodedResponse:
     """The tenants that the caller may read."""
     tenants = [] if parent else await asyncio.to_thread(tenants_in, store)
@@ -53,7 +48,7 @@ async def namespaces(
 
 
 @router.get("/namespaces/{tenant}")
-async def namespace(request: LokiRequest, store: Store, tenant: str) -> EncodedResponse:
+async def namespace(request: LokiRequest, store: Lake, tenant: str) -> EncodedResponse:
     """A tenant's namespace."""
     _admit(request, tenant)
     if tenant not in await asyncio.to_thread(tenants_in, store):
@@ -62,7 +57,7 @@ async def namespace(request: LokiRequest, store: Store, tenant: str) -> EncodedR
 
 
 @router.get("/namespaces/{tenant}/tables")
-async def tables(request: LokiRequest, store: Store, tenant: str) -> EncodedResponse:
+async def tables(request: LokiRequest, store: Lake, tenant: str) -> EncodedResponse:
     """The table `logs`, once the compactor has published it."""
     _admit(request, tenant)
     is_published = committed(await asyncio.to_thread(snapshots_of, store, tenant))
@@ -72,7 +67,7 @@ async def tables(request: LokiRequest, store: Store, tenant: str) -> EncodedResp
 
 @router.get("/namespaces/{tenant}/tables/{name}")
 async def table(
-    request: LokiRequest, store: Store, tenant: str, name: str
+    request: LokiRequest, store: Lake, tenant: str, name: str
 ) -> EncodedResponse:
     """The current snapshot of a tenant's table."""
     _admit(request, tenant)
@@ -116,7 +111,7 @@ def _admit(request: LokiRequest, tenant: str) -> None:
 
 def _readable(request: LokiRequest, tenants: Iterable[str]) -> list[str]:
     """Return those of the tenants that the caller could query with LogQL."""
-    context: ApiContext = request.app.state.context
+    context = request.context
     principal, found = request.caller.principal, set(tenants)
     context.check_running()
     if context.guard is not None:

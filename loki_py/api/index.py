@@ -6,7 +6,14 @@ from typing import Annotated, Any, Literal
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
-from loki_py.api.dependencies import Index, Limits, Tenant, Tenants
+from loki_py.api.dependencies import (
+    Index,
+    Limits,
+    Patterns,
+    Tenant,
+    Tenants,
+    querier_of,
+)
 from loki_py.api.encode import with_warnings
 from loki_py.api.labels import Name
 from loki_py.api.parameters import (
@@ -26,8 +33,7 @@ from loki_py.api.responses import EncodedResponse, encoded_result, json_response
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.api.stats import stats_of
 from loki_py.config.units import NS_PER_S
-from loki_py.errors import RequestRejected, ValidationFailed
-from loki_py.patterns.querier import PatternQuerier
+from loki_py.errors import ValidationFailed
 from loki_py.querier.metadata.detected_fields import Field
 from loki_py.querier.metadata.service import FieldsRequest, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost, matcher_groups
@@ -208,7 +214,7 @@ async def drilldown_limits(
     return json_response(
         {
             "limits": {name: limits[name] for name in DRILLDOWN_LIMITS},
-            "pattern_ingester_enabled": request.app.state.patterns is not None,
+            "pattern_ingester_enabled": querier_of(request).patterns is not None,
             "version": request.app.version,
         }
     )
@@ -226,17 +232,10 @@ def _shown_field(name: str, each: Field) -> dict[str, Any]:
     return shown
 
 
-async def counted_patterns(request: LokiRequest) -> PatternQuerier:
-    patterns: PatternQuerier | None = request.app.state.patterns
-    if patterns is None:
-        raise RequestRejected("not found", status=404)
-    return patterns
-
-
 @router.api_route("/patterns", methods=GET_POST)
 async def select_patterns(
     tenant: Tenant,
-    patterns: Annotated[PatternQuerier, Depends(counted_patterns)],
+    patterns: Patterns,
     times: OrderedTimes,
     query: LogQl = "",
     step: Step = "",

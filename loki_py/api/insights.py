@@ -7,7 +7,7 @@ from typing import Annotated, Any
 from fastapi import APIRouter, Depends, Query
 from pydantic import BeforeValidator
 
-from loki_py.api.dependencies import Tenants, component
+from loki_py.api.dependencies import Insights, Tenants
 from loki_py.api.encode import with_warnings
 from loki_py.api.parameters import (
     INT64_MIN,
@@ -25,7 +25,7 @@ from loki_py.insights.changes import changes_of
 from loki_py.insights.fields import top_values
 from loki_py.insights.patterns import top_patterns
 from loki_py.insights.sample import Sample
-from loki_py.insights.service import Insight, InsightQuerier, SampleRequest
+from loki_py.insights.service import Insight, SampleRequest
 
 SAMPLE_MIN, SAMPLE_DEFAULT, SAMPLE_MAX = 100, 5_000, 20_000
 LIMIT_MAX = 1_000
@@ -66,7 +66,6 @@ async def sample_request(
     return SampleRequest(query, *times, sample, tags)
 
 
-Insights = Annotated[InsightQuerier, component("insights")]
 Sampled = Annotated[SampleRequest, Depends(sample_request)]
 
 

@@ -16,6 +16,8 @@ from loki_py.api.route import REFUSALS, LokiRoute
 class LokiApi(FastAPI):
     """An application whose routes are `LokiRoute`s, behind the routes of pushes."""
 
+    push_paths: tuple[str, ...] = ()
+
     def openapi(self) -> dict[str, Any]:
         """Return the OpenAPI document, made once."""
         if self.openapi_schema is None:
@@ -27,7 +29,7 @@ class LokiApi(FastAPI):
         return self.openapi_schema
 
 
-def _completed(described: dict[str, Any], api: FastAPI) -> dict[str, Any]:
+def _completed(described: dict[str, Any], api: LokiApi) -> dict[str, Any]:
     paths = described.setdefault("paths", {})
     for route in api.routes:
         if not isinstance(route, LokiRoute) or not route.include_in_schema:
@@ -42,7 +44,7 @@ def _completed(described: dict[str, Any], api: FastAPI) -> dict[str, Any]:
             if route.gate.has_tenant:
                 operation.setdefault("parameters", []).append(_TENANT)
     in_order = [method.lower() for method in METHODS]
-    described["paths"] = {path: _write_of(path) for path in api.state.pushes} | {
+    described["paths"] = {path: _write_of(path) for path in api.push_paths} | {
         path: dict(sorted(each.items(), key=lambda pair: in_order.index(pair[0])))
         for path, each in paths.items()
     }

@@ -5,7 +5,7 @@ from typing import Annotated
 
 from fastapi import APIRouter, Depends, Query
 
-from loki_py.api.dependencies import PrintPretty, Queries, Tenants
+from loki_py.api.dependencies import Queries, Tenants
 from loki_py.api.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_batches
 from loki_py.api.legacy import encode_legacy_result, query_with_regexp
 from loki_py.api.parameters import (
@@ -25,6 +25,8 @@ from loki_py.api.responses import EncodedResponse, encoded_result, json_response
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.api.stats import QUERY_RESPONSE, stats_of
 from loki_py.errors import RequestRejected, ValidationFailed
+from loki_py.logql.parser import parse_form
+from loki_py.logql.printer import pretty
 from loki_py.model.batch import total_bytes_of
 from loki_py.model.results import Streams
 from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
@@ -156,15 +158,13 @@ async def legacy_query(
 
 
 @router.api_route("/loki/api/v1/format_query", methods=GET_POST)
-async def format_query(
-    _tenant: Tenants, print_pretty: PrintPretty, query: LogQl = ""
-) -> EncodedResponse:
+async def format_query(_tenant: Tenants, query: LogQl = "") -> EncodedResponse:
     """The query in its pretty form."""
     try:
-        pretty = print_pretty(query)
+        printed = pretty(parse_form(query))
     except RequestRejected as error:
         return json_response({"status": "invalid-query", "error": str(error)}, 400)
-    return json_response({"status": "success", "data": pretty})
+    return json_response({"status": "success", "data": printed})
 
 
 async def _response_of(found: QueryResponse) -> EncodedResponse:

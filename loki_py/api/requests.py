@@ -6,6 +6,7 @@ take the same.
 
 import re
 from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -13,8 +14,9 @@ from starlette.datastructures import QueryParams
 from starlette.requests import Request
 
 from loki_py.api.access import Caller
+from loki_py.api.backends import Backends
 from loki_py.api.bodies import BytesInFlight, Holding, read_body
-from loki_py.api.context import StandingRight
+from loki_py.api.context import ApiContext, StandingRight
 from loki_py.errors import ValidationFailed
 from loki_py.model.labels import quote
 from loki_py.runtime.scheduler import Job
@@ -26,7 +28,32 @@ BODY_BYTES_MAX = 10 << 20
 FIELDS_MAX = 10_000
 """More parameters than this are refused."""
 
+FORMS_BYTES_MAX = 64 << 20
+"""All form bodies that are being read, together."""
+
+RESPONSES_BYTES_MAX = 512 << 20
+"""All responses that are being sent, together; one counts as half of it at most."""
+
+LISTENER = "loki_py.listener"
+"""The key of the `Listener` in the scope of a request."""
+
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """What the requests of one listener share.
+
+    Attributes:
+        forms, responses: memory limits for all tenants together.
+    """
+
+    context: ApiContext
+    backends: Backends
+    forms: BytesInFlight = field(default_factory=lambda: BytesInFlight(FORMS_BYTES_MAX))
+    responses: BytesInFlight = field(
+        default_factory=lambda: BytesInFlight(RESPONSES_BYTES_MAX)
+    )
 
 
 class Parameters(QueryParams):
@@ -61,14 +88,26 @@ class LokiRequest(Request):
     job: Job
 
     @property
+    def listener(self) -> Listener:
+        listener: Listener = self.scope[LISTENER]
+        return listener
+
+    @property
+    def context(self) -> ApiContext:
+        return self.listener.context
+
+    @property
+    def backends(self) -> Backends:
+        return self.listener.backends
+
+    @property
     def query_params(self) -> QueryParams:
         """What FastAPI takes the values of `Query` parameters from."""
         return self.parameters
 
     def now_ns(self) -> int:
         """Return unix nanoseconds by the clock of the process."""
-        now_ns: int = self.app.state.context.clock.now_ns()
-        return now_ns
+        return self.context.clock.now_ns()
 
     async def read(
         self, bodies: BytesInFlight, *, has_body: bool, may_be_form: bool = True

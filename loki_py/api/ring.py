@@ -1,15 +1,15 @@
 """Routes for a cluster: its rings, and the shutdown of an ingester."""
 
-from typing import Annotated, Protocol
+from typing import Annotated
 
 from fastapi import APIRouter, Query
 from starlette.responses import HTMLResponse, PlainTextResponse, Response
 
-from loki_py.api.dependencies import component
+from loki_py.api.dependencies import TheIngester, TheRings
 from loki_py.api.parameters import switch
 from loki_py.api.requests import LokiRequest
 from loki_py.api.responses import EncodedResponse
-from loki_py.api.ring_pages import Rings, ring_html, ring_json
+from loki_py.api.ring_pages import ring_html, ring_json
 from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
 from loki_py.errors import ValidationFailed
 
@@ -17,16 +17,6 @@ router = APIRouter(route_class=LokiRoute)
 actions = APIRouter(route_class=ActionRoute)
 
 
-class ShutdownService(Protocol):
-    is_prepared: bool
-
-    def prepare(self, *, wanted: bool) -> None: ...
-
-    async def shut_down(self, *, flush: bool, terminate: bool) -> None: ...
-
-
-TheRings = Annotated[Rings, component("rings")]
-Leaving = Annotated[ShutdownService, component("shutdown")]
 Forgotten = Annotated[
     str, Query(alias="forget", description="The instance to remove, in a POST.")
 ]
@@ -95,7 +85,7 @@ Terminate = Annotated[
 
 @actions.api_route("/ingester/shutdown", methods=GET_POST, status_code=204)
 async def shut_down(
-    service: Leaving, *, flush: Flush = True, terminate: Terminate = True
+    service: TheIngester, *, flush: Flush = True, terminate: Terminate = True
 ) -> Response:
     """Stop accepting pushes, flush everything, leave the ring."""
     await service.shut_down(flush=flush, terminate=terminate)
@@ -103,7 +93,7 @@ async def shut_down(
 
 
 @actions.api_route("/ingester/prepare_shutdown", methods=[*GET_POST, "DELETE"])
-async def prepare(request: LokiRequest, service: Leaving) -> Response:
+async def prepare(request: LokiRequest, service: TheIngester) -> Response:
     """Whether the ingester will leave the ring for good at its next stop."""
     if request.method != "GET":
         service.prepare(wanted=request.method == "POST")

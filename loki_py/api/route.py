@@ -7,7 +7,6 @@ returns its response.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from fastapi.dependencies.models import Dependant
@@ -18,11 +17,11 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.access import Gate, access_of
-from loki_py.api.bodies import BytesInFlight, Holding
+from loki_py.api.bodies import Holding
 from loki_py.api.context import ApiContext, StandingRight
 from loki_py.api.dependencies import one_tenant, several_tenants
 from loki_py.api.errors import CLIENT_GONE_STATUS, failure_of
-from loki_py.api.requests import LokiRequest
+from loki_py.api.requests import RESPONSES_BYTES_MAX, LokiRequest
 from loki_py.api.responses import (
     EncodedResponse,
     compress,
@@ -37,11 +36,6 @@ from loki_py.runtime.logs import logger_of
 from loki_py.runtime.scheduler import Job
 
 GET_POST = ["GET", "POST"]
-FORMS_BYTES_MAX = 64 << 20
-"""All form bodies that are being read, together."""
-
-RESPONSES_BYTES_MAX = 512 << 20
-"""All responses that are being sent, together; one counts as half of it at most."""
 
 REFUSALS: dict[int | str, dict[str, Any]] = {
     400: {"description": "Invalid request; the body says why."},
@@ -63,16 +57,6 @@ _REQUEST = "loki_py.request"
 _IN_NAMES = str.maketrans({"/": "_", "-": "_", ".": "_", "{": "", "}": ""})
 
 _log = logger_of("api")
-
-
-@dataclass(frozen=True, slots=True)
-class Bounds:
-    """Memory limits for the requests and responses of all tenants."""
-
-    forms: BytesInFlight = field(default_factory=lambda: BytesInFlight(FORMS_BYTES_MAX))
-    responses: BytesInFlight = field(
-        default_factory=lambda: BytesInFlight(RESPONSES_BYTES_MAX)
-    )
 
 
 class LokiRoute(APIRoute):
@@ -113,20 +97,19 @@ class LokiRoute(APIRoute):
 
     async def handle(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request; log and count it once its response is sent or aborted."""
-        context: ApiContext = scope["app"].state.context
-        bounds: Bounds = scope["app"].state.bounds
         if scope["method"] not in self.methods:
             await wrong_method(self.methods)(scope, receive, send)
             return
         if is_socket(scope) and not self.takes_sockets:
             await not_found()(scope, receive, send)
             return
-        started_ns = context.clock.monotonic_ns()
         request = scope[_REQUEST] = LokiRequest(scope, receive)
+        context = request.context
+        started_ns = context.clock.monotonic_ns()
         sent, status = Sent(), BROKEN_OFF_STATUS
         with (
             context.metrics.in_flight(request.method, self.gate.name),
-            Holding(bounds.responses) as request.holding,
+            Holding(request.listener.responses) as request.holding,
             Job() as request.job,
         ):
             try:
@@ -147,7 +130,7 @@ class LokiRoute(APIRoute):
 
         async def handler(given: Request) -> Response:
             request: LokiRequest = given.scope[_REQUEST]
-            context: ApiContext = request.app.state.context
+            context = request.context
             headers = request.scope["headers"]
             request.right = StandingRight(headers, self.gate, context)
             try:
@@ -186,9 +169,8 @@ class LokiRoute(APIRoute):
         # Read-only routes about the process work while it starts.
         if self.gate.has_tenant or not self.is_safe:
             context.check_running()
-        bounds: Bounds = request.app.state.bounds
         await request.read(
-            bounds.forms,
+            request.listener.forms,
             has_body=self.takes_text or self.body_field is not None,
             may_be_form=not self.takes_text,
         )

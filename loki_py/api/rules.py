@@ -11,7 +11,7 @@ from fastapi import APIRouter, Query
 from starlette.responses import Response
 
 from loki_py.api.deletes import http_errors
-from loki_py.api.dependencies import Tenant, component
+from loki_py.api.dependencies import Rules, Tenant, Trials
 from loki_py.api.encode import encode_json
 from loki_py.api.errors import TEXT_HEADERS
 from loki_py.api.parameters import OrderedTimes
@@ -20,9 +20,7 @@ from loki_py.api.route import LokiRoute, TextRoute
 from loki_py.api.rule_status import alerts_shown, groups_shown, trial_shown
 from loki_py.encoding.compression import check_body_bytes
 from loki_py.errors import ValidationFailed
-from loki_py.ruler.catalog import RuleCatalog
 from loki_py.ruler.groups import NamedGroup
-from loki_py.ruler.trial import RuleTrials
 from loki_py.ruler.validation import check_groups
 from loki_py.ruler.yaml_printing import print_group, print_namespaces
 from loki_py.ruler.yaml_reading import RulesUnreadable, read_group, read_groups
@@ -40,8 +38,6 @@ changes = APIRouter(route_class=TextRoute)
 trials = APIRouter(route_class=TextRoute)
 """Routes that read a body, but are there even if the API may not change rules."""
 
-Trials = Annotated[RuleTrials, component("rule_trials")]
-Rules = Annotated[RuleCatalog, component("rules")]
 Labels = Annotated[
     str,
     Query(description="`name:value`, several with commas: rules with one of them."),

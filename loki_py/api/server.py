@@ -1,20 +1,22 @@
 """The routes of a listener: a FastAPI application, behind its `front`."""
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from urllib.parse import quote
 
 from fastapi import APIRouter
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import Receive, Scope, Send
 
 from loki_py.api import docs
+from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
 from loki_py.api.openapi import LokiApi
+from loki_py.api.requests import LISTENER, Listener
 from loki_py.api.responses import not_found
-from loki_py.api.route import Bounds, LokiRoute
+from loki_py.api.route import LokiRoute
 
 
 class Server:
@@ -22,8 +24,7 @@ class Server:
 
     Args:
         routers: those with the most requests first, because routes are tried in order.
-        components: what the routes get from `api.dependencies.component`, by name.
-        pushes: by path, for the description of the API.
+        push_paths: for the description of the API.
         version: of this program.
         has_route: returns whether this listener has a route.
     """
@@ -31,8 +32,8 @@ class Server:
     def __init__(
         self,
         routers: Iterable[APIRouter],
-        components: Mapping[str, object],
-        pushes: Mapping[str, ASGIApp],
+        backends: Backends,
+        push_paths: Iterable[str],
         context: ApiContext,
         *,
         version: str,
@@ -50,12 +51,11 @@ class Server:
             openapi_url=None,
             exception_handlers={404: self._redirect_or_404},
         )
-        state = self._api.state
-        state.context, state.bounds, state.pushes = context, Bounds(), pushes
-        for name, component in components.items():
-            setattr(state, name, component)
+        self._api.push_paths = tuple(push_paths)
+        self._listener = Listener(context, backends)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        scope[LISTENER] = self._listener
         await self._api(scope, receive, send)
 
     def has_route(self, path: str) -> bool:

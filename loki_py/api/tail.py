@@ -18,7 +18,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.context import RECHECK_S, StandingRight
-from loki_py.api.dependencies import Tenant, component
+from loki_py.api.dependencies import Tails, Tenant
 from loki_py.api.encode import CATEGORIZE_LABELS, encode_json, shown_categories
 from loki_py.api.errors import TEXT_HEADERS, failure_of
 from loki_py.api.legacy import labels_text, legacy_streams
@@ -35,7 +35,6 @@ from loki_py.querier.tail.service import (
     Tail,
     TailEnded,
     TailFrame,
-    TailQuerier,
     TailRequest,
 )
 from loki_py.runtime.logs import logger_of
@@ -60,9 +59,6 @@ class SocketRoute(LokiRoute):
 router = APIRouter(route_class=SocketRoute)
 
 _log = logger_of("tail")
-
-
-Tails = Annotated[TailQuerier, component("tails")]
 
 
 def parse_delay(text: str) -> int:

@@ -114,7 +114,7 @@ async def page_file(digest: str, name: str) -> Response:
 @router.get("/session")
 async def reader(request: LokiRequest) -> EncodedResponse:
     """The caller's token name, tenants and scopes, and whether they are needed."""
-    context: ApiContext = request.app.state.context
+    context = request.context
     principal = _reader_of(request, context)
     return json_response(
         {
@@ -133,7 +133,7 @@ async def log_in(
     token: Annotated[str, Query(description="A valid token, in a form.")] = "",
 ) -> Response:
     """Store a token in this browser, in a cookie that scripts cannot read."""
-    context: ApiContext = request.app.state.context
+    context = request.context
     if context.guard is not None:
         if not fits_cookie(token):
             raise AccessDenied("a token is needed", status=401)

@@ -7,9 +7,8 @@ from functools import cached_property, partial
 from importlib.metadata import version as version_of
 from pathlib import Path
 
-from prometheus_client import CollectorRegistry
-
 from loki_py.api.ring_pages import RingView
+from loki_py.app.base import Base
 from loki_py.app.member_settings import address_of, index_lag_ns
 from loki_py.app.membership import (
     CompactorRing,
@@ -20,8 +19,6 @@ from loki_py.app.membership import (
 )
 from loki_py.app.shared_formats import READS
 from loki_py.app.stateful_set import is_scaled_away
-from loki_py.config.limits import Overrides
-from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.backfill import BackfillSink
 from loki_py.distributor.busy_streams import BusyStreams
@@ -33,7 +30,6 @@ from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.ingester.service import Ingester
-from loki_py.kv.etcd import EtcdKv
 from loki_py.model.components import EntrySink
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
@@ -47,7 +43,7 @@ from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
-from loki_py.runtime.clock import Clock, new_ulid
+from loki_py.runtime.clock import new_ulid
 from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
 from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_server import GrpcServer
@@ -69,20 +65,13 @@ class Cluster:
         membership: of our ingester, None where there is none.
     """
 
-    def __init__(
-        self,
-        config: Config,
-        clock: Clock,
-        own_id: str,
-        *,
-        ingester: Ingester | None,
-        overrides: Overrides,
-        registry: CollectorRegistry,
-    ) -> None:
+    def __init__(self, base: Base, ingester: Ingester | None) -> None:
+        config, clock, registry = base.config, base.clock, base.registry
         ring, factor = config.common.ring, config.common.replication_factor
         self._config, self._clock, self._ingester = config, clock, ingester
-        self._own = OwnInstance(own_id, address_of(config), zone=ring.zone)
-        self.kv = kv = EtcdKv(ring.kvstore.etcd)
+        self._own = OwnInstance(base.instance_id, address_of(config), zone=ring.zone)
+        self.kv = kv = base.environment.kv_of(config)
+        self._network = network = base.environment.network()
         new_id = new_ulid(clock.now_ns())
         self.identity = OwnIdentity(
             kv, ring.kvstore.prefix, new_id, version_of("loki-py"), READS
@@ -90,14 +79,17 @@ class Cluster:
         settings = RingSettings.of(ring, name="ingester", replication_factor=factor)
         self._ring = DataRing(kv, settings, clock=clock)
         self._make_rings()
-        pool = partial(IngesterPool, config.ingester_client, clock=clock)
+        pool = partial(
+            IngesterPool, config.ingester_client, network=network, clock=clock
+        )
         caller = Caller(settings.placement, self._stale_digest)
         self._pool = pool(caller=caller, local=self._local_of)
         self._queriers_pool = pool(caller=Caller(settings.placement))
         self._sent = TransferCounters(registry, "sent")
         self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
-        self.sink = self._sink(client_of, BusyStreams(overrides, clock.monotonic_ns))
+        busy = BusyStreams(base.overrides, clock.monotonic_ns)
+        self.sink = self._sink(client_of, busy)
         self.backfill_sink = self._sink(lambda each: BackfillSink(client_of(each)))
         self.source = ReplicatedSource(
             self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
@@ -312,7 +304,9 @@ class Cluster:
         why_not = ingester.reason_not_ready if ingester else lambda: None
         holder = self.membership.holder if self.membership else None
         callee = _Callee(self.identity, self._own.instance_id, self._ring, holder)
-        return GrpcServer(self._config.server, why_not, callee=callee)
+        return GrpcServer(
+            self._config.server, why_not, network=self._network, callee=callee
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,24 +1,28 @@
 """Construct the feeder of a process."""
 
 from functools import partial
+from typing import TYPE_CHECKING
 
-from loki_py.app.parts import Brought, Parts
+from loki_py.app.base import Base, Component
+from loki_py.app.deletion import Deletion
+from loki_py.app.distributor import backfill_of
+from loki_py.app.ingester import Ingesters
+from loki_py.distributor.backfill import Backfill
+from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.runtime.lifecycle import Service
-from loki_py.runtime.logs import logger_of
 
-_log = logger_of("feeder")
-
-
-def feeder_brings(parts: Parts) -> Brought:
-    """Bring only routes if there are no sources."""
-    if parts.config.feeder.sources:
-        return _with_sources(parts)
-    if parts.roles == {"feeder"}:
-        _log.warning("feeder.sources is empty, so this process does nothing")
-    return Brought({}, asked={"feeder": None})
+if TYPE_CHECKING:
+    from loki_py.feeder.status import FeederParts
 
 
-def _with_sources(parts: Parts) -> Brought:
+def feeder_component(
+    base: Base, ingesters: Ingesters, deletion: Deletion, backfill: Backfill | None
+) -> "Component[FeederParts]":
+    """Return the feeder of a process with `feeder.sources`.
+
+    Args:
+        backfill: that of the process's distributor, if it has one.
+    """
     # A start without sources needs neither the decoders nor boto3.
     # ruff: disable[PLC0415]
     from loki_py.feeder.ledger import Ledger
@@ -30,24 +34,27 @@ def _with_sources(parts: Parts) -> Brought:
     from loki_py.storage.s3 import new_client
     # ruff: enable[PLC0415]
 
-    config, own, cluster = parts.config, parts.config.feeder, parts.cluster
+    config, own, cluster = base.config, base.config.feeder, ingesters.cluster
+    if backfill is None:
+        metrics = DistributorMetrics(base.registry)
+        backfill = backfill_of(base, ingesters, deletion, metrics)
     s3 = own.s3.instead_of(config.common.storage.s3)
     feeder = Feeder(
         Router(own.sources, config.common.storage, config.no_auth_tenant),
-        Ledger(parts.store.store),
-        FeederMetrics(parts.registry),
+        Ledger(base.store.store),
+        FeederMetrics(base.registry),
         new_client=partial(new_client, s3),
-        push=parts.backfill.push,
+        push=backfill.push,
         concurrency=own.concurrency,
     )
-    services: dict[str, Service] = {**parts.deletion.services} if parts.deletion else {}
-    lister = Lister(feeder, parts.clock, own.list_interval_ns)
+    services: dict[str, Service] = {**deletion.services}
+    lister = Lister(feeder, base.clock, own.list_interval_ns)
     if cluster is not None:
         ring = cluster.member_of("feeder")
         services |= {"backfill-replication": cluster.backfill_sink, "feeder-ring": ring}
-        lister = Lister(feeder, parts.clock, own.list_interval_ns, ring.has)
+        lister = Lister(feeder, base.clock, own.list_interval_ns, ring.has)
     services |= {"feeder": feeder, "feeder-listing": lister}
     queue = None
     if own.sqs.queue_url:
         services["feeder-sqs"] = queue = SqsConsumer(feeder, own.sqs, s3)
-    return Brought(services, asked={"feeder": FeederParts(feeder, lister, queue)})
+    return Component(FeederParts(feeder, lister, queue), services)

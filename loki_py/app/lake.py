@@ -1,42 +1,49 @@
 """Construct the services of the lake; imported only if one is configured."""
 
-from collections.abc import Mapping
-from typing import Any
+from functools import partial
 
 from prometheus_client import Counter
 
-from loki_py.app.parts import Brought, Parts
-from loki_py.compaction.process import JobRunner, MergeProcess
+from loki_py.api.backends import QuerierBackend
+from loki_py.api.context import ApiContext
+from loki_py.app.base import Base
+from loki_py.app.distributor import DistributorBackend
+from loki_py.compaction.process import JobRunner
+from loki_py.config.schema import Config
 from loki_py.lake.extra import require_extra
 from loki_py.lake.publishing import Publisher
 from loki_py.lake.sink import Sink
 from loki_py.runtime.lifecycle import Service
 
 
-def flight_of(parts: Parts, components: Mapping[str, Any]) -> Service:
+def flight_of(
+    config: Config,
+    api: ApiContext,
+    querier: QuerierBackend | None,
+    pushes: DistributorBackend | None,
+) -> Service:
     from loki_py.api.flight import FlightService  # noqa: PLC0415  # loads a gRPC
 
     return FlightService(
-        parts.api,
-        parts.config.server,
-        parts.config.lake.flight_listen_port,
-        components.get("queries"),
-        components.get("batches"),
+        api,
+        config.server,
+        config.lake.flight_listen_port,
+        querier.queries if querier else None,
+        (pushes.distributor, pushes.caps) if pushes else None,
     )
 
 
 def tables_of(
-    parts: Parts, jobs: JobRunner, failures: Counter
-) -> tuple[Publisher, Brought]:
+    base: Base, jobs: JobRunner, failures: Counter
+) -> tuple[Publisher, list[Sink]]:
     """Raise ConfigInvalid if a library is missing."""
-    config = parts.config
+    config = base.config
     require_extra("pyiceberg", needed_by="lake.enabled")
     if config.lake.clickhouse:
         require_extra("clickhouse_connect", needed_by="lake.clickhouse")
+    new_runner = partial(base.environment.job_runner_of, config, base.instance_id)
     sinks = [
-        Sink(
-            dsn.get_secret_value(), MergeProcess((config, parts.instance_id)), failures
-        )
+        Sink(dsn.get_secret_value(), new_runner(), failures)
         for dsn in config.lake.clickhouse
     ]
 
@@ -45,13 +52,12 @@ def tables_of(
             sink.note(tenant, name)
 
     publisher = Publisher(
-        parts.store.store,
+        base.store.store,
         jobs,
-        parts.clock,
-        parts.store.location,
+        base.clock,
+        base.store.location,
         flush_ns=config.ingester.chunk_age_ns_max + config.ingester.head_age_ns_max,
         delay_ns=config.compactor.grace_ns,
         on_current=on_current,
     )
-    services = {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}
-    return publisher, Brought(services, asked={"sinks": sinks})
+    return publisher, sinks

@@ -6,8 +6,7 @@ more pushes arrive, and remove our entry at the very end.
 """
 
 import asyncio
-import os
-import signal
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Self
 
@@ -244,16 +243,21 @@ class QuerierMembership:
 
 @dataclass(slots=True)
 class Shutdown:
-    """Shuts an ingester down when an operator asks for it over HTTP.
+    """Flushes an ingester or shuts it down for an operator; an `IngesterBackend`.
 
     Attributes:
+        terminate: begins a clean stop of the process.
         is_prepared: whether the next stop leaves for good.
     """
 
     membership: IngesterMembership | None
     ingester: Ingester
+    terminate: Callable[[], None]
     _busy: asyncio.Lock = field(default_factory=asyncio.Lock)
     is_prepared: bool = False
+
+    async def flush(self) -> None:
+        await self.ingester.flush()
 
     def prepare(self, *, wanted: bool) -> None:
         """Choose whether the next stop flushes everything and leaves for good."""
@@ -272,4 +276,4 @@ class Shutdown:
             if flush and self.membership is None:
                 await self.ingester.flush()
         if terminate:
-            os.kill(os.getpid(), signal.SIGTERM)
+            self.terminate()

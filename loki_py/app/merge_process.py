@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from loki_py.app.memory import keep_freed_memory
 
 if TYPE_CHECKING:
+    from loki_py.app.environment import Environment
     from loki_py.compaction.workspace import Workspace
     from loki_py.config.schema import Config
 
@@ -38,7 +39,12 @@ def main() -> None:
     jobs = os.fdopen(os.dup(sys.stdin.fileno()), "rb")
     results = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what else is printed
-    workspace = workspace_of(*pickle.load(jobs))  # noqa: S301  our own process's
+    config, instance_id = pickle.load(jobs)  # noqa: S301  our own process's
+    from loki_py.app.environment import SYSTEM  # noqa: PLC0415  after ENVIRONMENT
+    from loki_py.runtime.logs import configure_logs  # noqa: PLC0415
+
+    configure_logs(config.server.log_level, log_format=config.server.log_format)
+    workspace = workspace_of(config, instance_id, SYSTEM)
     os.nice(NICENESS)
     while True:
         try:
@@ -53,22 +59,20 @@ def main() -> None:
         results.flush()
 
 
-def workspace_of(config: "Config", instance_id: str) -> "Workspace":
+def workspace_of(
+    config: "Config", instance_id: str, environment: "Environment"
+) -> "Workspace":
     """Return the workspace of a configuration, ready."""
     from prometheus_client import CollectorRegistry  # noqa: PLC0415  see `main`
 
     from loki_py.app.stores import store_of  # noqa: PLC0415
     from loki_py.compaction.workspace import Workspace  # noqa: PLC0415
-    from loki_py.runtime.clock import SystemClock  # noqa: PLC0415
-    from loki_py.runtime.logs import configure_logs  # noqa: PLC0415
 
-    configure_logs(config.server.log_level, log_format=config.server.log_format)
-    clock = SystemClock()
-    store = store_of(config, clock, CollectorRegistry())
+    store = store_of(config, environment, CollectorRegistry())
     store.open()
     # Of its own: compactors may share the directory above.
     folder = Path(config.common.path_prefix) / "compactor" / instance_id
-    return Workspace(store.store, instance_id, folder, clock)
+    return Workspace(store.store, instance_id, folder, environment.clock)
 
 
 if __name__ == "__main__":

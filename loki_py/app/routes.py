@@ -1,4 +1,4 @@
-"""The routes of a process: which routers its components bring.
+"""The routes of a process: which routers its components have.
 
 Imports FastAPI, and is therefore imported after the start.
 """
@@ -6,7 +6,6 @@ Imports FastAPI, and is therefore imported after the start.
 from collections.abc import Collection, Mapping, Sequence
 
 from fastapi import APIRouter
-from starlette.types import ASGIApp
 
 from loki_py.api import (
     admin,
@@ -23,7 +22,8 @@ from loki_py.api import (
     web_page,
 )
 from loki_py.api.access import Access
-from loki_py.api.context import ApiContext, Process
+from loki_py.api.backends import Backends
+from loki_py.api.context import ApiContext
 from loki_py.api.route import LokiRoute
 from loki_py.api.server import Server
 
@@ -49,10 +49,9 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
 
 def server_of(
     has: Collection[str],
-    asked: Mapping[str, object],
-    pushes: Mapping[str, ASGIApp],
+    backends: Backends,
+    push_paths: Collection[str],
     context: ApiContext,
-    process: Process,
     *,
     is_first: bool,
 ) -> Server:
@@ -60,9 +59,9 @@ def server_of(
 
     Args:
         has: names of `ROUTERS`, and "lake".
-        asked: what the routes get from `api.dependencies.component`, by name.
         is_first: False for the listener of administrators.
     """
+    process = backends.process
 
     def has_route(route: LokiRoute) -> bool:
         if not process.config.server.admin_listen_address:
@@ -77,5 +76,10 @@ def server_of(
 
         routers += [iceberg.router, iceberg.refusals]
     return Server(
-        routers, asked, pushes, context, version=process.version, has_route=has_route
+        routers,
+        backends,
+        push_paths,
+        context,
+        version=process.version,
+        has_route=has_route,
     )

@@ -2,8 +2,12 @@
 
 import asyncio
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from loki_py.app.parts import Brought, Parts
+from loki_py.api.backends import RulerBackend
+from loki_py.app.base import Base, Component
+from loki_py.app.news import news_of
+from loki_py.app.querier import ReadPath
 from loki_py.model.results import Data
 from loki_py.querier.requests import InstantRequest, RangeRequest
 from loki_py.querier.service import Querier
@@ -19,6 +23,9 @@ from loki_py.ruler.service import Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.ruler.templates import Surroundings
 from loki_py.ruler.trial import RuleTrials, RunCost
+
+if TYPE_CHECKING:
+    from loki_py.app.cluster import Cluster
 
 SHARED_TIMES_MAX, SHARED_S = 16, 60.0
 """Evaluations whose ranges are kept for the next rule, and for how long at most."""
@@ -68,54 +75,55 @@ class RuleAnswers:
         )
 
 
-def ruler_brings(parts: Parts) -> Brought:
-    """Return the ruler, and what its routes need.
-
-    Raises: ConfigInvalid if a relabelling step is invalid.
-    """
-    own, store, clock = parts.config.ruler, parts.store.store, parts.clock
-    ring = parts.cluster.rulers if parts.cluster else None
-    answers = RuleAnswers(parts.new_querier(parts.overrides, results=parts.results))
-    folder = parts.config.ruler_storage.local.directory
+def ruler_component(
+    base: Base, cluster: "Cluster | None", reads: ReadPath
+) -> Component[RulerBackend]:
+    """Raise ConfigInvalid if a relabelling step is invalid."""
+    own, store, clock = base.config.ruler, base.store.store, base.clock
+    ring = cluster.rulers if cluster else None
+    answers = RuleAnswers(reads.new_querier(base.overrides, results=reads.results))
+    folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
-    notifier, writer = _notifier_of(parts), _writer_of(parts)
+    notifier, writer = _notifier_of(base), _writer_of(base)
     evaluator = Evaluator(own, answers.ask, notifier, writer, clock)
-    metrics = GroupMetrics(parts.registry)
+    metrics = GroupMetrics(base.registry)
     ruler = Ruler(groups, store, evaluator, metrics, ring.owns if ring else None)
-    news, tell = parts.news_of("rule", ruler.changed, ruler.changed)
-    services = {**parts.query_services, **({"ruler-ring": ring} if ring else {})}
+    news, notify = news_of(
+        base, cluster, "rule", changed=ruler.changed, all_changed=ruler.changed
+    )
+    services = {**reads.services, **({"ruler-ring": ring} if ring else {})}
     services |= {"notifier": notifier, "remote-write": writer, "ruler": ruler, **news}
     alerts, interval_ns = StoredAlerts(store), own.evaluation_ns
     catalog = RuleCatalog(
-        groups, alerts, ruler, parts.overrides, clock, interval_ns, tell
+        groups, alerts, ruler, base.overrides, clock, interval_ns, notify
     )
     surroundings = Surroundings(own.external_labels, own.external_url)
     trials = RuleTrials(answers, interval_ns, surroundings)
-    return Brought(services, asked={"rules": catalog, "rule_trials": trials})
+    return Component(RulerBackend(catalog, trials), services)
 
 
-def _notifier_of(parts: Parts) -> Notifier:
-    own, limits_of = parts.config.ruler, parts.overrides.limits_of
+def _notifier_of(base: Base) -> Notifier:
+    own, limits_of = base.config.ruler, base.overrides.limits_of
     check_steps(own.alert_relabel_configs)
     return Notifier(
         lambda tenant: alertmanager_of(own, limits_of(tenant)),
         own.external_labels,
-        parts.clock,
-        NotifierMetrics(parts.registry),
+        base.clock,
+        NotifierMetrics(base.registry),
     )
 
 
-def _writer_of(parts: Parts) -> RemoteWriter:
-    own, limits_of = parts.config.ruler, parts.overrides.limits_of
+def _writer_of(base: Base) -> RemoteWriter:
+    own, limits_of = base.config.ruler, base.overrides.limits_of
     for client in own.remote_write.clients.values():
         check_steps(client.write_relabel_configs)
     return RemoteWriter(
         WriterSettings(
-            Path(parts.config.ruler_wal_directory),
+            Path(base.config.ruler_wal_directory),
             own.wal.age_ns_max,
             own.remote_write.add_org_id_header,
         ),
         lambda tenant: remote_write_of(own, limits_of(tenant)),
-        parts.clock,
-        WriterMetrics(parts.registry),
+        base.clock,
+        WriterMetrics(base.registry),
     )

@@ -148,23 +148,10 @@ async def _serve_on(
         finally:
             server.should_exit = True
             await http
-            await wired.prepare_stop()
-            on_stop()
-            if not wired.flushes_on_stop():
-                wired.store.give_up_if_silent()
-            stopped_cleanly = await _stop(wired.lifecycle)
+            stopped_cleanly = await wired.stop(on_stop)
     status = status if stopped_cleanly else 1
     _log.info("stopped", status=status)
     return status
-
-
-async def _stop(lifecycle: Lifecycle) -> bool:
-    """Stop the services; return whether none failed. `Lifecycle` logs failures."""
-    try:
-        await lifecycle.stop()
-    except Exception:  # noqa: BLE001  # of any service, and told already
-        return False
-    return True
 
 
 def _page_address(config: Config) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.app.environment import SYSTEM
 from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
@@ -114,7 +115,7 @@ def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredSto
 
 @contextlib.contextmanager
 def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
-    wired = store_of(config, SystemClock(), CollectorRegistry())
+    wired = store_of(config, SYSTEM, CollectorRegistry())
     if opened:
         wired.open()
     try:

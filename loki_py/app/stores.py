@@ -6,24 +6,20 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.app.environment import Environment
 from loki_py.app.former_store import choose_store, mark_if_new
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.errors import Unavailable
-from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
-from loki_py.storage.abc import ObjectStore
+from loki_py.storage.abc import Bucket, ObjectStore
 from loki_py.storage.cache import Cache, CacheMetrics, EmbeddedCache, TieredCache
 from loki_py.storage.caching import CachingStore
 from loki_py.storage.deferred import DeferredStore
 from loki_py.storage.filesystem import FilesystemStore
-
-if TYPE_CHECKING:
-    from loki_py.storage.s3 import S3Store
 
 log = logger_of("store")
 
@@ -47,7 +43,7 @@ class WiredStore:
     open: Callable[[], None]
     location: Callable[[], str]
     closing: tuple[Callable[[], None], ...] = ()
-    buckets: "Sequence[S3Store]" = ()
+    buckets: Sequence[Bucket] = ()
     shared: Cache | None = None
 
     @property
@@ -68,13 +64,12 @@ class WiredStore:
             close()
 
 
-def store_of(config: Config, clock: Clock, registry: CollectorRegistry) -> WiredStore:
-    """Return the store of `common.storage`, not opened yet.
-
-    The libraries for S3 are imported only if it is used.
-    """
+def store_of(
+    config: Config, environment: Environment, registry: CollectorRegistry
+) -> WiredStore:
+    """Return the store of `common.storage`, not opened yet."""
     storage, caches = config.common.storage, config.chunk_store.cache
-    wired = _uncached(config, registry)
+    wired = _uncached(config, environment, registry)
     if not (caches.memcached.is_enabled or caches.embedded.enabled):
         return wired
     if not storage.s3.bucket:
@@ -84,20 +79,21 @@ def store_of(config: Config, clock: Clock, registry: CollectorRegistry) -> Wired
     near = EmbeddedCache(caches.embedded.mib_max << 20)
     if not caches.memcached.is_enabled:
         return replace(wired, reads=CachingStore(wired.store, near, metrics))
-    from loki_py.storage.cache_memcached import MemcachedCache  # noqa: PLC0415
-
-    far = MemcachedCache(caches.memcached, clock, metrics, namespace=storage.prefix)
+    far = environment.memcached_of(config, metrics)
     chosen = TieredCache(near, far) if caches.embedded.enabled else far
     reads = CachingStore(wired.store, chosen, metrics)
     return replace(wired, reads=reads, closing=(far.close, *wired.closing), shared=far)
 
 
-def _uncached(config: Config, registry: CollectorRegistry) -> WiredStore:
+def _uncached(
+    config: Config, environment: Environment, registry: CollectorRegistry
+) -> WiredStore:
     storage = config.common.storage
     places = [storage] if storage.former is None else [storage, storage.former]
-    buckets = _buckets_of([each for each in places if each.s3.bucket], registry)
+    remote = [each for each in places if each.s3.bucket]
+    buckets = environment.buckets_of(remote, registry) if remote else ()
     remaining = iter(buckets)
-    stores: list[FilesystemStore | S3Store] = [
+    stores: list[FilesystemStore | Bucket] = [
         next(remaining)
         if each.s3.bucket
         else FilesystemStore(Path(config.directory_of(each)))
@@ -139,14 +135,3 @@ def _url_of(config: Config, place: StorageConfig) -> str:
     if place.s3.bucket:
         return f"s3://{place.s3.bucket}/{place.prefix}"
     return f"file://{Path(config.directory_of(place)).resolve()}/"
-
-
-def _buckets_of(
-    places: Sequence[StorageConfig], registry: CollectorRegistry
-) -> "list[S3Store]":
-    if not places:
-        return []
-    from loki_py.storage.s3 import S3Metrics, S3Store  # noqa: PLC0415
-
-    metrics = S3Metrics(registry)
-    return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]

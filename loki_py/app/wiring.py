@@ -1,37 +1,60 @@
-"""Construct a process: its components, HTTP listeners, and the order of the start."""
+"""Construct a process: its components, HTTP listeners, and the order of the start.
 
-from collections.abc import Awaitable, Callable, Collection, Mapping
+A new component is a row of `targets.COMPONENTS`, a function that returns a `Component`,
+a field of `_Components` and of `Backends`, and a row of `routes.ROUTERS`.
+"""
+
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from functools import partial
 from importlib.metadata import version as version_of
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
+from prometheus_client import CollectorRegistry
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from loki_py.api.backends import (
+    Backends,
+    CompactorBackend,
+    QuerierBackend,
+    RulerBackend,
+)
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
 from loki_py.api.ring_pages import NoCluster, Rings
-from loki_py.app.components import COMPONENTS, roles_of
+from loki_py.app.base import Base, Component
+from loki_py.app.compactor import compactor_component
+from loki_py.app.deletion import deletion_of
+from loki_py.app.distributor import DistributorBackend, distributor_component
+from loki_py.app.environment import SYSTEM, Environment
+from loki_py.app.feeder import feeder_component
+from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
-from loki_py.app.parts import Brought, Parts
+from loki_py.app.membership import Shutdown
+from loki_py.app.querier import ReadPath, querier_component
 from loki_py.app.retention_log import log_retention
 from loki_py.app.ring_metrics import register_ring_metrics
+from loki_py.app.ruler import ruler_component
 from loki_py.app.security import api_of, sites_of
-from loki_py.app.stores import WiredStore
+from loki_py.app.stores import WiredStore, store_of
+from loki_py.app.targets import roles_of
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
-from loki_py.runtime.logs import LogLevel
+from loki_py.runtime.logs import LogLevel, logger_of
 from loki_py.runtime.metrics import log_events_counter, new_registry
 from loki_py.runtime.overrides import FileOverrides
 
 if TYPE_CHECKING:
     from loki_py.api.server import Server
+    from loki_py.feeder.status import FeederParts
+
+T = TypeVar("T")
+
+_log = logger_of("server")
 
 
 class AloneView:
@@ -55,9 +78,7 @@ class Wired:
     Attributes:
         certificates: of the HTTP server; None without TLS.
         admin_app: for the second listener; None without one.
-        has_page: whether browsers find the page to read logs on.
-        prepare_stop: decides how the services will stop.
-        flushes_on_stop: whether a stop would upload all entries.
+        has_page: whether it serves the web UI.
     """
 
     app: Front
@@ -66,22 +87,104 @@ class Wired:
     admin_app: Front | None
     has_page: bool
     store: WiredStore
-    prepare_stop: Callable[[], Awaitable[None]]
-    flushes_on_stop: Callable[[], bool]
+    ingesters: Ingesters
+
+    def flushes_on_stop(self) -> bool:
+        """Return whether a stop would upload all entries."""
+        return self.ingesters.own is not None and self.ingesters.own.flush_on_stop
+
+    async def stop(self, on_stop: Callable[[], None]) -> bool:
+        """Stop the services, after the last request; return whether none failed.
+
+        Args:
+            on_stop: called when it is decided how they stop.
+        """
+        if self.ingesters.cluster is not None:
+            await self.ingesters.cluster.prepare_stop()
+        on_stop()
+        if not self.flushes_on_stop():
+            self.store.give_up_if_silent()
+        try:
+            await self.lifecycle.stop()
+        except Exception:  # noqa: BLE001  # of any service; `Lifecycle` has logged it
+            return False
+        return True
 
 
-def wire(config: Config, log_level: LogLevel) -> Wired:
+@dataclass(frozen=True, slots=True)
+class _Components:
+    """None for those that the process does not run."""
+
+    ingester: Component[Shutdown] | None
+    querier: Component[QuerierBackend] | None
+    distributor: Component[DistributorBackend] | None
+    compactor: Component[CompactorBackend] | None
+    ruler: Component[RulerBackend] | None
+    feeder: "Component[FeederParts] | None"
+
+    def in_order(self) -> list[Component[object]]:
+        """Return those that run, in the order in which they start."""
+        serving = self.ingester, self.querier, self.distributor
+        every = *serving, self.compactor, self.ruler, self.feeder
+        return [each for each in every if each is not None]
+
+
+def wire(
+    config: Config, log_level: LogLevel, environment: Environment = SYSTEM
+) -> Wired:
     """Return the services of the configured target, none of them started.
 
     Raises: ConfigInvalid if the target is unknown or a setting does not fit it.
     """
-    roles = roles_of(config)
-    if is_clustered(config):
-        config = clustered(config, instance_id_of(config.common.instance_id))
     version = version_of("loki-py")
-    registry = new_registry(version)
+    base = _base_of(config, environment, new_registry(version))
+    config, registry = base.config, base.registry
     log_level.count = log_events_counter(registry)
-    clock = SystemClock()
+    api, certificates, reloading = api_of(
+        config, base.clock, registry, lambda: lifecycle.is_running
+    )
+    patterns = Patterns(base) if config.pattern_ingester.enabled else None
+    ingesters = ingesters_of(base, patterns)
+    components = _components_of(base, ingesters, patterns, api, certificates)
+    querier, pushes = (
+        _backend_of(components.querier),
+        _backend_of(components.distributor),
+    )
+    services = {**reloading, **_shared_services(base, ingesters, patterns)}
+    checks: list[ReadinessCheck] = []
+    for each in components.in_order():
+        services |= each.services
+        checks += each.checks
+    if config.lake.flight_listen_port and (querier or pushes):
+        from loki_py.app.lake import flight_of  # noqa: PLC0415  # rarely needed
+
+        services["flight"] = flight_of(config, api, querier, pushes)
+    checks += ingesters.cluster.checks if ingesters.cluster else []
+    lifecycle: Lifecycle = Lifecycle(services, checks)
+    backends = Backends(
+        Process(config, version, registry, lifecycle, log_level),
+        base.overrides,
+        _rings_of(base, ingesters, version),
+        ingester=_backend_of(components.ingester),
+        querier=querier,
+        compactor=_backend_of(components.compactor),
+        ruler=_backend_of(components.ruler),
+        feeder=_backend_of(components.feeder),
+    )
+    has, admin = _routers_of(base), None
+    if config.server.admin_listen_address:
+        admin = _listener_of(backends, api, has - {"page"}, {}, is_first=False)
+    app = _listener_of(backends, api, has, pushes.routes if pushes else {})
+    has_page = "page" in has
+    return Wired(app, lifecycle, certificates, admin, has_page, base.store, ingesters)
+
+
+def _base_of(
+    config: Config, environment: Environment, registry: CollectorRegistry
+) -> Base:
+    roles, instance_id = roles_of(config), instance_id_of(config.common.instance_id)
+    if is_clustered(config):
+        config = clustered(config, instance_id)
     overrides = FileOverrides(
         [Path(path) for path in config.runtime.file.split(",") if path],
         config.limits,
@@ -89,60 +192,51 @@ def wire(config: Config, log_level: LogLevel) -> Wired:
         registry=registry,
         check=check_retention,
     )
-    context, certificates, reloading = api_of(
-        config, clock, registry, lambda: lifecycle.is_running
-    )
-    parts = Parts(config, roles, clock, registry, overrides, context, certificates)
-    brought = _brought(parts)
-    services = {**reloading, **_shared_services(parts), **brought.services}
-    lifecycle: Lifecycle = Lifecycle(services, brought.checks)
-    process = Process(config, version, registry, lifecycle, log_level, parts.flush)
-    asked = {**brought.asked, "process": process}
-    listener = partial(_listener_of, process, context, asked)
-    has, admin = _has(parts), None
-    if config.server.admin_listen_address:
-        admin = listener(has - {"page"}, {}, is_first=False)
-    app = listener(has, brought.pushes, is_first=True)
-    stop = partial(_prepare_stop, parts), partial(_flushes_on_stop, parts)
-    return Wired(app, lifecycle, certificates, admin, "page" in has, parts.store, *stop)
+    store = store_of(config, environment, registry)
+    return Base(config, roles, environment, instance_id, registry, overrides, store)
 
 
-async def _prepare_stop(parts: Parts) -> None:
-    if parts.cluster is not None:
-        await parts.cluster.prepare_stop()
+def _components_of(
+    base: Base,
+    ingesters: Ingesters,
+    patterns: Patterns | None,
+    api: ApiContext,
+    certificates: ServerCertificates | None,
+) -> _Components:
+    roles, cluster = base.roles, ingesters.cluster
+    deletion = deletion_of(base, cluster)
+    ingester = querier = distributor = compactor = ruler = feeder = reads = None
+    if roles & {"querier", "ruler"}:
+        reads = ReadPath(base, ingesters, deletion)
+    if ingesters.own is not None:
+        ingester = ingester_component(base, ingesters.own, cluster)
+    if reads and "querier" in roles:
+        querier = querier_component(base, ingesters, reads, patterns)
+    if "distributor" in roles:
+        distributor = distributor_component(
+            base, ingesters, deletion, api, certificates
+        )
+    if "compactor" in roles:
+        compactor = compactor_component(base, ingesters, reads)
+    if reads and "ruler" in roles:
+        ruler = ruler_component(base, cluster, reads)
+    if "feeder" in roles and base.config.feeder.sources:
+        backfill = distributor.backend.backfill if distributor else None
+        feeder = feeder_component(base, ingesters, deletion, backfill)
+    elif roles == {"feeder"}:
+        _log.warning("feeder.sources is empty, so this process does nothing")
+    return _Components(ingester, querier, distributor, compactor, ruler, feeder)
 
 
-def _flushes_on_stop(parts: Parts) -> bool:
-    return parts.ingester is not None and parts.ingester.flush_on_stop
+def _backend_of(component: Component[T] | None) -> T | None:
+    return component.backend if component else None
 
 
-def _brought(parts: Parts) -> Brought:
-    """Return what all components of the process bring."""
-    services: dict[str, Service] = {}
-    checks: list[ReadinessCheck] = []
-    asked: dict[str, object] = {"overrides": parts.overrides, "rings": _rings(parts)}
-    pushes: dict[str, ASGIApp] = {}
-    for name, row in COMPONENTS.items():
-        if name in parts.roles:
-            brought = row.brings(parts)
-            services |= brought.services
-            checks += brought.checks
-            asked |= brought.asked
-            pushes |= brought.pushes
-    if parts.config.lake.flight_listen_port and asked.keys() & {"queries", "batches"}:
-        from loki_py.app.lake import flight_of  # noqa: PLC0415  # rarely needed
-
-        services["flight"] = flight_of(parts, asked)
-    if parts.cluster is not None:
-        checks += parts.cluster.checks
-    return Brought(services, checks, asked, pushes)
-
-
-def _has(parts: Parts) -> set[str]:
+def _routers_of(base: Base) -> set[str]:
     """Return the rows of `routes.ROUTERS` that the process has."""
-    config, roles = parts.config, parts.roles
+    config, roles = base.config, base.roles
     more = {
-        "deletion": parts.deletion is not None and "querier" in roles,
+        "deletion": config.compactor.retention_enabled and "querier" in roles,
         "rule-changes": config.ruler.enable_api and "ruler" in roles,
         "lake": config.lake.enabled and "querier" in roles,
         "page": config.ui.enabled and "querier" in roles,
@@ -151,20 +245,20 @@ def _has(parts: Parts) -> set[str]:
 
 
 def _listener_of(
-    process: Process,
+    backends: Backends,
     context: ApiContext,
-    asked: Mapping[str, object],
     has: Collection[str],
     pushes: Mapping[str, ASGIApp],
     *,
-    is_first: bool,
+    is_first: bool = True,
 ) -> Front:
+    process = backends.process
     server = process.config.server
 
     def routes() -> "Server":
         from loki_py.app.routes import server_of  # noqa: PLC0415  # see `api.front`
 
-        return server_of(has, asked, pushes, context, process, is_first=is_first)
+        return server_of(has, backends, pushes, context, is_first=is_first)
 
     async def ready(scope: Scope, receive: Receive, send: Send) -> None:
         await process.readiness()(scope, receive, send)
@@ -174,39 +268,40 @@ def _listener_of(
     return Front(routes, pushes, context, early={"/ready": ready}, sites=sites)
 
 
-def _shared_services(parts: Parts) -> dict[str, Service]:
+def _shared_services(
+    base: Base, ingesters: Ingesters, patterns: Patterns | None
+) -> dict[str, Service]:
     """Return the services that start before the components, in this order."""
     services: dict[str, Service] = {}
-    if parts.ingester is not None:
-        services["data-directory"] = DataLock(Path(parts.config.common.path_prefix))
+    if ingesters.own is not None:
+        services["data-directory"] = DataLock(Path(base.config.common.path_prefix))
 
     async def start_overrides() -> None:
-        await parts.overrides.start()
-        log_retention(parts.config, parts.overrides.tenants)
+        await base.overrides.start()
+        log_retention(base.config, base.overrides.tenants)
 
-    services["runtime-config"] = Hooks(start_overrides, parts.overrides.stop)
-    services["store"] = parts.store
-    if parts.config.pattern_ingester.enabled:
-        services["patterns"] = Hooks(parts.start_patterns, parts.stop_patterns)
-    if parts.cluster is not None:
-        services |= parts.cluster.services(parts.roles)
+    services["runtime-config"] = Hooks(start_overrides, base.overrides.stop)
+    services["store"] = base.store
+    if patterns is not None:
+        services["patterns"] = patterns
+    if ingesters.cluster is not None:
+        services |= ingesters.cluster.services(base.roles)
     return services
 
 
-def _rings(parts: Parts) -> Rings:
-    config = parts.config
+def _rings_of(base: Base, ingesters: Ingesters, version: str) -> Rings:
+    config, cluster = base.config, ingesters.cluster
     own = InstanceDesc(
-        parts.instance_id,
+        base.instance_id,
         f"{config.server.http_listen_address}:{config.server.http_listen_port}",
         InstanceState.ACTIVE,
         tokens=_WHOLE_RING,
-        registered_ns=parts.clock.now_ns(),
-        release=version_of("loki-py"),
+        registered_ns=base.clock.now_ns(),
+        release=version,
     )
     names = "ingester", "distributor", "compactor", "ruler"
-    alone = dict.fromkeys(names, AloneView(own))
-    views = parts.cluster.rings if parts.cluster else alone
+    views = cluster.rings if cluster else dict.fromkeys(names, AloneView(own))
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
-    rings = Rings(views, heartbeat_ns, parts.cluster or NoCluster())
-    register_ring_metrics(parts.registry, rings)
+    rings = Rings(views, heartbeat_ns, cluster or NoCluster())
+    register_ring_metrics(base.registry, rings)
     return rings

@@ -101,7 +101,7 @@ def serve(
 ) -> None:
     """Run the server until it is stopped. Loki's own switches work too."""
     _prepare_process()
-    from loki_py.app.components import TARGETS  # noqa: PLC0415  # imports libraries
+    from loki_py.app.targets import TARGETS  # noqa: PLC0415  # imports libraries
     from loki_py.cli import settings as reading  # noqa: PLC0415
     from loki_py.config import loader  # noqa: PLC0415
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-from loki_py.app.components import roles_of
 from loki_py.app.retention_log import log_retention
+from loki_py.app.targets import roles_of
 from loki_py.cli.inert import read_text
 from loki_py.config.loader import parse_config
 from loki_py.config.schema import Config

@@ -80,6 +80,28 @@ class ObjectStore(Protocol):
         ...
 
 
+class Bucket(ObjectStore, Protocol):
+    """An object store behind a network.
+
+    Attributes:
+        answered_at_start: whether `start` reached it.
+    """
+
+    answered_at_start: bool
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the request that ended last got no response."""
+
+    def start(self) -> None:
+        """Connect; if it is only unreachable, go on. Raises: StoreRefused."""
+
+    def give_up_if_silent(self) -> None:
+        """From now on, once a request gets no response, fail all others at once."""
+
+    def close(self) -> None: ...
+
+
 def check_key(key: str) -> None:
     """Refuse a key that is too long, or has a part that is empty or starts with `.`.
 

@@ -49,6 +49,12 @@ class Cache(Protocol):
         ...
 
 
+class SharedCache(Cache, Protocol):
+    """A cache that other processes use too."""
+
+    def close(self) -> None: ...
+
+
 def cache_key(*, object_key: str, what: str, version: int = FORMAT_VERSION) -> bytes:
     """Return the key of one part of one object.
 

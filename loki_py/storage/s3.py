@@ -111,7 +111,7 @@ class S3Metrics:
 
 
 class S3Store:
-    """An `ObjectStore` in one bucket.
+    """A `Bucket` of S3.
 
     Args:
         prefix: the folder that has all objects; empty or ending in a slash.
@@ -170,11 +170,9 @@ class S3Store:
 
     @property
     def is_silent(self) -> bool:
-        """Whether the request that ended last got no response."""
         return self._retries.is_silent
 
     def give_up_if_silent(self) -> None:
-        """From now on, once a request gets no response, fail all others at once."""
         self._retries.gives_up = True
 
     def close(self) -> None:

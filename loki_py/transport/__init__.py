@@ -1,5 +1,5 @@
 """Calls between processes, over gRPC.
 
 Reading order: `grpc_names`, `grpc_calls`; `grpc_server` and `ingester_calls` serve
-calls; `grpc_client` and `pool` make them.
+calls; `grpc_client` and `pool` make them. `network` opens the connections.
 """

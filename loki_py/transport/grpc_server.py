@@ -20,6 +20,7 @@ from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.logs import logger_of
 from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import rejection_of
+from loki_py.transport.network import Network
 from loki_py.wire.messages import PUSHES, REQUESTS, STREAMED, decode_message
 
 _HEALTHY = b"\x08\x01"
@@ -72,9 +73,11 @@ class GrpcServer:
         settings: ServerConfig,
         reason_not_ready: Callable[[], str | None],
         *calls: Calls,
+        network: Network,
         callee: Callee | None = None,
         grace_s: float = 5.0,
     ) -> None:
+        self._network = network
         self._callee = callee
         self.port = settings.grpc_listen_port
         self.calls = list(calls)
@@ -89,9 +92,9 @@ class GrpcServer:
         Raises: NotReady if the port is in use.
         """
         settings, tls = self._settings, self._settings.grpc_tls_config
-        server = grpc.aio.server(
-            options=names.server_options(settings.grpc_message_bytes_max),
-            maximum_concurrent_rpcs=settings.grpc_calls_max,
+        server = self._network.server(
+            names.server_options(settings.grpc_message_bytes_max),
+            calls_max=settings.grpc_calls_max,
         )
         server.add_generic_rpc_handlers(self._handlers())
         where = names.host_port(settings.grpc_listen_address, self.port)

@@ -23,6 +23,7 @@ from loki_py.runtime.clock import Clock
 from loki_py.runtime.tasks import Tasks
 from loki_py.transport.grpc_client import Caller, GrpcIngester, PushEncoder
 from loki_py.transport.grpc_names import client_options
+from loki_py.transport.network import Network
 from loki_py.wire.label_cache import LabelCache
 
 CLIENTS_MAX = 1_000
@@ -65,11 +66,13 @@ class IngesterPool:
         self,
         config: IngesterClientConfig,
         *,
+        network: Network,
         clock: Clock,
         caller: Caller,
         local: Callable[[InstanceDesc], ServedIngester | None] = lambda _: None,
     ) -> None:
         self._config = config
+        self._network = network
         self._clock = clock
         self._local = local
         self._caller = caller
@@ -136,12 +139,7 @@ class IngesterPool:
         if grpc_config.tls_server_name:
             name = grpc_config.tls_server_name
             options.append(("grpc.ssl_target_name_override", name))
-        address = instance.address
-        channel = (
-            grpc.aio.secure_channel(address, self._credentials, options=options)
-            if grpc_config.tls_enabled
-            else grpc.aio.insecure_channel(address, options=options)
-        )
+        channel = self._network.channel(instance.address, self._credentials, options)
         return GrpcIngester(
             instance,
             channel,

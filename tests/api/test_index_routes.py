@@ -5,7 +5,7 @@ import asyncio
 import httpx
 import numpy as np
 import pytest
-from fakes.listener import Part, new_server
+from fakes.listener import new_server
 
 from loki_py.api import index as module
 from loki_py.api.context import ApiContext, Tenancy
@@ -67,10 +67,14 @@ class Asked:
             RequestMetrics(new_registry("1")),
             lambda: True,
         )
-        overrides = StaticOverrides(Limits())
-        components = {"index": self.index, "overrides": overrides, "patterns": patterns}
-        part = Part([module.router], components)
-        app = new_server([part], {}, context, version="1.2.3")
+        app = new_server(
+            [module.router],
+            {},
+            context,
+            version="1.2.3",
+            querier={"index": self.index, "patterns": patterns},
+            overrides=StaticOverrides(Limits()),
+        )
 
         async def get():
             transport = httpx.ASGITransport(app)

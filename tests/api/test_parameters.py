@@ -2,7 +2,7 @@
 
 import httpx
 import pytest
-from fakes.listener import Part, new_server
+from fakes.listener import new_server
 from fakes.queries import FakeQueries
 
 from loki_py.api import labels, query
@@ -27,8 +27,8 @@ class Asking:
             RequestMetrics(new_registry("1")),
             lambda: True,
         )
-        part = Part([query.router, labels.router], {"queries": self.queries})
-        self.app = new_server([part], {}, context, version="1")
+        routers, querier = [query.router, labels.router], {"queries": self.queries}
+        self.app = new_server(routers, {}, context, version="1", querier=querier)
 
     async def ask(self, path, **sent):
         """Return the answer to a GET, or to a POST of a form or of bytes."""

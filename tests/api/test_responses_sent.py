@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from fakes.listener import Part, new_server
+from fakes.listener import new_server
 from fastapi import APIRouter
 from structlog.testing import capture_logs
 
@@ -34,7 +34,7 @@ class Streaming:
         context = ApiContext(Tenancy(enabled=False), self.clock, metrics, lambda: True)
         router = APIRouter(route_class=LokiRoute)
         router.get("/pieces")(self.answer)
-        self.app = new_server([Part([router])], {}, context, version="1")
+        self.app = new_server([router], {}, context, version="1")
         self.trouble = None
         self.sent = []
         self.counted_early = False

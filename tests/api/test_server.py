@@ -7,14 +7,13 @@ from urllib.parse import quote
 
 import httpx
 import pytest
-from fakes.listener import Part, new_server
+from fakes.listener import new_server
 from fakes.queries import FakeQueries
 from fakes.rings import instance, ring_of
 
-from loki_py.api import admin, labels, query, ring, route
-from loki_py.api.admin import Process
+from loki_py.api import admin, labels, query, requests, ring, route
 from loki_py.api.bodies import BytesInFlight
-from loki_py.api.context import ApiContext, Tenancy
+from loki_py.api.context import ApiContext, Process, Tenancy
 from loki_py.api.push import PUSH_ROUTES, PushCaps, loki_route
 from loki_py.api.ring_pages import Rings
 from loki_py.api.server import clean_path
@@ -97,29 +96,23 @@ class World:
             RequestMetrics(registry),
             lambda: self.lifecycle.is_running,
         )
-        process = Process(
-            Config(), "1.2.3", registry, self.lifecycle, self.log_level, self.flush
-        )
+        process = Process(Config(), "1.2.3", registry, self.lifecycle, self.log_level)
         self.ring, self.shutdown = FakeRing(), FakeShutdown()
         rings = dict.fromkeys(("ingester", "distributor"), self.ring)
-        part = Part(
-            [
-                *(query.router, labels.router, admin.router, ring.router),
-                *(admin.actions, ring.actions),
-            ],
-            {
-                "queries": self.queries,
-                "print_pretty": self.print_pretty,
-                "process": process,
-                "overrides": self.overrides,
-                "rings": Rings(rings, 60 * 10**9),
-                "shutdown": self.shutdown,
-            },
-        )
+        self.shutdown.flush = self.flush
+        routers = [query.router, labels.router, admin.router, ring.router]
         caps = PushCaps(body_bytes_max, 100_000, self.inflight)
         push = loki_route(self.pushes, context, caps)
         self.app = new_server(
-            [part], dict.fromkeys(PUSH_ROUTES, push), context, version="1.2.3"
+            [*routers, admin.actions, ring.actions],
+            dict.fromkeys(PUSH_ROUTES, push),
+            context,
+            version="1.2.3",
+            querier={"queries": self.queries},
+            process=process,
+            overrides=self.overrides,
+            rings=Rings(rings, 60 * 10**9),
+            ingester=self.shutdown,
         )
         self.client = httpx.AsyncClient(
             transport=httpx.ASGITransport(self.app, raise_app_exceptions=True),
@@ -128,12 +121,6 @@ class World:
 
     async def flush(self):
         self.flushes += 1
-
-    @staticmethod
-    def print_pretty(text):
-        if not text.startswith("{"):
-            raise QueryInvalid("parse error")
-        return text
 
 
 @pytest.fixture
@@ -589,12 +576,17 @@ async def test_build_info_has_the_keys_that_grafana_reads(world):
 
 
 async def test_format_query_errors_are_json(world):
-    good = await world.client.get("/loki/api/v1/format_query", params={"query": "{}"})
+    good = await world.client.get(
+        "/loki/api/v1/format_query", params={"query": '{a = "b"}'}
+    )
     bad = await world.client.get("/loki/api/v1/format_query", params={"query": "x"})
 
-    assert good.json() == {"status": "success", "data": "{}"}
+    assert good.json() == {"status": "success", "data": '{a="b"}'}
     assert bad.status_code == 400
-    assert bad.json() == {"status": "invalid-query", "error": "parse error"}
+    assert bad.json() == {
+        "status": "invalid-query",
+        "error": "parse error at line 1, col 1: syntax error: unexpected IDENTIFIER",
+    }
 
 
 async def test_parquet_answers_are_refused(world):
@@ -654,7 +646,8 @@ async def test_answers_that_nobody_takes_leave_room_for_other_tenants(monkeypatc
     path, question = "/loki/api/v1/query_range", '{a="b"}'
     own = {"X-Scope-OrgID": "quiet"}
     answer = await world.client.get(path, params={"query": question}, headers=own)
-    monkeypatch.setattr(route, "RESPONSES_BYTES_MAX", 5 * len(answer.content))
+    for module in (requests, route):
+        monkeypatch.setattr(module, "RESPONSES_BYTES_MAX", 5 * len(answer.content))
     world = World(auth=True)
     world.queries.lines = ["x" * 2_000]
     answers = asyncio.Queue()

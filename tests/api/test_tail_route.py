@@ -8,7 +8,7 @@ import httpx
 import numpy as np
 import pyarrow as pa
 import pytest
-from fakes.listener import Part, new_server
+from fakes.listener import new_server
 
 from loki_py.api import tail as module
 from loki_py.api.context import ApiContext, Tenancy
@@ -113,8 +113,13 @@ class Cell:
             RequestMetrics(registry),
             lambda: True,
         )
-        part = Part([module.router], {"tails": self.tails})
-        self.app = new_server([part], {}, self.context, version="1")
+        self.app = new_server(
+            [module.router],
+            {},
+            self.context,
+            version="1",
+            querier={"tails": self.tails},
+        )
 
     def socket(self, **given):
         return Socket(self.app, **{"x_scope_orgid": "t", **given})

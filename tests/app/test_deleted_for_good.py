@@ -5,9 +5,9 @@ import time
 
 import httpx
 import polars as pl
-import pytest
 from fakes.compactors import InProcess
 
+from loki_py.app.environment import SystemEnvironment
 from loki_py.app.merge_process import workspace_of
 from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
@@ -18,14 +18,11 @@ HOUR = 3_600 * S
 API = "/loki/api/v1"
 
 
-@pytest.fixture(autouse=True)
-def merging_here(monkeypatch):
+class MergingHere(SystemEnvironment):
     """Starting another process would take most of a small run."""
-    monkeypatch.setattr(
-        "loki_py.app.compactor.MergeProcess",
-        lambda settings: InProcess(workspace_of(*settings)),
-    )
-    monkeypatch.setattr("loki_py.runtime.logs.configure_logs", lambda *_, **__: None)
+
+    def job_runner_of(self, config, instance_id):
+        return InProcess(workspace_of(config, instance_id, self))
 
 
 class Store:
@@ -42,7 +39,9 @@ class Store:
         ]
 
     async def __aenter__(self):
-        self.wired = wire(parse_config("", assignments=self.assignments), LogLevel())
+        self.wired = wire(
+            parse_config("", assignments=self.assignments), LogLevel(), MergingHere()
+        )
         await self.wired.lifecycle.start()
         transport = httpx.ASGITransport(self.wired.app)
         self.http = httpx.AsyncClient(transport=transport, base_url="http://test")

@@ -7,10 +7,10 @@ import pytest
 from fakes.s3_servers import RcloneServer
 from prometheus_client import CollectorRegistry
 
+from loki_py.app.environment import SYSTEM
 from loki_py.app.stores import store_of
 from loki_py.config.loader import parse_config
 from loki_py.model.object_keys import pack_key, ulid_of
-from loki_py.runtime.clock import SystemClock
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.s3 import S3Metrics, S3Store, new_client
 
@@ -57,7 +57,7 @@ def start(shared, tmp_path):
         own = [f"common.path_prefix={data}", f"common.instance_id={instance}"]
         config = parse_config("", assignments=[*shared, *own, *settings])
         config = pickle.loads(pickle.dumps(config))  # as for the merge process
-        wired = store_of(config, SystemClock(), CollectorRegistry())
+        wired = store_of(config, SYSTEM, CollectorRegistry())
         opened.append(wired)
         wired.open()
         Path(config.block_directory).mkdir(exist_ok=True)

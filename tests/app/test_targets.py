@@ -3,13 +3,13 @@
 import pytest
 
 from loki_py.app import member_settings
-from loki_py.app.components import COMPONENTS, roles_of
 from loki_py.app.member_settings import (
     HEAD_STAGGER_MAX,
     address_of,
     clustered,
     retained,
 )
+from loki_py.app.targets import COMPONENTS, roles_of
 from loki_py.app.wiring import wire
 from loki_py.config.loader import parse_config
 from loki_py.config.units import NS_PER_S

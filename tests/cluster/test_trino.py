@@ -37,13 +37,14 @@ FROM loki.shop.logs GROUP BY 1, 2, 3
 # Publishes the first packs only, so that it shows if the snapshot counts too early.
 KILLED_PUBLISHER = """
 import dataclasses, os, sys
+from loki_py.app.environment import SYSTEM
 from loki_py.app.merge_process import workspace_of
 from loki_py.compaction.verify import Listing
 from loki_py.config.loader import parse_config
 from loki_py.lake.publishing import write_snapshot
 
 step, location, *settings = sys.argv[1:]
-space = workspace_of(parse_config("", assignments=settings), "killed")
+space = workspace_of(parse_config("", assignments=settings), "killed", SYSTEM)
 space = dataclasses.replace(
     space, at_step=lambda name: name == step and os.kill(os.getpid(), 9)
 )

@@ -10,6 +10,7 @@ from loki_py.runtime.clock import SystemClock
 from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_server import GrpcServer
 from loki_py.transport.ingester_calls import IngesterCalls
+from loki_py.transport.network import TcpNetwork
 from loki_py.transport.pool import IngesterPool
 
 
@@ -24,12 +25,17 @@ async def served(
         grpc_message_bytes_max=4 << 20,
         **({"grpc_tls_config": tls} if tls else {}),
     )
-    server = GrpcServer(given, lambda: None, calls, callee=callee, grace_s=0)
+    server = GrpcServer(
+        given, lambda: None, calls, network=TcpNetwork(), callee=callee, grace_s=0
+    )
     await server.start()
     settings = {"grpc_client_config": {"max_recv_msg_size": 4 << 20}}
     config = IngesterClientConfig.model_validate(settings | (client or {}))
     pool = IngesterPool(
-        config, clock=SystemClock(), caller=Caller(Placement(3), lambda: digest)
+        config,
+        network=TcpNetwork(),
+        clock=SystemClock(),
+        caller=Caller(Placement(3), lambda: digest),
     )
     await pool.start()
     address = f"127.0.0.1:{server.port}"

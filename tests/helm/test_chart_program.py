@@ -13,7 +13,7 @@ from chart_cases import (
 )
 from helm_program import rendered
 
-from loki_py.app.components import TARGETS, roles_of
+from loki_py.app.targets import TARGETS, roles_of
 from loki_py.config.limits import Limits, parse_overrides
 from loki_py.config.loader import parse_config
 

@@ -35,6 +35,7 @@ from loki_py.transport import pool as pool_module
 from loki_py.transport.grpc_calls import error_of_call
 from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_names import RECONNECT_MS_MIN
+from loki_py.transport.network import TcpNetwork
 from loki_py.transport.pool import LOOK_NS, IngesterPool
 from loki_py.wire.messages import ColumnsDesc, ReadRequest
 
@@ -126,7 +127,10 @@ async def test_ingester_that_is_slow_to_say_hello_is_reached():
         wire = Wire(server.port)
         wire.cut()
         pool = IngesterPool(
-            IngesterClientConfig(), clock=SystemClock(), caller=Caller(Placement(3))
+            IngesterClientConfig(),
+            network=TcpNetwork(),
+            clock=SystemClock(),
+            caller=Caller(Placement(3)),
         )
         address = f"127.0.0.1:{wire.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
@@ -297,7 +301,10 @@ async def test_ingester_that_hangs_is_given_up_at_the_deadline():
 
 async def test_instance_that_is_not_there_is_lost_at_once():
     pool = IngesterPool(
-        IngesterClientConfig(), clock=SystemClock(), caller=Caller(Placement(3))
+        IngesterClientConfig(),
+        network=TcpNetwork(),
+        clock=SystemClock(),
+        caller=Caller(Placement(3)),
     )
     await pool.start()
     gone = InstanceDesc("i-9", "127.0.0.1:1", InstanceState.ACTIVE)
@@ -310,7 +317,10 @@ async def test_of_too_many_clients_the_longest_unused_are_closed(monkeypatch):
     """What is called again meanwhile stays as it is."""
     monkeypatch.setattr(pool_module, "CLIENTS_MAX", 2)
     pool = IngesterPool(
-        IngesterClientConfig(), clock=SystemClock(), caller=Caller(Placement(3))
+        IngesterClientConfig(),
+        network=TcpNetwork(),
+        clock=SystemClock(),
+        caller=Caller(Placement(3)),
     )
     await pool.start()
     members = [
@@ -458,7 +468,9 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
     ingester, clock = FakeIngester(), ManualClock()
     settings = IngesterClientConfig.model_validate(known)
     async with served(ingester, tls=server_tls) as (_, server):
-        pool = IngesterPool(settings, clock=clock, caller=Caller(Placement(3)))
+        pool = IngesterPool(
+            settings, network=TcpNetwork(), clock=clock, caller=Caller(Placement(3))
+        )
         await pool.start()
         address = f"127.0.0.1:{server.port}"
         instance = InstanceDesc("i-1", address, InstanceState.ACTIVE)
@@ -486,7 +498,10 @@ async def replaced(ingester):
     """Yield the former client of an instance, and what closes its channel."""
     async with served(ingester) as (_, server):
         pool = IngesterPool(
-            IngesterClientConfig(), clock=SystemClock(), caller=Caller(Placement(3))
+            IngesterClientConfig(),
+            network=TcpNetwork(),
+            clock=SystemClock(),
+            caller=Caller(Placement(3)),
         )
         address = f"127.0.0.1:{server.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))

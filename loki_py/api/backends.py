@@ -1,0 +1,82 @@
+"""What serves the routes of a process; `dependencies` hands it to their functions."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from loki_py.api.context import Process
+from loki_py.api.ring_pages import Rings
+from loki_py.compaction.service import Compactor
+from loki_py.config.limits import Overrides
+from loki_py.deletion.service import Deletions
+from loki_py.insights.service import InsightQuerier
+from loki_py.patterns.querier import PatternQuerier
+from loki_py.querier.metadata.service import IndexQuerier
+from loki_py.querier.service import Querier
+from loki_py.querier.tail.service import TailQuerier
+from loki_py.ruler.catalog import RuleCatalog
+from loki_py.ruler.trial import RuleTrials
+from loki_py.storage.abc import ObjectStore
+
+if TYPE_CHECKING:
+    from loki_py.feeder.status import FeederParts
+    from loki_py.lake.sink import Sink
+
+
+class IngesterBackend(Protocol):
+    """Flushes the ingester, and shuts it down."""
+
+    is_prepared: bool
+
+    async def flush(self) -> None: ...
+
+    def prepare(self, *, wanted: bool) -> None: ...
+
+    async def shut_down(self, *, flush: bool, terminate: bool) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class QuerierBackend:
+    """`patterns` and `deletions` are None if the settings turn them off.
+
+    Attributes:
+        lake: has the Iceberg snapshots.
+    """
+
+    queries: Querier
+    index: IndexQuerier
+    insights: InsightQuerier
+    tails: TailQuerier
+    patterns: PatternQuerier | None
+    deletions: Deletions | None
+    lake: ObjectStore
+
+
+@dataclass(frozen=True, slots=True)
+class CompactorBackend:
+    compactor: Compactor
+    sinks: "Sequence[Sink]"
+
+
+@dataclass(frozen=True, slots=True)
+class RulerBackend:
+    rules: RuleCatalog
+    trials: RuleTrials
+
+
+@dataclass(frozen=True, slots=True)
+class Backends:
+    """A backend is None if the process does not run its component.
+
+    Attributes:
+        feeder: also None if it has no sources.
+    """
+
+    process: Process
+    overrides: Overrides
+    rings: Rings
+    ingester: IngesterBackend | None
+    querier: QuerierBackend | None
+    compactor: CompactorBackend | None
+    ruler: RulerBackend | None
+    feeder: "FeederParts | None"

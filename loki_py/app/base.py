@@ -1,0 +1,54 @@
+"""What every component is constructed from, and what it adds to its process."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.app.environment import Environment
+from loki_py.app.stores import WiredStore
+from loki_py.config.schema import Config
+from loki_py.runtime.clock import Clock
+from loki_py.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.runtime.overrides import FileOverrides
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Base:
+    """What every process has, whatever its target.
+
+    Attributes:
+        roles: the names of the components that the process runs.
+        instance_id: its name among the members of a cluster.
+    """
+
+    config: Config
+    roles: frozenset[str]
+    environment: Environment
+    instance_id: str
+    registry: CollectorRegistry
+    overrides: FileOverrides
+    store: WiredStore
+
+    @property
+    def clock(self) -> Clock:
+        return self.environment.clock
+
+
+@dataclass(frozen=True, slots=True)
+class Component(Generic[T_co]):
+    """A component that is constructed but not started.
+
+    Attributes:
+        backend: what serves its routes.
+        services: started in this order, and stopped in reverse. A service that several
+            components list starts with the first of them.
+        checks: say why the component is not ready.
+    """
+
+    backend: T_co
+    services: Mapping[str, Service]
+    checks: Sequence[ReadinessCheck] = ()

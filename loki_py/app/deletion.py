@@ -1,0 +1,49 @@
+"""Construct what hides deleted and expired entries, and takes delete requests."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from loki_py.app.base import Base
+from loki_py.app.news import news_of
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.service import Deletions
+from loki_py.deletion.store import DeleteStore
+from loki_py.runtime.lifecycle import Service
+
+if TYPE_CHECKING:
+    from loki_py.app.cluster import Cluster
+
+
+@dataclass(frozen=True, slots=True)
+class Deletion:
+    """Empty without `compactor.retention_enabled`.
+
+    Attributes:
+        in_force: what queries leave out.
+        requests: takes delete requests.
+        services: needed by every component that uses one of the two.
+    """
+
+    in_force: RemovalsInForce | None = None
+    requests: Deletions | None = None
+    services: Mapping[str, Service] = field(default_factory=dict)
+
+
+def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
+    own, overrides, clock = base.config.compactor, base.overrides, base.clock
+    if not own.retention_enabled:
+        return Deletion()
+    stored = DeleteStore(base.store.store)
+    in_force = RemovalsInForce(stored, overrides, clock)
+    services, notify = news_of(
+        base,
+        cluster,
+        "deletion",
+        changed=in_force.changed,
+        all_changed=in_force.all_changed,
+    )
+    requests = Deletions(
+        stored, overrides, clock, own.cancel_ns, own.delete_interval_ns_max, notify
+    )
+    return Deletion(in_force, requests, services)

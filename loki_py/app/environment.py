@@ -1,0 +1,97 @@
+"""What a process gets from outside: its clock, its servers and its child processes.
+
+`serve` passes `SYSTEM`, and the simulator its own. Threads, local files and randomness
+come from the standard library, which the simulator replaces as a whole
+(docs/decisions/0020-the-simulator-replaces-the-standard-library.md).
+"""
+
+import os
+import signal
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Protocol
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.app.machine import memory_bytes
+from loki_py.compaction.process import JobRunner, MergeProcess
+from loki_py.config.schema import Config
+from loki_py.config.storage_schema import StorageConfig
+from loki_py.kv.abc import KvStore
+from loki_py.runtime.clock import Clock, SystemClock
+from loki_py.storage.abc import Bucket
+from loki_py.storage.cache import CacheMetrics, SharedCache
+
+if TYPE_CHECKING:
+    from loki_py.transport.network import Network
+
+
+class Environment(Protocol):
+    """Constructs the clients of a process; none of them is connected yet."""
+
+    @property
+    def clock(self) -> Clock: ...
+
+    def memory_bytes(self) -> int:
+        """Return how much memory the process may use."""
+
+    def buckets_of(
+        self, places: Sequence[StorageConfig], registry: CollectorRegistry
+    ) -> Sequence[Bucket]: ...
+
+    def memcached_of(self, config: Config, metrics: CacheMetrics) -> SharedCache: ...
+
+    def kv_of(self, config: Config) -> KvStore: ...
+
+    def network(self) -> "Network": ...
+
+    def job_runner_of(self, config: Config, instance_id: str) -> JobRunner:
+        """Return what runs the jobs of a compactor."""
+
+    def terminate(self) -> None:
+        """Begin a clean stop of the process."""
+
+
+class SystemEnvironment:
+    """The real one. A library is imported when it is needed, so starts stay short."""
+
+    # ruff: disable[PLC0415]
+
+    clock = SystemClock()
+
+    def memory_bytes(self) -> int:
+        return memory_bytes()
+
+    def buckets_of(
+        self, places: Sequence[StorageConfig], registry: CollectorRegistry
+    ) -> Sequence[Bucket]:
+        from loki_py.storage.s3 import S3Metrics, S3Store
+
+        metrics = S3Metrics(registry)
+        return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]
+
+    def memcached_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
+        from loki_py.storage.cache_memcached import MemcachedCache
+
+        own, prefix = config.chunk_store.cache.memcached, config.common.storage.prefix
+        return MemcachedCache(own, self.clock, metrics, namespace=prefix)
+
+    def kv_of(self, config: Config) -> KvStore:
+        from loki_py.kv.etcd import EtcdKv
+
+        return EtcdKv(config.common.ring.kvstore.etcd)
+
+    def network(self) -> "Network":
+        from loki_py.transport.network import TcpNetwork
+
+        return TcpNetwork()
+
+    # ruff: enable[PLC0415]
+
+    def job_runner_of(self, config: Config, instance_id: str) -> JobRunner:
+        return MergeProcess((config, instance_id))
+
+    def terminate(self) -> None:
+        os.kill(os.getpid(), signal.SIGTERM)
+
+
+SYSTEM: Environment = SystemEnvironment()

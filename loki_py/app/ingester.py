@@ -1,0 +1,141 @@
+"""Construct the ingester of a process, and the view of all ingesters."""
+
+import asyncio
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from prometheus_client import Counter
+
+from loki_py.app.base import Base, Component
+from loki_py.app.machine import with_bounded_heads
+from loki_py.app.member_settings import index_lag_ns, is_clustered
+from loki_py.app.membership import Shutdown
+from loki_py.distributor.backfill import BackfillSink
+from loki_py.ingester.metrics import IngesterMetrics
+from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.model.components import (
+    EntryFeed,
+    EntrySink,
+    LabelledSource,
+    LocalCopies,
+    PatternSources,
+)
+from loki_py.patterns.querier import OneInstance
+from loki_py.patterns.service import PatternService
+from loki_py.patterns.store import PatternStore, UnstoredCounts
+from loki_py.runtime.lifecycle import Service
+from loki_py.storage.filesystem import FilesystemStore
+
+if TYPE_CHECKING:
+    from loki_py.app.cluster import Cluster
+
+
+class Patterns:
+    """The stored patterns, and what counts new ones; a service.
+
+    Attributes:
+        counter: None in a process without an ingester.
+    """
+
+    def __init__(self, base: Base) -> None:
+        self.store = PatternStore(base.store.reads)
+        self.counter: PatternService | None = None
+        self._disk = FilesystemStore(Path(base.config.pattern_directory))
+        if "ingester" not in base.roles:
+            return
+        left_out = Counter(
+            "loki_py_pattern_lines_left_out",
+            "Lines that were not looked at for patterns, nor others in their place.",
+            registry=base.registry,
+        )
+        self.counter = PatternService(
+            base.clock,
+            self.store,
+            UnstoredCounts(self._disk),
+            writer=base.instance_id,
+            left_out=left_out.inc,
+        )
+
+    async def start(self) -> None:
+        if self.counter is not None:
+            await asyncio.to_thread(self._disk.start)
+            await self.counter.start()
+
+    async def stop(self) -> None:
+        if self.counter is not None:
+            await self.counter.stop()
+        self.store.close()
+
+
+@dataclass(frozen=True, slots=True)
+class Ingesters:
+    """All ingesters as one: those of a cluster, or that of a single process.
+
+    Attributes:
+        own: the ingester of this process, if it has one.
+        cluster: None for a single process.
+    """
+
+    own: Ingester | None
+    cluster: "Cluster | None"
+    sink: EntrySink
+    backfill_sink: EntrySink
+    source: LabelledSource
+    patterns: PatternSources
+    feed: EntryFeed
+    copies: LocalCopies
+
+
+def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
+    own = _ingester_of(base, patterns) if "ingester" in base.roles else None
+    if not is_clustered(base.config):
+        assert own is not None  # `roles_of` refuses a single process without one
+        sources = own, OneInstance(own), own, own
+        return Ingesters(own, None, own, BackfillSink(own), *sources)
+    # Only a cluster needs gRPC, and a start without it is shorter.
+    from loki_py.app.cluster import Cluster  # noqa: PLC0415
+
+    cluster = Cluster(base, own)
+    return Ingesters(
+        own,
+        cluster,
+        sink=cluster.sink,
+        backfill_sink=cluster.backfill_sink,
+        source=cluster.source,
+        patterns=cluster.source,
+        feed=cluster.feed,
+        copies=cluster.copies,
+    )
+
+
+def ingester_component(
+    base: Base, ingester: Ingester, cluster: "Cluster | None"
+) -> Component[Shutdown]:
+    services: dict[str, Service] = {"ingester": ingester}
+    if cluster is not None:
+        services |= cluster.ingester_services()
+    membership = cluster.membership if cluster else None
+    shutdown = Shutdown(membership, ingester, base.environment.terminate)
+    return Component(shutdown, services, [ingester.reason_not_ready])
+
+
+def _ingester_of(base: Base, patterns: Patterns | None) -> Ingester:
+    config = base.config
+    settings = IngesterSettings(
+        instance_id=base.instance_id,
+        config=with_bounded_heads(config.ingester, base.environment.memory_bytes()),
+        wal_folder=Path(config.wal_directory),
+        block_folder=Path(config.block_directory),
+        flush_folder=Path(config.common.path_prefix) / "flush",
+        index_lag_ns=index_lag_ns(config) if is_clustered(config) else 0,
+        erase_delay_ns=config.compactor.grace_ns,
+    )
+    return Ingester(
+        settings,
+        store=base.store.store,
+        overrides=base.overrides,
+        clock=base.clock,
+        metrics=IngesterMetrics(base.registry),
+        patterns=patterns.counter if patterns else None,
+    )

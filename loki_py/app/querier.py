@@ -1,0 +1,123 @@
+"""Construct the querier of a process, and what it shares with the ruler."""
+
+import asyncio
+import math
+from collections.abc import Mapping
+
+from loki_py.api.backends import QuerierBackend
+from loki_py.app.base import Base, Component
+from loki_py.app.deletion import Deletion
+from loki_py.app.ingester import Ingesters, Patterns
+from loki_py.config.limits import Overrides
+from loki_py.insights.service import InsightQuerier
+from loki_py.patterns.querier import PatternQuerier
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.exec.served import ServedLeaves, ShardCalls
+from loki_py.querier.exec.shards import QueryShards
+from loki_py.querier.memory import QueryMemory
+from loki_py.querier.metadata.service import IndexQuerier
+from loki_py.querier.result_cache import ResultCache
+from loki_py.querier.service import Querier
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.federation import FederatedOverrides, FederatedSources
+from loki_py.querier.sources.packs import StoreReader
+from loki_py.querier.tail.service import TailMetrics, TailQuerier
+from loki_py.runtime.lifecycle import Hooks, Service
+
+
+class ReadPath:
+    """The sources, threads, memory and result cache of all queries of a process.
+
+    Attributes:
+        services: needed by every component that runs queries.
+    """
+
+    def __init__(self, base: Base, ingesters: Ingesters, deletion: Deletion) -> None:
+        own, limits_of = base.config.querier, base.overrides.limits_of
+        self._clock = base.clock
+        self.deletion = deletion
+        self.reader = StoreReader(
+            base.store.reads,
+            base.clock,
+            ahead_ns=lambda tenant: limits_of(tenant).creation_grace_ns,
+        )
+        if ingesters.own is not None:
+            ingesters.own.on_flushed(self.reader.index.index_added)
+        kind = FederatedSources if own.takes_several_tenants else Sources
+        on_lost = ingesters.cluster.source.suspect if ingesters.cluster else None
+        self.sources = kind([ingesters.source], self.reader, on_lost, deletion.in_force)
+        self.executor = QueryExecutor(
+            threads_count=own.threads_count,
+            concurrent_max=own.concurrent_max,
+            outstanding_max=base.config.frontend.outstanding_max,
+        )
+        memory_bytes = own.memory_bytes_max or base.environment.memory_bytes() // 2
+        self._memory = QueryMemory(memory_bytes)
+        self.results = ResultCache(base.store.shared, clock=base.clock)
+        self.services: Mapping[str, Service] = {
+            **deletion.services,
+            "querier": Hooks(self._start, self._stop),
+        }
+
+    def new_querier(
+        self,
+        limits: Overrides,
+        *,
+        results: ResultCache | None = None,
+        shards: QueryShards | None = None,
+    ) -> Querier:
+        return Querier(
+            self.sources,
+            self.executor,
+            limits,
+            self._clock,
+            results=results,
+            memory=self._memory,
+            shards=shards,
+        )
+
+    async def _start(self) -> None:
+        self.executor.serve_loop()  # `to_thread` then uses the threads of the tenant
+
+    async def _stop(self) -> None:
+        for close in (self.executor.close, self.reader.close):
+            await asyncio.to_thread(close)  # it may wait for the event loop
+
+
+def querier_component(
+    base: Base, ingesters: Ingesters, reads: ReadPath, patterns: Patterns | None
+) -> Component[QuerierBackend]:
+    own, overrides, clock = base.config.querier, base.overrides, base.clock
+    cluster, executor = ingesters.cluster, reads.executor
+    limits = FederatedOverrides(overrides) if own.takes_several_tenants else overrides
+    shards = cluster.query_shards() if cluster else None
+    querier = reads.new_querier(limits, results=reads.results, shards=shards)
+    tails = TailQuerier(
+        ingesters.feed,
+        reads.new_querier(overrides),
+        executor,
+        overrides,
+        clock,
+        TailMetrics(base.registry),
+        own.tail_ns_max,
+    )
+    pattern_querier = None
+    if patterns is not None:
+        factor = base.config.common.replication_factor if cluster else math.inf
+        pattern_querier = PatternQuerier(
+            ingesters.patterns, patterns.store, reads.deletion.in_force, factor
+        )
+    backend = QuerierBackend(
+        querier,
+        IndexQuerier(querier, executor, limits, clock),
+        InsightQuerier(querier, executor, limits, clock),
+        tails,
+        pattern_querier,
+        reads.deletion.requests,
+        lake=base.store.store,
+    )
+    services = dict(reads.services)
+    if cluster is not None:
+        calls = ShardCalls(reads.sources, ServedLeaves(reads.results))
+        services |= cluster.querier_services(calls)
+    return Component(backend, services)
