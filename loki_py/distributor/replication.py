@@ -89,7 +89,7 @@ class Outcome(Enum):
     REACHED = "reached"
     """Every stream is stored by a quorum."""
     REJECTED = "rejected"
-    """Every stream is decided, and a quorum refused at least one by a rule."""
+    """Every stream is decided, and at least one is refused by a rule."""
     LOST = "lost"
     """Some stream can reach neither quorum; the client should retry."""
 
@@ -98,9 +98,10 @@ class QuorumTracker:
     """Decide one replicated push from the responses seen so far, per stream.
 
     Each part gets one response. A stream is stored when a quorum of its replicas stored
-    it, rejected when a quorum refused it by a rule, lost when neither can happen any
-    more. Replicas that the ring does not have count as failed. `outcome` leaves PENDING
-    at most once, as soon as every stream is decided or one is lost.
+    it. It is rejected when so many refused it by a rule that no retry can reach a quorum,
+    and a quorum has its other entries. It is lost when neither can happen any more.
+    Replicas that the ring does not have count as failed. `outcome` leaves PENDING at
+    most once, as soon as every stream is decided or one is lost.
     """
 
     def __init__(self, routes: Routes, replication_factor: int) -> None:
@@ -117,8 +118,8 @@ class QuorumTracker:
 
     @property
     def refusals(self) -> Mapping[int, RequestRejected]:
-        """Why a quorum refused a stream, by its position in `streams`."""
-        refused = self._refused >= self._needed
+        """Why a stream is rejected, by its position in `streams`."""
+        refused = self._is_rejected(0)
         return {n: error for n, error in self._refusals.items() if refused[n]}
 
     def ack(self, part: Part, rejected: Mapping[int, LokiError]) -> Outcome:
@@ -160,8 +161,13 @@ class QuorumTracker:
 
     def _short_of_quorum(self, more: Counts | int) -> int:
         """Count the streams that lack a quorum even with this many more responses."""
-        votes = np.maximum(self._acked, self._refused) + more
-        return int(np.count_nonzero((votes < self._needed) & self._routes.present))
+        is_decided = (self._acked + more >= self._needed) | self._is_rejected(more)
+        return int(np.count_nonzero(~is_decided & self._routes.present))
+
+    def _is_rejected(self, more: Counts | int) -> Flags:
+        refused = self._refused + more
+        is_futile = refused > self._factor - self._needed
+        return is_futile & (self._acked + refused >= self._needed)
 
     def _decide(self) -> Outcome:
         if self.outcome is Outcome.PENDING:

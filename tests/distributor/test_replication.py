@@ -144,6 +144,21 @@ def test_refusal_by_a_minority_is_no_rejection():
     assert not tracker.refusals
 
 
+@pytest.mark.parametrize(
+    ("other", "outcome"), [({}, Outcome.REJECTED), (None, Outcome.LOST)]
+)
+def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
+    other, outcome
+):
+    """A retry would be refused again, so the client must not get a 5xx."""
+    tracker, (a, b) = tracked(routed([0], [0], rf=2), rf=2)
+
+    assert tracker.ack(a, {0: REFUSED}) is Outcome.PENDING
+    found = tracker.fail(b, DOWN) if other is None else tracker.ack(b, other)
+
+    assert found is outcome
+
+
 def test_neither_majority_is_ours_to_answer_for():
     """One stored, one refused, one down: the client should push again."""
     tracker, (a, b, c) = tracked(routed([0], [0]))
