@@ -98,10 +98,10 @@ class QuorumTracker:
     """Decide one replicated push from the responses seen so far, per stream.
 
     Each part gets one response. A stream is stored when a quorum of its replicas stored
-    it. It is rejected when so many refused it by a rule that no retry can reach a quorum,
-    and a quorum has its other entries. It is lost when neither can happen any more.
-    Replicas that the ring does not have count as failed. `outcome` leaves PENDING at
-    most once, as soon as every stream is decided or one is lost.
+    it. It is rejected when so many refused it by a rule that no retry can reach a
+    quorum, and a quorum has its other entries. It is lost when neither can happen any
+    more. Replicas that the ring does not have count as failed. `outcome` leaves PENDING
+    at most once, as soon as every stream is decided or one is lost.
     """
 
     def __init__(self, routes: Routes, replication_factor: int) -> None:

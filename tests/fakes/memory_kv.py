@@ -2,8 +2,10 @@
 
 import asyncio
 import copy
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 
 from loki_py.config.units import NS_PER_S
 from loki_py.kv.abc import (
@@ -45,7 +47,7 @@ class MemoryKv:
         self._leases: dict[int, _Lease] = {}
         self._lease_last = 0
         self._history: list[tuple[int, KvChange]] = []
-        self._wakeups: set[asyncio.Event] = set()
+        self._wakeups: dict[asyncio.Event, str] = {}  # with the prefix of its watch
         self._is_reachable = True
         self.is_full = False
 
@@ -95,7 +97,7 @@ class MemoryKv:
             if lease:
                 self._lease_of[key] = lease
             self._change(key, KvEntry(value, self._revision))
-        self._wake()
+        self._wake(puts)
         return self._revision
 
     async def delete(self, key: str) -> bool:
@@ -108,7 +110,7 @@ class MemoryKv:
     ) -> AsyncGenerator[Sequence[KvChange], None]:
         """Yield from the history, then as changes come."""
         wakeup = asyncio.Event()
-        self._wakeups.add(wakeup)
+        self._wakeups[wakeup] = prefix
         try:
             self._check_reachable()
             yield ()
@@ -118,10 +120,11 @@ class MemoryKv:
                     raise RevisionCompacted(
                         f"revision {after_revision} is older than {self._compacted}"
                     )
+                first = bisect_right(self._history, after_revision, key=itemgetter(0))
                 changes = [
                     change
-                    for revision, change in self._history
-                    if revision > after_revision and change.key.startswith(prefix)
+                    for _, change in self._history[first:]
+                    if change.key.startswith(prefix)
                 ]
                 after_revision = self._revision
                 if changes:
@@ -130,7 +133,7 @@ class MemoryKv:
                     await wakeup.wait()
                 wakeup.clear()
         finally:
-            self._wakeups.discard(wakeup)
+            del self._wakeups[wakeup]
 
     async def grant(self, ttl_s: int) -> int:
         """Return a lease number never used before."""
@@ -197,7 +200,7 @@ class MemoryKv:
         for key in there:
             self._lease_of.pop(key, None)
             self._change(key, None)
-        self._wake()
+        self._wake(there)
         return True
 
     def _change(self, key: str, entry: KvEntry | None) -> None:
@@ -210,6 +213,8 @@ class MemoryKv:
             self._compacted = self._history[HISTORY_MAX // 2][0]
             self._history = [c for c in self._history if c[0] > self._compacted]
 
-    def _wake(self) -> None:
-        for wakeup in self._wakeups:
-            wakeup.set()
+    def _wake(self, keys: Collection[str] | None = None) -> None:
+        """Wake the watches of these keys, or all."""
+        for wakeup, prefix in self._wakeups.items():
+            if keys is None or any(key.startswith(prefix) for key in keys):
+                wakeup.set()

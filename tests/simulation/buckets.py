@@ -1,68 +1,23 @@
-"""The objects of a directory or an S3 bucket, read as docs/formats/ describes them.
+"""The objects of a store, read as docs/formats/ describes them.
 
 Uses pyarrow alone, none of the store's readers.
 """
 
 import json
-import os
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from pathlib import Path
+from datetime import date
 
 import pyarrow as pa
 import pyarrow.parquet as pq
-from store_model.entries import Row
+from simulation.entries import Row
 
-
-class Directory:
-    def __init__(self, root: Path) -> None:
-        self._root = root
-
-    def sizes(self) -> dict[str, int]:
-        """Return the size of each object, by key; may run beside a writer."""
-        found = {}
-        for folder, _, names in os.walk(self._root):
-            for path in (Path(folder, name) for name in names):
-                try:
-                    found[str(path.relative_to(self._root))] = path.stat().st_size
-                except FileNotFoundError:
-                    continue
-        return found
-
-    def get(self, key: str) -> bytes:
-        return (self._root / key).read_bytes()
-
-    def put(self, key: str, data: bytes) -> None:
-        (self._root / key).parent.mkdir(parents=True, exist_ok=True)
-        (self._root / key).write_bytes(data)
-
-    def delete(self, key: str) -> None:
-        (self._root / key).unlink()
-
-
-class S3Bucket:
-    def __init__(self, client, name: str) -> None:
-        self._client = client
-        self._name = name
-
-    def sizes(self) -> dict[str, int]:
-        pages = self._client.get_paginator("list_objects_v2").paginate(
-            Bucket=self._name
-        )
-        return {o["Key"]: o["Size"] for page in pages for o in page.get("Contents", ())}
-
-    def get(self, key: str) -> bytes:
-        return self._client.get_object(Bucket=self._name, Key=key)["Body"].read()
-
-    def put(self, key: str, data: bytes) -> None:
-        self._client.put_object(Bucket=self._name, Key=key, Body=data)
-
-    def delete(self, key: str) -> None:
-        self._client.delete_object(Bucket=self._name, Key=key)
+from loki_py.storage.abc import ObjectStore
 
 
 @dataclass(frozen=True)
 class Pack:
-    day: str
+    day: int
     size_bytes: int
     rows: list[Row]
 
@@ -87,6 +42,12 @@ class Contents:
     def live_packs(self) -> set[str]:
         return set().union(*(self.index[key].packs for key in self.live_index()))
 
+    def rows(self, keys: Iterable[str]) -> list[Row]:
+        """Return the rows of those of the packs that exist."""
+        return [
+            row for key in keys if key in self.packs for row in self.packs[key].rows
+        ]
+
 
 @dataclass
 class BucketReader:
@@ -96,12 +57,12 @@ class BucketReader:
         foreign: objects that the test wrote and the store must not touch.
     """
 
-    bucket: Directory | S3Bucket
+    objects: ObjectStore
     foreign: dict[str, bytes] = field(default_factory=dict)
     _decoded: dict[str, Pack | IndexFile] = field(default_factory=dict)
 
     def contents(self, tenant: str) -> Contents:
-        keys = self.bucket.sizes().keys() - self.foreign.keys()
+        keys = set(self.objects.list(f"{tenant}/")) - self.foreign.keys()
         packs, index = (
             {
                 key: self._read(key, decode)
@@ -114,7 +75,7 @@ class BucketReader:
 
     def _read(self, key, decode):
         if key not in self._decoded:
-            self._decoded[key] = decode(key, self.bucket.get(key))
+            self._decoded[key] = decode(key, self.objects.get(key))
         return self._decoded[key]
 
 
@@ -146,4 +107,5 @@ def _decode_pack(key: str, data: bytes) -> Pack:
             strict=True,
         )
     ]
-    return Pack(key.split("/")[2], len(data), rows)
+    day = date.fromisoformat(key.split("/")[2]) - date(1970, 1, 1)
+    return Pack(day.days, len(data), rows)

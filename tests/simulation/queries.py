@@ -1,4 +1,7 @@
-"""LogQL queries, each with plain Python that gives its result for a list of entries."""
+"""LogQL queries, each with plain Python that says what is wrong with a result.
+
+A result is right if it has all entries that it `must`, and only those that it `may`.
+"""
 
 import json
 import random
@@ -6,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from store_model.entries import (
+from simulation.entries import (
     DAY_NS,
     HOUR_NS,
     MINUTE_NS,
@@ -110,24 +113,27 @@ class LogQuery:
         span = {"start": self.start_ns, "end": self.end_ns, "limit": self.limit}
         return {"query": self.filter.text, "direction": self.direction, **span}
 
-    def difference(self, result: list, entries: Iterable[Entry]) -> str:
+    def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
         """Return what is wrong with a result; entries of one timestamp may tie."""
         found = rows_of(result)
-        matching = {
-            e.row
-            for e in entries
-            if self.start_ns <= e.timestamp_ns < self.end_ns and self.filter.matches(e)
-        }
         distinct = set(found)
         if len(distinct) < len(found):
-            return f"{len(found) - len(distinct)} lines are there twice"
-        if not distinct <= matching:
-            return f"unexpected: {some_of(distinct - matching)}"
-        is_backward = self.direction == "backward"
-        first = sorted((row[1] for row in matching), reverse=is_backward)[: self.limit]
-        if sorted((row[1] for row in found), reverse=is_backward) != first:
-            return f"{len(found)} lines of {len(first)}; {some_of(matching - distinct)}"
-        return ""
+            return f"lines are there twice: {len(found) - len(distinct)}"
+        matching = [
+            e
+            for e in may
+            if self.start_ns <= e.timestamp_ns < self.end_ns and self.filter.matches(e)
+        ]
+        if unexpected := distinct.difference(e.row for e in matching):
+            return f"lines are unexpected: {some_of(unexpected)}"
+        if len(found) > self.limit:
+            return f"lines are beyond the limit: {len(found) - self.limit}"
+        missing = [e for e in matching if e in must and e.row not in distinct]
+        if len(found) == self.limit:
+            sign = 1 if self.direction == "forward" else -1
+            last = max(sign * row[1] for row in found)
+            missing = [e for e in missing if sign * e.timestamp_ns < last]
+        return f"lines are missing: {some_of(missing)}" if missing else ""
 
 
 def rows_of(result: list) -> list[Row]:
@@ -143,7 +149,7 @@ def rows_of(result: list) -> list[Row]:
 
 def some_of(items: Iterable[object]) -> str:
     shown = sorted(map(repr, items))
-    return f"{len(shown)}, such as {shown[0][:400]}" if shown else "none"
+    return f"{len(shown)}, such as {shown[0][:300]}" if shown else "none"
 
 
 AGGREGATIONS = {
@@ -180,19 +186,21 @@ class MetricQuery:
         span = {"start": self.start_ns, "end": self.end_ns, "step": step_s}
         return {"query": query, **span}
 
-    def difference(self, result: list, entries: Iterable[Entry]) -> str:
+    def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
+        """Return what is wrong with a result; more entries never lower a value."""
         found = {
             (tuple(sorted(series["metric"].items())), at_s * SECOND_NS): float(value)
             for series in result
             for at_s, value in series["values"]
         }
-        wanted = self._points(entries)
+        least = self._points(must)
+        most = least if len(may) == len(must) else self._points(may)
         wrong = [
-            (point, found.get(point), "instead of", wanted.get(point))
-            for point in found.keys() | wanted.keys()
-            if found.get(point) != wanted.get(point)
+            (point, found.get(point), "is not in", (least.get(point), most.get(point)))
+            for point in found.keys() | least.keys()
+            if not least.get(point, -1) <= found.get(point, -1) <= most.get(point, -1)
         ]
-        return f"wrong points: {some_of(wrong)}" if wrong else ""
+        return f"points are wrong: {some_of(wrong)}" if wrong else ""
 
     def _points(self, entries: Iterable[Entry]) -> dict[tuple[Pairs, int], float]:
         _, combine, value_of = AGGREGATIONS[self.function]
@@ -209,7 +217,46 @@ class MetricQuery:
         return {point: float(combine(values)) for point, values in samples.items()}
 
 
-Query = LogQuery | MetricQuery
+@dataclass(frozen=True)
+class SeriesQuery:
+    """All streams; start and end must lie beyond all entries."""
+
+    start_ns: int
+    end_ns: int
+
+    def params(self) -> dict[str, object]:
+        return {"match[]": EVERYTHING.text, "start": self.start_ns, "end": self.end_ns}
+
+    def difference(self, result: list, must: set[Entry], may: set[Entry]) -> str:
+        found = {tuple(sorted(labels.items())) for labels in result}
+        if len(found) < len(result):
+            return f"series are there twice: {len(result) - len(found)}"
+        if unexpected := found.difference(e.stream for e in may):
+            return f"series are unexpected: {some_of(unexpected)}"
+        missing = {e.stream for e in must} - found
+        return f"series are missing: {some_of(missing)}" if missing else ""
+
+
+Query = LogQuery | MetricQuery | SeriesQuery
+
+
+def dashboard(start_ns: int, end_ns: int) -> list[Query]:
+    """Return queries that are repeated, so that stale cached results would show."""
+    webs, apis = selector("service_name", "web"), selector("service_name", "api")
+    web, api = webs.parsed("logfmt"), apis.parsed("json")
+    either = EVERYTHING.then(
+        '|~ "(?i)HUNTER2|LEVEL=ERROR"',
+        lambda e: "hunter2" in e.line or "level=error" in e.line.lower(),
+    )
+    return [
+        MetricQuery(EVERYTHING, start_ns, end_ns, by=["host", "detected_level"]),
+        MetricQuery(web.where("level", "error"), start_ns, end_ns, by=["status"]),
+        MetricQuery(api.where("status", "500"), start_ns, end_ns, by=["level"]),
+        MetricQuery(webs.parsed_by_both("logfmt"), start_ns, end_ns, by=["status"]),
+        MetricQuery(apis.parsed_by_both("json"), start_ns, end_ns, by=["status"]),
+        MetricQuery(either, start_ns, end_ns, by=["service_name"]),
+        LogQuery(either, start_ns, end_ns),
+    ]
 
 
 def random_query(rng: random.Random, sample: Entry) -> Query:

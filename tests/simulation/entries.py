@@ -14,10 +14,6 @@ MINUTE_NS = 60 * SECOND_NS
 HOUR_NS = 60 * MINUTE_NS
 DAY_NS = 24 * HOUR_NS
 
-ENTRIES_END_MINUTE = 50
-"""Entries lie in the minutes 0 to 50 of an hour, and the clock stays in the others.
-So no entry expires between a query and the model's answer to it."""
-
 SERVICES = ("api", "web", "jobs", "mixed")
 LEVELS = ("info", "info", "info", "warn", "error")
 STATUSES = ("200", "200", "200", "404", "500")
@@ -65,9 +61,9 @@ class Entry:
 
 
 def random_entries(
-    rng: random.Random, count: int, *, service: str, hour_ns: int, is_tidy: bool = False
+    rng: random.Random, count: int, *, service: str, span: range, is_tidy: bool = False
 ) -> list[Entry]:
-    """Return entries of one service and hour, not in order.
+    """Return entries of one service with timestamps in the span, not in order.
 
     Args:
         is_tidy: no line breaks the service's format.
@@ -81,16 +77,19 @@ def random_entries(
     for _ in range(count):
         is_odd = not is_tidy and rng.random() < 0.03
         parser = "" if is_odd else rng.choice(formats)
-        timestamp_ns = hour_ns + _offset_ns(rng)
+        timestamp_ns = _timestamp_ns(rng, span)
         entries.append(_entry(rng, rng.choice(streams), timestamp_ns, parser))
     return entries
 
 
-def _offset_ns(rng: random.Random) -> int:
+def _timestamp_ns(rng: random.Random, span: range) -> int:
     """Many lie exactly where a day, a step or a rollup begins, or just after it."""
+    timestamp_ns = rng.choice(span)
     if rng.random() < 0.1:
-        return rng.choice((0, 5, 10, 35)) * MINUTE_NS + rng.choice((0, 0, 1))
-    return rng.randrange(ENTRIES_END_MINUTE * MINUTE_NS)
+        unit_ns = rng.choice((SECOND_NS, 5 * MINUTE_NS, HOUR_NS))
+        rounded_ns = timestamp_ns // unit_ns * unit_ns + rng.choice((0, 0, 1))
+        return rounded_ns if rounded_ns in span else timestamp_ns
+    return timestamp_ns
 
 
 def _entry(rng: random.Random, stream: Pairs, timestamp_ns: int, parser: str) -> Entry:

@@ -1,0 +1,142 @@
+"""The command line of `scripts/simulate`; docs/simulation.md describes it."""
+
+import argparse
+import hashlib
+import json
+import re
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from simulation.coverage import EXPECTED, LONG_RUN_STEPS
+from simulation.defects import DEFECTS, put_in
+from simulation.generation import history_of
+from simulation.history import History, parse_history
+from simulation.runs import Options, prepare, run
+from simulation.shrinking import shrink
+from simulation.steps import check_step
+
+
+def main() -> int:
+    parser = _parser()
+    options = parser.parse_args()
+    try:
+        files = {path: _read(path) for path in options.replay or ()}
+    except (OSError, ValueError) as error:
+        parser.error(str(error))
+    if options.print:
+        for _, history in _histories(options.seeds, files):
+            _print(history)
+        return 0
+    prepare()
+    if options.defect:
+        put_in(options.defect)
+    summary = _simulate(_histories(options.seeds, files), options)
+    _print(json.dumps(summary))
+    is_long = summary["steps"] >= LONG_RUN_STEPS
+    return int(bool(summary["failures"] or (is_long and summary["unreached"])))
+
+
+def _simulate(histories: Iterator[tuple[str, History]], options) -> dict[str, object]:
+    began_s, digest, reached = time.monotonic(), hashlib.sha256(), Counter()
+    count, steps, failed = 0, 0, []
+    for name, history in histories:
+        outcome = run(history, Options(is_verbose=options.trace))
+        count, steps = count + 1, steps + outcome.steps
+        reached += outcome.reached
+        digest.update(outcome.digest.encode())
+        if options.trace:
+            _print("\n".join(outcome.trace))
+        if outcome.failure:
+            failed.append(name)
+            _report(name, history, outcome, options.shrink_seconds)
+        is_late = time.monotonic() - began_s >= options.seconds
+        if is_late or len(failed) >= options.failures:
+            break
+    return {
+        "seeds": count,
+        "steps": steps,
+        "seconds": round(time.monotonic() - began_s, 1),
+        "failures": len(failed),
+        "digest": digest.hexdigest()[:16],
+        "failed": failed,
+        "reached": dict(sorted(reached.items())),
+        "unreached": sorted(EXPECTED - reached.keys()),
+    }
+
+
+def _report(name: str, history: History, outcome, shrink_s: float) -> None:
+    _print(_comment(f"{name} fails at step {outcome.steps_begun}: {outcome.failure}"))
+    if shrink_s:
+        history, outcome = shrink(history, outcome, shrink_s)
+        _print(_comment(f"Shrunk to {len(history.steps)} steps: {outcome.failure}"))
+        _print(history)
+
+
+def _histories(seeds: range | None, files: dict) -> Iterator[tuple[str, History]]:
+    yield from ((str(path), history) for path, history in files.items())
+    yield from ((f"seed {seed}", history_of(seed)) for seed in seeds or ())
+
+
+def _read(path: Path) -> History:
+    try:
+        history = parse_history(path.read_text())
+        for step in history.steps:
+            check_step(step)
+    except ValueError as error:
+        raise ValueError(f"{path}: {error}") from None
+    return history
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        "scripts/simulate", description="Run the store under a seeded simulator."
+    )
+    add, source = (
+        parser.add_argument,
+        parser.add_mutually_exclusive_group(required=True),
+    )
+    source.add_argument(
+        "--seeds", type=_seeds_of, metavar="A-B", help="one seed, or a range of them"
+    )
+    source.add_argument(
+        "--replay", type=Path, nargs="+", metavar="FILE", help="histories as text"
+    )
+    add(
+        "--seconds",
+        type=float,
+        default=float("inf"),
+        metavar="N",
+        help="begin no further history after this time",
+    )
+    add("--failures", type=int, default=1, metavar="N", help="stop after so many (1)")
+    add(
+        "--shrink-seconds",
+        type=float,
+        default=120,
+        metavar="N",
+        help="the time for shrinking each failure (120); 0 does not shrink",
+    )
+    add("--defect", choices=DEFECTS, help="put a known defect into the store")
+    add("--trace", action="store_true", help="print all responses and server logs")
+    add("--print", action="store_true", help="only print the histories")
+    return parser
+
+
+def _seeds_of(text: str) -> range:
+    match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", text)
+    seeds = match and range(int(match[1]), int(match[2] or match[1]) + 1)
+    if not seeds:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a seed or a range like 0-99")
+    return seeds
+
+
+def _comment(text: str) -> str:
+    return "\n".join(f"# {line}" for line in text.splitlines())
+
+
+def _print(value: object) -> None:
+    sys.stdout.write(f"{value}\n")
+    sys.stdout.flush()

@@ -1,0 +1,51 @@
+"""What a long run must have reached: every step, fault and optimization."""
+
+from simulation import generation  # noqa: F401  # registers the steps
+from simulation.operations import OPTIMIZATIONS
+from simulation.runs import EVENTS
+from simulation.steps import KINDS
+
+LONG_RUN_STEPS = 50_000
+"""A run of so many steps fails if something was never reached."""
+
+_MESSAGE_FAULTS = ("request lost", "response lost", "request delayed", "cut off")
+_CRASH_POINTS = (
+    "create", "write", "sync", "rename", "unlink", "mkdir",
+    "put", "response to put", "delete", "response to delete",
+)  # fmt: skip
+_CALLS = (
+    "Push", "Backfill", "Transfer", "Select", "Read", "Digests", "Map", "MapPacks",
+    "Release", "Series", "Tail", "Evict", "DropCopies", "DropReplaced",
+)  # fmt: skip
+
+EXPECTED = {
+    *(f"step: {name}" for name in KINDS),
+    *(f"optimization: {name}" for name in OPTIMIZATIONS),
+    *(f"call: {name}" for name in _CALLS),
+    *(f"crash at: {name}" for name in _CRASH_POINTS),
+    *(
+        f"{to}: {what}"
+        for to in ("nodes", "etcd", "bucket")
+        for what in _MESSAGE_FAULTS
+    ),
+    *EVENTS.values(),
+    "nodes: request repeated",
+    "etcd: refused",
+    "bucket: response to a write lost",
+    "disk: no space",
+    "disk: I/O error",
+    "power cut: change of a folder lost",
+    "power cut: unsynced bytes",
+    "power cut: torn write",
+    "disk lost within the tolerance",
+    "possible loss accepted",
+    "response with a warning",
+    "push without a clear outcome",
+    "factor raised",
+    "factor lowered",
+    "delete request cancelled in time",
+    "processed delete request checked",
+    "deletion held",
+    "lines restored",
+    "tailed lines",
+}

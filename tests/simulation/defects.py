@@ -1,0 +1,64 @@
+"""Defects that the store once had, or could have; `--defect` puts one of them in.
+
+They show that random histories find real bugs. None has a scenario written for it.
+"""
+
+from pathlib import Path
+from unittest.mock import patch
+
+from loki_py.chunks.block_reader import BlockFile
+from loki_py.wal.segment_file import segment_numbers, segment_path
+
+_open_block_file = BlockFile.__init__
+
+
+def _name_by_generation(file: BlockFile, *args: object, **options: object) -> None:
+    _open_block_file(file, *args, **options)
+    file.id = f"{file.header.generation:026d}"
+
+
+def _delete_by_number(wal_folder: Path, files) -> None:
+    last = max((local.file.header.segment_max for local in files), default=0)
+    for number in segment_numbers(wal_folder):
+        if number <= last:
+            segment_path(wal_folder, number).unlink()
+
+
+DEFECTS: dict[str, tuple[str, object]] = {
+    # Flush records name block files by numbers, which start again.
+    "reused-block-number": (
+        "chunks.block_reader.BlockFile.__init__",
+        _name_by_generation,
+    ),
+    # A start deletes the segments up to a block file's last one, read or not.
+    "unread-wal-segments": ("ingester.service.delete_cut_segments", _delete_by_number),
+    # A processed request justifies its merges for ever, also when a backup has them.
+    "restore-after-delete": (
+        "compaction.cleaning.Cleaner.erased",
+        lambda _: frozenset(),
+    ),
+    # An ingester that returns with another disk starts no repair.
+    "empty-disk": ("ring.repairs.cause_of", lambda *_, **__: None),
+    # Queries go by the configured replication factor, not by that of the entries.
+    "raised-factor": (
+        "ring.replication.placement_of",
+        lambda _, configured: configured,
+    ),
+    # A process serves calls that are meant for the one that had its address.
+    "reused-address": ("app.cluster._Callee.identity", property(lambda _: _Anybody())),
+    "no-wal-fsync": ("wal.log.SegmentWriter._sync_now", lambda *_: None),
+    "one-replica": ("distributor.replication.quorum_of", lambda _: 1),
+}
+"""By name: what is replaced in `loki_py`, and by what."""
+
+
+class _Anybody(str):
+    __slots__ = ()
+
+    def __ne__(self, _other: object) -> bool:
+        return False
+
+
+def put_in(name: str) -> None:
+    target, replacement = DEFECTS[name]
+    patch(f"loki_py.{target}", replacement).start()

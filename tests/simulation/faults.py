@@ -1,0 +1,235 @@
+"""What goes wrong for a while: processes, disks, links, servers and clocks."""
+
+import contextlib
+from functools import partial
+
+from simulation import administration, operations
+from simulation.entries import SECOND_NS
+from simulation.nodes import ENDINGS
+from simulation.platform.network import KEEPALIVE_S, Weather
+from simulation.platform.scheduler import SCHEDULER
+from simulation.steps import NODES, NotPossible, in_cluster, step, with_bucket
+from simulation.world import World
+
+SECONDS = (1, 8, 30, 150)
+"""How long a fault lasts; the last is beyond the heartbeat timeout and the lease."""
+
+DOWN_SECONDS = (0, 0, 2, 20, 150)
+CRASH_S_MAX = 5.0
+"""A process that writes too little for its crash is killed after this time."""
+
+BACKOFF_S = 6.0
+"""How long the store may go on refusing after a disk or a link works again."""
+
+
+@step(4, share=0.9, node=NODES, how=("stop", *ENDINGS), seconds=DOWN_SECONDS)
+def restart(world, _rng, *, node, how, seconds=0):
+    chosen = world.member(node)
+    with chosen.reserved():
+        world.disturb()
+        chosen.end(how)
+        world.last(seconds)
+
+
+@step(0.5, share=0.4, fits=in_cluster, how=ENDINGS)
+def restart_all(world, _rng, *, how):
+    nodes = [node for node in world.members() if not node.is_reserved]
+    world.disturb()
+    with contextlib.ExitStack() as stack:
+        for node in nodes:
+            stack.enter_context(node.reserved())
+            if how == "stop" and node.is_running:
+                node.server.terminate()
+        for node in nodes:
+            node.end(how)
+
+
+@step(
+    3,
+    share=0.6,
+    node=NODES,
+    how=("kill", "power", "power"),
+    during=("push", "flush", "flush", "compact", "stop", "start"),
+    write=(1, 2, 3, 4, 5, 6, 8, 10, 13, 16, 20, 25, 32),
+    seconds=DOWN_SECONDS,
+)
+def crash(world, rng, *, node, how, during, write, seconds=0):
+    """End a process right before one of its writes, to its disk or to the bucket."""
+    chosen = world.serving(node)
+    with chosen.reserved():
+        world.disturb()
+        if during == "start":
+            chosen.end(rng.choice(ENDINGS))
+            chosen.start()
+        chosen.crash_at(1 + write % 4 if during == "push" else write)
+        if during == "stop":
+            chosen.server.terminate()
+        elif during != "start":
+            world.in_background(partial(_cause_writes, world, rng, chosen, during))
+        chosen.wait_for_end(CRASH_S_MAX)
+        chosen.crash_at(0)
+        chosen.end(how)
+        world.last(seconds)
+
+
+def _cause_writes(world: World, rng, node, by: str) -> None:
+    with contextlib.suppress(NotPossible):
+        if by == "push":
+            operations.push(world, rng, node=node.number, tenant="large", lines=10)
+        elif by == "flush":
+            administration.flush(world, rng, node=node.number)
+        else:
+            administration.compact(world, rng, node=node.number, closed="true")
+
+
+@step(1, share=0.4, node=NODES, seconds=SECONDS)
+def pause(world, _rng, *, node, seconds):
+    """Freeze a process, as SIGSTOP or a suspended machine does."""
+    process = world.serving(node).server.process
+    if process.is_paused:
+        raise NotPossible
+    with _fault(world, seconds):
+        SCHEDULER.pause(process)
+    SCHEDULER.resume(process)
+    world.resumed_s = SCHEDULER.now_s
+
+
+@step(
+    1.5,
+    share=0.4,
+    node=NODES,
+    state=("nearly_full", "full", "full", "failing", "failing", "slow"),
+    seconds=SECONDS,
+)
+def disk_trouble(world, rng, *, node, state, seconds):
+    disk = world.member(node).disk
+    with _fault(world, seconds):
+        if state == "failing":
+            disk.error_ratio = rng.choice((0.05, 0.3, 1))
+        elif state == "slow":
+            disk.slowness = rng.choice((50, 1_000))
+        else:
+            disk.used_ratio = 1 if state == "full" else 0.97
+    disk.repair()
+
+
+@step(
+    2,
+    share=0.6,
+    fits=in_cluster,
+    node=NODES,
+    of=("node", "node", "nodes", "etcd", "bucket", "everything"),
+    seconds=SECONDS,
+)
+def partition(world, rng, *, node, of, seconds):
+    """Cut a node off from one other node, from all of them, or from servers."""
+    host = world.member(node).name
+    peers = [each.name for each in world.nodes if each.name != host]
+    others = {
+        "node": [
+            rng.choice([n.name for n in world.members() if n.name != host] or peers)
+        ],
+        "nodes": peers,
+        "everything": [*peers, "etcd", "bucket"],
+    }.get(of, [of])
+    cuts = [frozenset((host, other)) for other in others]
+    with _fault(world, seconds, lingers_s=KEEPALIVE_S):
+        world.network.cuts += cuts
+    for cut in cuts:
+        world.network.cuts.remove(cut)
+
+
+WEATHER = {
+    "lossy": Weather(lost=0.1),
+    "very_lossy": Weather(lost=0.4),
+    "down": Weather(lost=1),
+    "slow": Weather(delayed=1, delay_s=0.5),
+    "erratic": Weather(lost=0.02, delayed=0.1, delay_s=12),
+}
+
+
+@step(1.5, fits=in_cluster, state=(*WEATHER, "repeating"), seconds=SECONDS)
+def network_trouble(world, _rng, *, state, seconds):
+    weather = Weather(repeated=0.3) if state == "repeating" else WEATHER[state]
+    _bad_weather(world, "nodes", weather, seconds)
+
+
+@step(1.5, fits=with_bucket, state=tuple(WEATHER), seconds=SECONDS)
+def bucket_trouble(world, _rng, *, state, seconds):
+    _bad_weather(world, "bucket", WEATHER[state], seconds)
+
+
+@step(1.5, fits=in_cluster, state=(*WEATHER, "refusing", "full"), seconds=SECONDS)
+def etcd_trouble(world, _rng, *, state, seconds):
+    if state in WEATHER:
+        _bad_weather(world, "etcd", WEATHER[state], seconds)
+        return
+    with _fault(world, seconds):
+        world.etcd.set_state(is_reachable=state == "full", is_full=state == "full")
+    world.etcd.set_state()
+
+
+@step(
+    1,
+    share=0.3,
+    node=NODES,
+    by_seconds=(-400 * 86_400, -600, -20, 20, 600, 3_600, 10 * 86_400, 400 * 86_400),
+    seconds=SECONDS,
+)
+def jump_clock(world, _rng, *, node, by_seconds, seconds):
+    """Set a wall clock wrong, and right again."""
+    chosen = world.member(node)
+    if chosen.skew_ns:
+        raise NotPossible
+    with _fault(world, seconds):
+        _set_skew(world, chosen, by_seconds * SECOND_NS)
+    _set_skew(world, chosen, 0)
+
+
+@step(
+    1.5,
+    share=0.4,
+    fits=in_cluster,
+    node=NODES,
+    taken_by=NODES,
+    how=ENDINGS,
+    seconds=SECONDS,
+)
+def reuse_address(world, _rng, *, node, taken_by, how, seconds):
+    """A node goes down, and another one restarts at its address."""
+    first, second = world.member(node), world.member(taken_by)
+    if first is second:
+        raise NotPossible
+    with first.reserved():
+        with second.reserved():
+            world.disturb()
+            first.end(how)
+            second.end("kill")
+            first.address, second.address = second.address, first.address
+        world.last(seconds)
+
+
+def _set_skew(world: World, node, skew_ns: int) -> None:
+    with contextlib.ExitStack() as stack:
+        for tenant in world.tenants.values():
+            stack.enter_context(tenant.changing())
+        node.skew_ns = skew_ns
+        span = (*world.skew_span_ns, skew_ns)
+        world.skew_span_ns = min(span), max(span)
+
+
+def _bad_weather(world: World, link: str, weather: Weather, seconds: int) -> None:
+    if link in world.network.weather:
+        raise NotPossible
+    with _fault(world, seconds, lingers_s=max(weather.delay_s, KEEPALIVE_S)):
+        world.network.weather[link] = weather
+    del world.network.weather[link]
+
+
+@contextlib.contextmanager
+def _fault(world: World, seconds: int, *, lingers_s: float = 0):
+    """Begin a fault in the block; return when it is to end."""
+    world.disturb()
+    yield
+    world.last(seconds)
+    world.quiet_s = max(world.quiet_s, SCHEDULER.now_s + lingers_s + BACKOFF_S)

@@ -1,0 +1,120 @@
+"""Draw a history from a seed: its own settings, cluster, and subset of steps."""
+
+import random
+
+# ruff: disable[F401]  # they register their steps
+from simulation import administration, deletions, faults, operations, restores
+
+# ruff: enable[F401]
+from simulation.history import History, Setup, Step
+from simulation.steps import KINDS
+
+STEPS = 300
+FOCUS_KINDS, FOCUS_FACTOR = 2, 4
+
+CACHE = "chunk_store_config.chunk_cache_config"
+SETTINGS = {
+    "ingester.head_size": ("2KB", "20KB", "200KB"),
+    "ingester.head_max_age": ("5s", "30s"),
+    "ingester.block_size": ("2KB", "32KB"),
+    "ingester.pack_target_size": ("10KB", "200KB"),
+    "ingester.hot_tier_size": ("0B", "50KB"),
+    "ingester.flush_check_period": ("2s",),
+    "ingester.chunk_idle_period": ("10s", "1m"),
+    "ingester.max_chunk_age": ("1m",),
+    "ingester.handover_max_size": ("4KB", "1MB"),
+    "ingester.unordered_writes_window": ("0s",),
+    "compactor.compaction_interval": ("15s", "1m"),
+    "compactor.compaction_delay": ("1m",),
+    "compactor.retention_delete_delay": ("45s", "5m"),
+    "compactor.delete_request_cancel_period": ("1s", "10s", "1m"),
+    "querier.max_concurrent": ("1",),
+    "runtime_config.period": ("2s",),
+    "pattern_ingester.enabled": ("true",),
+    "limits_config.tsdb_max_bytes_per_shard": ("2KB", "50KB"),
+}
+"""Other values than the defaults; a seed takes about half of the keys."""
+
+BUCKET_SETTINGS = {
+    f"{CACHE}.embedded_cache.enabled": ("true",),
+    f"{CACHE}.memcached_client.addresses": ("memcached:11211",),
+}
+
+THRESHOLDS = {
+    "chunks.block_rows.SEARCHED_ROWS_MIN": (2,),
+    "chunks.blocks.BLOCK_ROWS_MAX": (16, 200),
+    "chunks.pack_order.ROW_GROUP_ROWS_MAX": (50, 300),
+    "chunks.promoted_fields.FIELDS_SHARE": (1,),
+    "chunks.promoted_fields.ROWS_MIN": (4,),
+    "compaction.external_sort.RUN_BYTES": (32 << 10,),
+    "compaction.external_sort.STEP_BYTES": (32 << 10,),
+    "compaction.merge.CHUNK_BYTES_MIN": (256,),
+    "compaction.merge.SLICE_BYTES_MIN": (4 << 10,),
+    "compaction.output.PACK_BYTES": (20 << 10,),
+    "compaction.rewrite.PASS_BYTES": (64 << 10,),
+    "ingester.head.LONG_ROWS": (10,),
+    "ingester.hot_tier.HOT_FILES_MIN": (2,),
+    "ingester.range_digests.INLINE_DIGESTS_MAX": (0,),
+    "ingester.selection.FRAGMENT_ROWS_MAX": (30,),
+    "querier.exec.leaf_run.INLINE_ROWS_MAX": (0, 20),
+    "querier.plan.coalesce.LOCAL_ROWS": (20,),
+    "querier.plan.planner.TASK_LINE_BYTES": (16 << 10,),
+    "querier.sources.packs.INLINE_CHUNKS_MAX": (0,),
+    "replicas.assignment.INLINE_RUNS_MAX": (0,),
+    "replicas.assignment.SPREAD_ROWS_MIN": (5,),
+    "wire.payloads.MESSAGE_BYTES": (4 << 10,),
+}
+"""With these, a few hundred lines take the paths that are meant for millions."""
+
+PAUSES_MS = (0, 1, 5, 30, 200, 1_000, 3_000)
+
+
+def history_of(seed: int) -> History:
+    rng = random.Random(seed)
+    setup = _setup_of(rng, seed)
+    weights = _weights_of(rng, setup)
+    overlap = rng.choice((0.1, 0.5, 0.9))
+    steps = []
+    for name in rng.choices(list(weights), list(weights.values()), k=STEPS):
+        arguments = {key: rng.choice(each) for key, each in KINDS[name].choices.items()}
+        overlaps = rng.random() < overlap and not KINDS[name].is_exclusive
+        then_ms = rng.choice(PAUSES_MS) if overlaps else -1
+        steps.append(Step(name, arguments, then_ms, rng.randrange(100_000)))
+    return History(setup, steps)
+
+
+def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
+    """Leave out some kinds of steps, and make a few of the rare ones frequent."""
+    weights = {
+        name: kind.weight * rng.choice((0.5, 1, 2))
+        for name, kind in sorted(KINDS.items())
+        if kind.fits(setup) and rng.random() < kind.share
+    }
+    weights = {n: w for n, w in weights.items() if KINDS[n].follows in {"", *weights}}
+    rare = [name for name in weights if KINDS[name].share < 1]
+    for name in rng.sample(rare, min(len(rare), FOCUS_KINDS)):
+        weights[name] *= FOCUS_FACTOR
+    return weights
+
+
+def _setup_of(rng: random.Random, seed: int) -> Setup:
+    nodes = rng.choice((1, 1, 1, 1, 2, 3, 3, 3, 4, 5))
+    readers = int(nodes > 1 and rng.random() < 0.25)
+    factor = rng.choice([f for f in (1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
+    store = rng.choice(("bucket", "directory")) if nodes == 1 else "bucket"
+    settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
+    return Setup(
+        seed,
+        nodes,
+        factor,
+        readers,
+        zones=3 if factor == 3 and rng.random() < 0.3 else 0,
+        store=store,
+        jitter_us=rng.choice((20, 200, 2_000)),
+        settings=_some_of(rng, settings, rng.choice((0.1, 0.6, 0.8))),
+        thresholds=_some_of(rng, THRESHOLDS, rng.choice((0, 0.5, 0.8))),
+    )
+
+
+def _some_of(rng: random.Random, choices: dict, share: float) -> dict:
+    return {k: rng.choice(each) for k, each in choices.items() if rng.random() < share}

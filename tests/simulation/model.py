@@ -1,0 +1,225 @@
+"""What a tenant's queries must and may return. Plain sets; no I/O.
+
+An entry *may* be returned once it was sent, and *must* be once it was acknowledged. A
+rule (a delete request, retention, a size limit) lifts the *must* while any process may
+apply it, and the *may* while every process surely does.
+"""
+
+import contextlib
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from simulation.entries import DAY_NS, HOUR_NS, Entry, Row
+from simulation.queries import Filter
+
+
+@dataclass(eq=False, kw_only=True)
+class Rule:
+    """Hides entries.
+
+    Attributes:
+        since_s: the monotonic time at which it was made.
+        is_certain: every process applies it.
+        has_ended: it was lifted, but a compactor may have to bring entries back.
+        destroys: whether entries may be gone for good once it has been in force for the
+            delete delay.
+    """
+
+    since_s: float
+    is_certain: bool = False
+    has_ended: bool = False
+    destroys: bool = True
+
+    def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
+        raise NotImplementedError
+
+
+@dataclass(eq=False)
+class DeleteRequest(Rule):
+    """Both ends of its range are included.
+
+    Attributes:
+        id: "" while it is not known whether the request was stored.
+        is_in_doubt: whether only the list of requests can say if it is in force.
+        earlier: matched entries that were stored before it, and not again since.
+    """
+
+    filter: Filter
+    start_ns: int
+    end_ns: int
+    id: str = ""
+    is_in_doubt: bool = True
+    matched: set[Entry] = field(default_factory=set)
+    earlier: set[Entry] = field(default_factory=set)
+
+    def note_sent(self, entries: Iterable[Entry]) -> None:
+        in_range = (
+            e for e in entries if self.start_ns <= e.timestamp_ns <= self.end_ns
+        )
+        matched = set(filter(self.filter.matches, in_range))
+        self.matched |= matched
+        self.earlier -= matched
+
+    def hidden(self, _sent: Iterable[Entry], _now_ns: int) -> set[Entry]:
+        return self.matched
+
+
+@dataclass(eq=False)
+class Retention(Rule):
+    """0 is no limit; `jobs_hours` is another period for the service `jobs`."""
+
+    hours: int = 0
+    jobs_hours: int = 0
+
+    def overrides(self) -> dict[str, object]:
+        jobs = {"selector": '{service_name="jobs"}', "period": f"{self.jobs_hours}h"}
+        return {
+            "retention_period": f"{self.hours}h",
+            "retention_stream": [{**jobs, "priority": 1}] if self.jobs_hours else [],
+        }
+
+    def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
+        if not (self.hours or self.jobs_hours):
+            return set()
+        others_ns, jobs_ns = (
+            now_ns - hours * HOUR_NS if hours else 0
+            for hours in (self.hours, self.jobs_hours or self.hours)
+        )
+        return {
+            e
+            for e in sent
+            if e.timestamp_ns
+            < (jobs_ns if e.labels["service_name"] == "jobs" else others_ns)
+        }
+
+
+@dataclass(eq=False)
+class SizeLimit(Rule):
+    """May hide all but the newest day; never certain, since sizes are not modelled."""
+
+    size_bytes: int
+
+    def hidden(self, sent: Iterable[Entry], _now_ns: int) -> set[Entry]:
+        newest = max((e.timestamp_ns // DAY_NS for e in sent), default=0)
+        return {e for e in sent if e.timestamp_ns // DAY_NS < newest}
+
+
+@dataclass(eq=False)
+class Absence(Rule):
+    """Entries that the documentation says are absent for a while, without a warning."""
+
+    entries: set[Entry]
+    destroys: bool = field(default=False, kw_only=True)
+
+    def hidden(self, _sent: Iterable[Entry], _now_ns: int) -> set[Entry]:
+        return self.entries
+
+
+@dataclass(eq=False)
+class Bounds:
+    """What a response must and may have, whenever in its time the store read it.
+
+    Attributes:
+        at_risk: may be missing if the response warns of that.
+    """
+
+    must: set[Entry]
+    may: set[Entry]
+    at_risk: set[Entry]
+
+    def widen(self, other: "Bounds") -> None:
+        self.must &= other.must
+        self.may |= other.may
+        self.at_risk |= other.at_risk
+
+
+@dataclass(eq=False)
+class TenantModel:
+    """Everything that was sent for one tenant.
+
+    Attributes:
+        clocks_ns: returns the earliest and the latest time that a process may go by.
+        sent: by their rows, in the order of their first push.
+        safe: acknowledged, and neither destroyed by a rule nor given up after a loss.
+        at_risk: were sent before more disks were lost than is tolerated.
+        unflushed_at_loss: those of them that may be gone for good. The others may be
+            missing until every querier has listed their flush.
+        lifted: delete requests that a restored directory would bring back.
+    """
+
+    name: str
+    clocks_ns: Callable[[], tuple[int, int]]
+    sent: dict[Row, Entry] = field(default_factory=dict)
+    sendings: Counter[Entry] = field(default_factory=Counter)
+    safe: set[Entry] = field(default_factory=set)
+    at_risk: set[Entry] = field(default_factory=set)
+    unflushed_at_loss: set[Entry] = field(default_factory=set)
+    rules: list[Rule] = field(default_factory=list)
+    lifted: list[DeleteRequest] = field(default_factory=list)
+    _observed: list[Bounds] = field(default_factory=list)
+
+    def send(self, entries: list[Entry]) -> None:
+        self.sent.update((entry.row, entry) for entry in entries)
+        self.sendings.update(entries)
+        for request in (*self.rules_of(DeleteRequest), *self.lifted):
+            request.note_sent(entries)
+
+    def entries_of(self, rows: Iterable[Row]) -> set[Entry]:
+        return {self.sent[row] for row in rows}
+
+    def rules_of(self, kind: type[Rule]) -> list:
+        return [rule for rule in self.rules if isinstance(rule, kind)]
+
+    def in_force(self, kind: type[Rule]) -> list:
+        return [rule for rule in self.rules_of(kind) if not rule.has_ended]
+
+    def add(self, rule: Rule) -> None:
+        with self.changing():
+            self.rules.append(rule)
+
+    def end(self, rule: Rule) -> None:
+        with self.changing():
+            rule.is_certain, rule.has_ended = False, True
+
+    def forget(self, rule: Rule, *, has_destroyed: bool) -> None:
+        """Drop a rule that no process applies, and whose merges are undone."""
+        with self.changing():
+            self.rules.remove(rule)
+            if has_destroyed:
+                self.safe -= rule.hidden(self.sent.values(), self.clocks_ns()[1])
+        if isinstance(rule, DeleteRequest):
+            self.lifted.append(rule)
+
+    def bounds(self) -> Bounds:
+        earliest_ns, latest_ns = self.clocks_ns()
+        sent = self.sent.values()
+        must, may = set(self.safe), set(sent)
+        for rule in self.rules:
+            must -= rule.hidden(sent, latest_ns)
+            if rule.is_certain:
+                may -= rule.hidden(sent, earliest_ns)
+        return Bounds(must, may, set(self.at_risk))
+
+    @contextlib.contextmanager
+    def observed(self) -> Iterator[Bounds]:
+        """Yield bounds that, after the block, hold for all of its time."""
+        self._observed.append(bounds := self.bounds())
+        try:
+            yield bounds
+        finally:
+            self._observed.remove(bounds)
+        bounds.widen(self.bounds())
+
+    @contextlib.contextmanager
+    def changing(self) -> Iterator[None]:
+        """Surround every change but a push with this, for the requests that run."""
+        self._widen()
+        yield
+        self._widen()
+
+    def _widen(self) -> None:
+        if self._observed:
+            now = self.bounds()
+            for bounds in self._observed:
+                bounds.widen(now)

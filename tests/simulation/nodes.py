@@ -1,0 +1,131 @@
+"""A machine with its disk and clock, and the supervisor that keeps a server running."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from simulation.platform.disks import Disk
+from simulation.platform.scheduler import SCHEDULER, Process, Signal
+from simulation.servers import Server, Surroundings
+from simulation.steps import NotPossible
+
+from loki_py.config.schema import Config
+
+RESTART_S = 3.0
+"""How long the supervisor waits after a server has ended by itself."""
+
+ENDINGS = ("stop", "kill", "power")
+"""How a server ends: by SIGTERM, by SIGKILL, or by a power cut."""
+
+
+class Node:
+    """One machine.
+
+    Attributes:
+        is_member: whether it belongs to the installation now.
+        skew_ns: by how much its clock is ahead.
+        backup: a `restores.DiskBackup`, if one was made.
+        factor: the replication factor that its server was started with.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        folder: Path,
+        around: Surroundings,
+        config_of: Callable[["Node"], Config],
+    ) -> None:
+        self.number, self.name = number, f"node-{number}"
+        self.address = f"10.0.0.{number + 1}"
+        self.target = "all"
+        self.disk = Disk(folder / self.name, around.network.reached)
+        self.data = self.disk.root / "var" / "data"
+        self.is_member = self.is_reserved = False
+        self.skew_ns = self.factor = 0
+        self.backup = None
+        self.server: Server | None = None
+        self._around, self._config_of = around, config_of
+        self._children: list[Process] = []
+        self._crash_in = 0
+        self._changed = Signal()
+
+    def __str__(self) -> str:
+        return self.name
+
+    @property
+    def is_running(self) -> bool:
+        return self.server is not None and self.server.process.is_alive
+
+    @property
+    def is_ready(self) -> bool:
+        return self.server is not None and self.server.is_ready
+
+    def has(self, component: str) -> bool:
+        is_writer = component in {"ingester", "distributor"}
+        return self.target == "all" or (self.target == "write") == is_writer
+
+    def supervise(self) -> None:
+        while True:
+            self._changed.wait_for(
+                lambda: self.is_member and not (self.is_reserved or self.is_running)
+            )
+            self.start()
+            self.wait_for_end()
+            if not self.is_reserved:
+                SCHEDULER.sleep(RESTART_S)
+
+    def join(self) -> None:
+        self.is_member = True
+        self._changed.notify()
+
+    @contextlib.contextmanager
+    def reserved(self) -> Iterator[None]:
+        """Keep the supervisor and other steps away. Raises: NotPossible."""
+        if self.is_reserved:
+            raise NotPossible
+        self.is_reserved = True
+        try:
+            yield
+        finally:
+            self.is_reserved = False
+            self._changed.notify()
+
+    def start(self) -> None:
+        process = Process(self.name, self.disk, lambda: self.skew_ns, self._on_io)
+        process.on_death.append(self._changed.notify)
+        config = self._config_of(self)
+        self.factor = config.common.replication_factor
+        if self.server is not None:
+            self._children += [each for each in self.server.children if each.is_alive]
+        self.server = Server(config, process, self._around)
+
+    def wait_for_end(self, timeout_s: float | None = None) -> bool:
+        return self._changed.wait_for(lambda: not self.is_running, timeout_s)
+
+    def end(self, how: str) -> None:
+        """End the server in one of the ENDINGS, and wait for that."""
+        if how == "stop" and self.is_running:
+            self.server.terminate()
+            self.wait_for_end()
+        # A merge process notices the death of its parent only after its job.
+        self._kill(with_children=how != "kill" or SCHEDULER.rng.random() < 0.5)
+        if how == "power":
+            self.disk.cut_power(SCHEDULER.rng.choice((0, 0.5, 0.9)))
+
+    def crash_at(self, writes: int) -> None:
+        """Kill the server before so many more writes have happened; 0 for never."""
+        self._crash_in = writes
+
+    def _kill(self, *, with_children: bool) -> None:
+        if self.server is not None:
+            children = [*self._children, *self.server.children] if with_children else []
+            for process in (self.server.process, *children):
+                SCHEDULER.kill(process)
+
+    def _on_io(self, what: str) -> None:
+        if self._crash_in:
+            self._crash_in -= 1
+            if not self._crash_in:
+                self._around.network.reached(f"crash at: {what}")
+                self._kill(with_children=True)
+                SCHEDULER.block()

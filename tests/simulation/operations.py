@@ -1,0 +1,239 @@
+"""What clients do: push, query and tail. Every response is compared with the model."""
+
+import json
+import random
+from collections import Counter
+
+from simulation.entries import (
+    DAY_NS,
+    HOUR_NS,
+    ID,
+    SECOND_NS,
+    SERVICES,
+    Entry,
+    push_body,
+    random_entries,
+)
+from simulation.model import TenantModel
+from simulation.nodes import Node
+from simulation.platform.scheduler import SCHEDULER
+from simulation.queries import (
+    EVERYTHING,
+    LogQuery,
+    Query,
+    SeriesQuery,
+    dashboard,
+    random_query,
+    some_of,
+)
+from simulation.steps import NODES, TENANTS, NotPossible, step
+from simulation.world import Violation, World
+
+PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
+
+LINES_MAX = {"large": 4_000, "small": 400, "tiny": 20}
+"""What a tenant pushes in one history."""
+
+DASHBOARD_DAYS = 12
+RETRY_S = 2.0
+TAIL_LAG_S = 3.0
+"""How long a line may take from its acknowledgement to a tail, without faults."""
+
+OPTIMIZATIONS = {
+    "Bloom filters": ("skipped", "rowGroups", "withoutText"),
+    "searched blocks": ("skipped", "blocks", "searched"),
+    "rollups": ("skipped", "lines", "summedUp"),
+    "promoted columns": ("skipped", "lines", "promoted"),
+    "metadata first": ("skipped", "lines", "otherMetadata"),
+    "timestamps only": ("skipped", "units", "timesOnly"),
+    "early end at the limit": ("skipped", "units", "limitReached"),
+    "repeated fragments": ("skipped", "units", "repeated"),
+    "hot tier": ("skipped", "chunks", "heldLocally"),
+    "equal replicas": ("skipped", "chunks", "otherReplicas"),
+    "result cache": ("cache", "result", "entriesFound"),
+    "shards": ("summary", "shards"),
+}
+"""Where the statistics of a response show that each was used."""
+
+
+@step(
+    60,
+    share=1,
+    node=NODES,
+    tenant=TENANTS,
+    lines=(1, 3, 10, 40),
+    age_hours=(0, 0, 0, 0, 2, 30),
+    retries=(0, 3, 3),
+)
+def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
+    lines = 1 if tenant == "tiny" else lines
+    services = rng.sample(SERVICES, rng.randint(1, 3))
+    entries = _new_entries(world, rng, tenant, services, lines, age_hours)
+    send(world, node, world.tenants[tenant], entries, PUSH, retries)
+
+
+@step(
+    4,
+    share=0.8,
+    node=NODES,
+    tenant=("large", "large", "small"),
+    lines=(20, 100, 600),
+    age_hours=(1, 5, 30, 54, 80),
+)
+def backfill(world, rng, *, node, tenant, lines, age_hours):
+    services = [rng.choice(("api", "web", *SERVICES))]
+    entries = _new_entries(world, rng, tenant, services, lines, age_hours)
+    send(world, node, world.tenants[tenant], entries, BACKFILL, retries=3)
+
+
+@step(3, node=NODES, tenant=TENANTS, lines=(1, 10, 100))
+def push_again(world, rng, *, node, tenant, lines):
+    """Repeat entries, as a late retry or a second import does; also deleted ones."""
+    sent = list(world.tenants[tenant].sent.values())
+    if not sent:
+        raise NotPossible
+    entries = rng.choices(sent[-rng.choice((20, len(sent))) :], k=lines)
+    path = rng.choice((PUSH, BACKFILL))
+    send(world, node, world.tenants[tenant], entries, path, retries=0)
+
+
+@step(
+    50,
+    share=1,
+    node=NODES,
+    tenant=("large", *TENANTS),
+    kind=("random", "random", "random", "dashboard", "everything", "series"),
+)
+def query(world, rng, *, node, tenant, kind):
+    model = world.tenants[tenant]
+    if kind == "dashboard":
+        start_ns = world.first_day_ns
+        chosen = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+    elif kind == "random" and model.sent:
+        chosen = random_query(rng, rng.choice(list(model.sent.values())))
+    else:
+        chosen = all_of(world, series=kind == "series")
+    check_query(world, world.serving(node, "querier"), model, chosen)
+
+
+@step(1.5, node=NODES, tenant=TENANTS, seconds=(5, 20))
+def tail(world, _rng, *, node, tenant, seconds):
+    """No line is invented or repeated; without faults none is missing either."""
+    model, server = world.tenants[tenant], world.serving(node, "querier").server
+    params = {"query": EVERYTHING.text, "start": SCHEDULER.true_ns(), "limit": 1}
+    with (
+        world.watching() as was_calm,
+        server.websocket("/loki/api/v1/tail", tenant, **params) as socket,
+    ):
+        world.last(TAIL_LAG_S)
+        before = set(model.sent.values())
+        world.last(seconds)
+        due = {e for e in model.bounds().must - before if e in world.live_entries}
+        SCHEDULER.sleep(TAIL_LAG_S)
+        due &= model.bounds().must
+        is_complete = was_calm()
+    frames = [json.loads(frame) for frame in socket.frames]
+    lines = (v[1] for f in frames for stream in f["streams"] for v in stream["values"])
+    shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
+    world.note(f"  tail of {tenant}: {shown.total()} lines")
+    world.reached["tailed lines"] += shown.total()
+    # A tail shows a push that is repeated, by its client or by the network, again.
+    copies = 1 + len(NODES) * bool(world.reached["nodes: request repeated"])
+    allowed = Counter({e.id: model.sendings[e] * copies for e in model.sent.values()})
+    if extra := shown - allowed:
+        raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
+    if is_complete and (missing := [e for e in due if e.id not in shown]):
+        raise Violation(f"a tail misses lines: {tenant}: {some_of(missing)}")
+
+
+def all_of(world: World, *, series: bool = False) -> Query:
+    span = world.first_day_ns, SCHEDULER.true_ns() + DAY_NS
+    return SeriesQuery(*span) if series else LogQuery(EVERYTHING, *span)
+
+
+def send(
+    world: World,
+    number: int,
+    tenant: TenantModel,
+    entries: list[Entry],
+    path: str,
+    retries: int,
+) -> None:
+    """Push to that node, and after a failure to the next."""
+    body, is_new = push_body(entries), not tenant.sendings[entries[0]]
+    for attempt in range(retries + 1):
+        try:
+            node = world.serving((number + attempt) % len(NODES), "distributor")
+        except NotPossible:
+            if attempt:
+                return
+            raise
+        tenant.send(entries)
+        world.pushes_count += 1
+        response = world.request(node, "POST", path, tenant.name, body=body)
+        world.pushes_count -= 1
+        world.note(f"  {len(entries)} lines of {tenant.name} to {node}: {response}")
+        if response.is_ok and not (path == BACKFILL and response.json()["refused"]):
+            tenant.safe.update(entries)
+            world.live_entries.update(entries if path == PUSH and is_new else ())
+            return
+        if response.is_whole and response.status < 500:
+            return
+        world.reach("push without a clear outcome")
+        SCHEDULER.sleep(RETRY_S)
+
+
+def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> None:
+    is_series = isinstance(asked, SeriesQuery)
+    path = f"/loki/api/v1/{'series' if is_series else 'query_range'}"
+    params, may_warn = asked.params(), world.may_warn
+    with tenant.observed() as bounds:
+        response = world.request(node, "GET", path, tenant.name, **params)
+    what = f"{tenant.name} at {node}, {params}"
+    if not response.is_ok:
+        world.note(f"  query of {what}: {response}")
+        world.reach("query failed")
+        if response.is_whole and response.status < 499:
+            raise Violation(f"a valid query is refused: {what}: {response}")
+        return
+    body = response.json()
+    result = body["data"] if is_series else body["data"]["result"]
+    size = sum(len(each.get("values", "1")) for each in result)
+    world.note(f"  query of {what}: {size} of {len(bounds.must)}..{len(bounds.may)}")
+    if warnings := body.get("warnings"):
+        if not (may_warn or world.may_warn):
+            raise Violation(f"a response warns without cause: {what}: {warnings}")
+        world.reach("response with a warning")
+        bounds.must -= bounds.at_risk
+    if difference := asked.difference(result, bounds.must, bounds.may):
+        raise Violation(f"{difference}; {what}")
+    world.reach("responses compared")
+    if not is_series:
+        _note_optimizations(world, body["data"]["stats"])
+
+
+def _new_entries(
+    world: World,
+    rng: random.Random,
+    tenant: str,
+    services: list[str],
+    lines: int,
+    age_hours: int,
+) -> list[Entry]:
+    if len(world.tenants[tenant].sent) + lines > LINES_MAX[tenant]:
+        lines = 1
+    end_ns = SCHEDULER.true_ns() - age_hours * HOUR_NS
+    length_ns = rng.choice((1, 3)) * HOUR_NS if age_hours else SECOND_NS
+    span, count = range(end_ns - length_ns, end_ns), -(-lines // len(services))
+    options = {"span": span, "is_tidy": lines > 50 and rng.random() < 0.7}
+    made = (random_entries(rng, count, service=each, **options) for each in services)
+    return [entry for entries in made for entry in entries]
+
+
+def _note_optimizations(world: World, stats: dict) -> None:
+    for name, path in OPTIMIZATIONS.items():
+        value = stats
+        for key in path:
+            value = value[key]
+        if value:
+            world.reach(f"optimization: {name}")

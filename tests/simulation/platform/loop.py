@@ -1,0 +1,87 @@
+"""An event loop on a fiber: asyncio's own, with the scheduler as its selector."""
+
+import asyncio
+import itertools
+import math
+import sys
+from collections.abc import Callable, Coroutine
+
+from simulation.platform.scheduler import SCHEDULER, Process
+
+ITERATION_S = 2e-5
+"""The time that one iteration takes, so that a busy loop lets others run."""
+
+
+class Task(asyncio.Task):
+    """Has a hash that is not its address, so sets of tasks have a repeatable order."""
+
+    def __init__(self, work: Coroutine, *, loop: "Loop", **options: object) -> None:
+        self._number = next(loop.task_numbers)
+        super().__init__(work, loop=loop, **options)
+
+    def __hash__(self) -> int:
+        return self._number
+
+
+class Loop(asyncio.BaseEventLoop):
+    """Runs on a new fiber of the process, for as long as that lives.
+
+    Args:
+        on_error: called with each exception that ends a task or a callback.
+    """
+
+    def __init__(self, process: Process, on_error: Callable[[BaseException], None]):
+        super().__init__()
+        self.process = process
+        self.task_numbers = itertools.count()
+        self._on_error = on_error
+        self._selector = self
+        self._clock_resolution = 1e-6
+        self._is_idle = False
+        self._fiber = SCHEDULER.spawn(process, self._run)
+        self.set_task_factory(self._new_task)
+        self.set_exception_handler(self._report)
+
+    def time(self) -> float:
+        return SCHEDULER.now_s
+
+    def activate(self) -> None:
+        """Restore what asyncio keeps for each thread, which all fibers share."""
+        asyncio._set_running_loop(self)
+        sys.set_asyncgen_hooks(
+            self._asyncgen_firstiter_hook, self._asyncgen_finalizer_hook
+        )
+
+    def select(self, timeout_s: float | None) -> list:
+        if timeout_s == 0:
+            SCHEDULER.sleep(ITERATION_S)
+        else:
+            self._is_idle = True
+            SCHEDULER.block(math.inf if timeout_s is None else self.time() + timeout_s)
+            self._is_idle = False
+        return []
+
+    def _run(self) -> None:
+        self._fiber.loop = self
+        self.run_forever()
+
+    def _write_to_self(self) -> None:
+        if self._is_idle:
+            self._is_idle = False
+            SCHEDULER.wake(self._fiber)
+
+    def _process_events(self, _events: list) -> None:
+        pass
+
+    def _new_task(self, _loop: "Loop", work: Coroutine, **options: object) -> Task:
+        task = Task(work, loop=self, **options)
+        task.add_done_callback(self._check)
+        return task
+
+    def _check(self, task: Task) -> None:
+        if not task.cancelled() and (error := task.exception()):
+            self._on_error(error)
+
+    def _report(self, _loop: "Loop", context: dict) -> None:
+        if "exception" in context:
+            self._on_error(context["exception"])

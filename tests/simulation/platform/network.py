@@ -1,0 +1,235 @@
+"""Calls between event loops, over links that lose, delay and repeat messages.
+
+A call is a request and a stream of responses, as in gRPC. The messages of one call keep
+their order; if one is lost, so are all that follow it.
+"""
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from simulation.platform.loop import Loop
+from simulation.platform.scheduler import SCHEDULER
+
+LATENCY_S_MAX = 0.002
+KEEPALIVE_S = 9.0
+"""A call without a deadline fails this long after one of its messages was lost."""
+
+SERVERS = ("etcd", "bucket", "memcached")
+"""Hosts that are no nodes."""
+
+Handler = Callable[[object], AsyncIterator[object]]
+
+
+class Broken(Exception):
+    """The connection was refused or has ended."""
+
+
+@dataclass(frozen=True)
+class Weather:
+    """The shares of messages that are lost, delayed by up to `delay_s`, or repeated."""
+
+    lost: float = 0
+    delayed: float = 0
+    delay_s: float = 0
+    repeated: float = 0
+
+
+@dataclass(eq=False)
+class Listener:
+    """A server at an address.
+
+    Attributes:
+        calls: that it is serving, each with its task.
+    """
+
+    loop: Loop
+    handler: Handler
+    calls: dict["Call", asyncio.Task] = field(default_factory=dict)
+
+    def break_calls(self) -> None:
+        for call in list(self.calls):
+            call.respond(Broken("the connection was closed"))
+
+
+class Network:
+    """All links.
+
+    Attributes:
+        cuts: pairs of hosts between which nothing passes; a pair may be there twice.
+        weather: by the name of a server, or "nodes" for the links between those.
+
+    Args:
+        reached: called with the name of each fault that takes effect.
+    """
+
+    def __init__(self, reached: Callable[[str], None]) -> None:
+        self.reached = reached
+        self.listeners: dict[str, Listener] = {}
+        self.cuts: list[frozenset[str]] = []
+        self.weather: dict[str, Weather] = {}
+
+    def listen(self, address: str, listener: Listener) -> None:
+        assert address not in self.listeners, f"{address} is in use"
+        self.listeners[address] = listener
+
+        def close() -> None:
+            self.stop_listening(address, listener)
+            listener.break_calls()
+
+        listener.loop.process.on_death.append(close)
+
+    def stop_listening(self, address: str, listener: Listener) -> None:
+        if self.listeners.get(address) is listener:
+            del self.listeners[address]
+
+    def delay_s(self, source: str, target: str, what: str) -> float | None:
+        """Return how long a message takes; None if it is lost."""
+        rng, link = SCHEDULER.rng, _link_of(source, target)
+        if self.cuts and frozenset((source, target)) in self.cuts:
+            self.reached(f"{link}: cut off")
+            return None
+        if (weather := self.weather.get(link)) is not None:
+            if rng.random() < weather.lost:
+                self.reached(f"{link}: {what} lost")
+                return None
+            if rng.random() < weather.delayed:
+                self.reached(f"{link}: {what} delayed")
+                return rng.random() * weather.delay_s
+        return rng.random() * LATENCY_S_MAX
+
+    def repeats(self, source: str, target: str) -> bool:
+        link = _link_of(source, target)
+        weather = self.weather.get(link)
+        is_repeated = weather is not None and SCHEDULER.rng.random() < weather.repeated
+        if is_repeated:
+            self.reached(f"{link}: request repeated")
+        return is_repeated
+
+
+def _link_of(*hosts: str) -> str:
+    return next((host for host in hosts if host in SERVERS), "nodes")
+
+
+_END = object()
+
+
+class Call:
+    """Sends a request at once; used on the caller's event loop.
+
+    A request that is late is served even if its caller has given up meanwhile.
+
+    Attributes:
+        on_end: called once, when no more responses will arrive.
+    """
+
+    def __init__(
+        self, network: Network, address: str, request: object, timeout_s: float | None
+    ) -> None:
+        self.on_end: Callable[[], object] = lambda: None
+        self._network, self._address, self._request = network, address, request
+        self._loop: Loop = asyncio.get_running_loop()
+        self._listener: Listener | None = None
+        self._arrived: deque[object] = deque()
+        self._changed = asyncio.Event()
+        self._last_arrival_s = 0.0
+        self._is_over = self._is_torn = False
+        self._deadline = None
+        if timeout_s is not None:
+            self._deadline = self._loop.call_later(timeout_s, self.end, TimeoutError())
+        listener = network.listeners.get(address)
+        self._hosts = self._loop.process.host, listener and listener.loop.process.host
+        self._send("request", self._accept)
+
+    async def read(self) -> object:
+        """Return the next response. Raises: StopAsyncIteration, or why it failed."""
+        try:
+            while not self._arrived:
+                self._changed.clear()
+                await self._changed.wait()
+        except asyncio.CancelledError:
+            self.end(asyncio.CancelledError())
+            raise
+        if self._arrived[0] is _END:
+            raise StopAsyncIteration
+        if isinstance(self._arrived[0], BaseException):
+            # Its traceback would refer to the caller's frames, and keep them alive.
+            raise _copy_of(self._arrived[0])
+        return self._arrived.popleft()
+
+    def end(self, last: object) -> None:
+        """Take no more responses, and have the server's task cancelled."""
+        if self._is_over:
+            return
+        self._is_over = True
+        self._arrived.append(last)
+        self._changed.set()
+        self.on_end()
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self._listener is not None and (task := self._listener.calls.get(self)):
+            cancel = partial(self._listener.loop.call_soon_threadsafe, task.cancel)
+            SCHEDULER.call_at(SCHEDULER.now_s + LATENCY_S_MAX, cancel)
+
+    def respond(self, message: object) -> None:
+        receive = partial(self._loop.call_soon_threadsafe, self._receive, message)
+        self._send("response", receive)
+
+    def _send(self, what: str, deliver: Callable[[], object]) -> None:
+        if self._is_torn:
+            return
+        delay_s = self._network.delay_s(*self._hosts, what)
+        if delay_s is None:
+            self._is_torn, delay_s = True, KEEPALIVE_S
+            error = Broken("no response to pings")
+            deliver = partial(self._loop.call_soon_threadsafe, self.end, error)
+        self._last_arrival_s = max(self._last_arrival_s, SCHEDULER.now_s + delay_s)
+        SCHEDULER.call_at(self._last_arrival_s, deliver)
+
+    def _accept(self) -> None:
+        listener = self._listener = self._network.listeners.get(self._address)
+        if listener is None:
+            self.respond(Broken("connection refused"))
+            return
+        listener.calls[self] = None
+        listener.loop.call_soon_threadsafe(self._start, listener)
+        if self._network.repeats(*self._hosts):
+            again = partial(listener.loop.create_task, self._serve_again(listener))
+            at_s = SCHEDULER.now_s + SCHEDULER.rng.random()
+            SCHEDULER.call_at(at_s, partial(listener.loop.call_soon_threadsafe, again))
+
+    def _start(self, listener: Listener) -> None:
+        task = listener.calls[self] = listener.loop.create_task(self._serve(listener))
+        task.add_done_callback(lambda _: listener.calls.pop(self))
+        if self._is_over:
+            listener.loop.call_later(SCHEDULER.rng.random() * 0.02, task.cancel)
+
+    async def _serve(self, listener: Listener) -> None:
+        async with contextlib.aclosing(listener.handler(self._request)) as responses:
+            async for response in responses:
+                self.respond(response)
+                if isinstance(response, BaseException):
+                    return
+                if self._is_torn or not self._loop.process.is_alive:
+                    return
+        self.respond(_END)
+
+    async def _serve_again(self, listener: Listener) -> None:
+        async with contextlib.aclosing(listener.handler(self._request)) as responses:
+            await anext(responses, None)
+
+    def _receive(self, message: object) -> None:
+        if message is _END or isinstance(message, BaseException):
+            self.end(message)
+        elif not self._is_over:
+            self._arrived.append(message)
+            self._changed.set()
+
+
+def _copy_of(error: BaseException) -> BaseException:
+    copy = type(error).__new__(type(error), *error.args)
+    vars(copy).update(vars(error))
+    return copy

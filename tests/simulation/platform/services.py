@@ -1,0 +1,213 @@
+"""etcd, the bucket and memcached: the fakes of other tests, behind the network."""
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial, partialmethod
+from pathlib import Path
+
+from fakes.memory_kv import MemoryKv
+from fakes.memory_store import MemoryStore
+from simulation.platform.loop import Loop
+from simulation.platform.network import Broken, Call, Listener, Network
+from simulation.platform.scheduler import SCHEDULER, Process
+
+from loki_py.errors import LokiError, Unavailable
+from loki_py.kv.abc import KvUnavailable
+from loki_py.runtime.clock import SystemClock
+from loki_py.storage.ranges import RangeInput
+
+ETCD = "etcd:2379"
+EXPIRY_S = 0.5
+"""How often etcd looks for leases that have ended."""
+
+SILENCE_S_MAX = 15.0
+"""How long a call to the bucket may take to fail, with all its attempts."""
+
+PAGE_KEYS = 7
+"""Keys in one page of a listing; so few that a listing often meets a write."""
+
+
+class Etcd:
+    """The server, a process of its own."""
+
+    def __init__(self, network: Network) -> None:
+        self.kv = MemoryKv(SystemClock())
+        self._network = network
+        self._loop = loop = Loop(Process("etcd"), SCHEDULER.fail)
+        network.listen(ETCD, Listener(loop, self._serve))
+        loop.call_soon(self._expire)
+
+    def set_state(self, *, is_reachable: bool = True, is_full: bool = False) -> None:
+        def change() -> None:
+            self.kv.is_reachable, self.kv.is_full = is_reachable, is_full
+
+        self._loop.call_soon_threadsafe(change)
+
+    def holds(self, instance_id: str) -> bool:
+        """Return whether there is a key for the data of this ingester."""
+        keys = (key for key in self.kv._entries if "-holders/" in key)
+        return any(key.endswith(f"/{instance_id}") for key in keys)
+
+    def _expire(self) -> None:
+        if self.kv.is_reachable:
+            self.kv.expire_leases()
+        self._loop.call_later(EXPIRY_S, self._expire)
+
+    async def _serve(self, request: tuple) -> AsyncIterator[object]:
+        name, args, options = request
+        try:
+            if name != "watch":
+                yield await getattr(self.kv, name)(*args, **options)
+                return
+            async with contextlib.aclosing(self.kv.watch(*args, **options)) as watch:
+                async for changes in watch:
+                    yield changes
+        except LokiError as error:
+            if isinstance(error, KvUnavailable):
+                self._network.reached("etcd: refused")
+            yield error
+
+
+@dataclass(frozen=True)
+class EtcdClient:
+    """A `KvStore`."""
+
+    network: Network
+    timeout_s: float
+
+    async def _unary(self, name: str, /, *args: object, **options: object) -> object:
+        with _as_unavailable():
+            request = name, args, options
+            return await Call(self.network, ETCD, request, self.timeout_s).read()
+
+    read = partialmethod(_unary, "read")
+    write = partialmethod(_unary, "write")
+    delete = partialmethod(_unary, "delete")
+    grant = partialmethod(_unary, "grant")
+    keep_alive = partialmethod(_unary, "keep_alive")
+
+    async def watch(self, prefix: str, **options: object) -> AsyncIterator[object]:
+        call = Call(self.network, ETCD, ("watch", (prefix,), options), None)
+        try:
+            with _as_unavailable():
+                async with asyncio.timeout(self.timeout_s):
+                    first = await call.read()
+                yield first
+                while True:
+                    yield await call.read()
+        finally:
+            call.end(asyncio.CancelledError())
+
+    async def close(self) -> None:
+        pass
+
+
+@contextlib.contextmanager
+def _as_unavailable() -> Iterator[None]:
+    try:
+        yield
+    except (Broken, TimeoutError) as error:
+        raise KvUnavailable(f"etcd: {error!r}") from None
+
+
+@dataclass(eq=False)
+class BucketClient:
+    """A `Bucket`. One call stands for all attempts of the S3 client."""
+
+    network: Network
+    objects: MemoryStore
+    reads_wait: bool = True
+    answered_at_start: bool = False
+    is_silent: bool = False
+    _gives_up: bool = False
+
+    def start(self) -> None:
+        with contextlib.suppress(Unavailable):
+            self.answered_at_start = self._call("list", lambda: True)
+
+    def give_up_if_silent(self) -> None:
+        self._gives_up = True
+
+    def close(self) -> None:
+        pass
+
+    def put(self, key: str, source: bytes | Path) -> None:
+        data = source.read_bytes() if isinstance(source, Path) else bytes(source)
+        self._call("put", partial(self.objects.put, key, data))
+
+    def delete(self, key: str) -> None:
+        self._call("delete", partial(self.objects.delete, key))
+
+    def get(self, key: str) -> bytes:
+        return self._call("get", partial(self.objects.get, key))
+
+    def size(self, key: str) -> int:
+        return len(self.get(key))
+
+    def open_input(self, key: str, tail_bytes: int = 0) -> RangeInput:
+        def fetch(offset: int, length: int) -> bytes:
+            return self.get(key)[offset : offset + length]
+
+        data = self.get(key)
+        start = max(len(data) - max(tail_bytes, 1_024), 0)
+        return RangeInput(fetch, size=len(data), held=(start, data[start:]))
+
+    def list(self, prefix: str) -> Iterator[str]:
+        def page_after(last: str) -> list[str]:
+            keys = (key for key in self.objects.list(prefix) if key > last)
+            return [*itertools.islice(keys, PAGE_KEYS)]
+
+        page = [""] * PAGE_KEYS
+        while len(page) == PAGE_KEYS:
+            page = self._call("list", partial(page_after, page[-1]))
+            yield from page
+
+    def folders(self, prefix: str) -> Iterator[str]:
+        yield from self._call("list", lambda: [*self.objects.folders(prefix)])
+
+    def _call(self, verb: str, action: Callable[[], object]):
+        process = SCHEDULER.current.process
+        is_write = verb in {"put", "delete"}
+        if self._gives_up and self.is_silent:
+            raise Unavailable("bucket: not tried, because the process stops")
+        if is_write:
+            process.on_io(verb)
+        self._pass(process, "request")
+        try:
+            return action()
+        finally:
+            if is_write:
+                process.on_io(f"response to {verb}")
+            self._pass(process, "response to a write" if is_write else "response")
+
+    def _pass(self, process: Process, what: str) -> None:
+        delay_s = self.network.delay_s(process.host, "bucket", what)
+        self.is_silent = delay_s is None
+        if delay_s is None:
+            SCHEDULER.sleep(SCHEDULER.rng.random() ** 4 * SILENCE_S_MAX)
+            raise Unavailable("bucket: no response")
+        SCHEDULER.sleep(delay_s)
+
+
+@dataclass(frozen=True)
+class Memcached:
+    """A `SharedCache` that all processes use, and that forgets at random."""
+
+    values: dict[bytes, bytes] = field(default_factory=dict)
+
+    def get_many(self, keys) -> dict[bytes, bytes]:
+        found = (key for key in keys if key in self.values)
+        return {key: self.values[key] for key in found if SCHEDULER.rng.random() < 0.9}
+
+    def put_many(self, values) -> None:
+        self.values.update((key, bytes(value)) for key, value in values.items())
+
+    def forget(self, keys) -> None:
+        for key in keys:
+            self.values.pop(key, None)
+
+    def close(self) -> None:
+        pass

@@ -1,0 +1,233 @@
+"""Once faults stop, the store must recover and finish its work in bounded time."""
+
+from collections import Counter
+from collections.abc import Callable
+
+from simulation.buckets import Contents
+from simulation.deletions import compare_requests, wait_for_overrides
+from simulation.entries import DAY_NS, ID
+from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
+from simulation.operations import all_of, check_query
+from simulation.platform.scheduler import SCHEDULER
+from simulation.queries import some_of
+from simulation.steps import step
+from simulation.world import Violation, World
+
+RECOVERY_S_MAX = 600
+"""For the steps that still run, and again for readiness and all repairs."""
+
+POLL_S = 2.0
+INDEX_S = 31.0
+"""docs/compaction.md: by then every process has listed the bucket again."""
+
+ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
+"""The housekeeping gets so many rounds, each of a skip and some seconds of work."""
+
+
+@step(3, share=1, is_exclusive=True)
+def recover(world, _rng=None):
+    """End all faults, wait until the store is whole, and compare all lines."""
+    heal(world)
+    for tenant in world.tenants.values():
+        _check_processed(world, tenant, compare_requests(world, tenant))
+    _forget_ended_rules(world)
+    for tenant in world.tenants.values():
+        node = world.serving(SCHEDULER.rng.randrange(len(world.nodes)), "querier")
+        check_query(world, node, tenant, all_of(world))
+    _accept_losses(world)
+
+
+def end_steps(world: World) -> None:
+    """End the faults, and wait for the steps that still run."""
+    world.is_healing = True
+    world.changed.notify()
+    end_s = SCHEDULER.now_s + RECOVERY_S_MAX
+    while running := [fiber for fiber in world.background if not fiber.is_done]:
+        fiber = running[0]
+        if not fiber.ended.wait_for(lambda f=fiber: f.is_done, end_s - SCHEDULER.now_s):
+            raise Violation(f"a step does not end: {fiber.work}")
+    world.is_healing = False
+
+
+def heal(world: World) -> None:
+    end_steps(world)
+    if not world.is_calm:
+        _wait_for("the store does not recover", lambda: _problem_of(world))
+        world.is_calm = True
+        world.weakest_factor, world.disks_lost = world.factor, 0
+
+
+def run_compactors(world: World) -> None:
+    """Run a round on every compactor, as an operator who accepts its holds."""
+    _wait_for("the compactors do not agree", lambda: _problem_of_compactors(world))
+    for node in world.members("compactor"):
+        done = world.request(node, "POST", "/compactor/run").json()
+        if done["held"]:
+            world.reach("deletion held")
+            world.request(node, "POST", "/compactor/confirm")
+            done = world.request(node, "POST", "/compactor/run").json()
+        if done["set_aside"]:
+            raise Violation(f"an object is damaged: {done['set_aside']}")
+
+
+def wait_for_index(world: World) -> None:
+    """Wait until changes of the bucket that others have made are known to all."""
+    SCHEDULER.sleep(INDEX_S)
+    for tenant in world.tenants.values():
+        with tenant.changing():
+            for rule in (*tenant.in_force(DeleteRequest), *tenant.in_force(Retention)):
+                rule.is_certain = True
+
+
+def finish(world: World) -> None:
+    """Left alone, the store must flush, merge and delete all that is due."""
+    recover(world)
+    wait_for_index(world)
+    expired_ns = SCHEDULER.true_ns()
+    for _ in range(ROUNDS_MAX):
+        left = [_leftovers(world, each, expired_ns) for each in world.tenants.values()]
+        if not any(left):
+            break
+        world.skip(ROUND_HOURS)
+        SCHEDULER.sleep(ROUND_S)
+    else:
+        raise Violation(f"the housekeeping does not finish: {[*filter(None, left)]}")
+    recover(world)
+    for key, data in world.reader.foreign.items():
+        if key not in world.objects.list(key) or world.objects.get(key) != data:
+            raise Violation(f"a foreign object was touched: {key}")
+
+
+def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
+    end_s = SCHEDULER.now_s + RECOVERY_S_MAX
+    while problem := problem_of():
+        if SCHEDULER.now_s > end_s:
+            raise Violation(f"{failure}: {problem}")
+        SCHEDULER.sleep(POLL_S)
+
+
+def _problem_of(world: World) -> str:
+    """Return why an operator would not call the store whole; "" if it is."""
+    members = world.members()
+    for node in members:
+        if not node.is_ready:
+            return f"{node} is not ready"
+    if not world.setup.is_cluster:
+        return "" if _takes_pushes(world) else "its disk is not used yet"
+    ingesters = {(node.name, "ACTIVE") for node in world.members("ingester")}
+    for node in members:
+        ring = node.server.request("GET", "/ring").json()
+        shown = {(each["id"], each["state"]) for each in ring["shards"]}
+        problems = ring["problems"][len(ring["cluster"]["losses"]) :]
+        if problems or shown != ingesters:
+            return f"{node} shows {problems or sorted(shown)}"
+    return "" if _takes_pushes(world) else "a disk is not used yet"
+
+
+def _takes_pushes(world: World) -> bool:
+    """Return whether the back-off of every WAL, and every delayed message, is over."""
+    return SCHEDULER.now_s >= world.quiet_s
+
+
+def _problem_of_compactors(world: World) -> str:
+    nodes = world.members("compactor")
+    for node in nodes if world.setup.is_cluster else ():
+        ring = world.request(node, "GET", "/compactor/ring").json()
+        active = {each["id"] for each in ring["shards"] if each["state"] == "ACTIVE"}
+        if active != {each.name for each in nodes}:
+            return f"{node} shows {sorted(active)}"
+    return ""
+
+
+def _forget_ended_rules(world: World) -> None:
+    """Have the merges of lifted rules undone; their entries must be back then."""
+    tenants = world.tenants.values()
+    ended = [(each, rule) for each in tenants for rule in each.rules if rule.has_ended]
+    if not ended:
+        return
+    wait_for_overrides(world)
+    run_compactors(world)
+    undone_s = SCHEDULER.now_s
+    if world.setup.is_cluster:
+        wait_for_index(world)
+    for tenant, rule in ended:
+        is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
+        # The lines of a processed request do not return.
+        has_destroyed = rule.destroys and (is_ripe or isinstance(rule, DeleteRequest))
+        tenant.forget(rule, has_destroyed=has_destroyed)
+
+
+def _accept_losses(world: World) -> None:
+    if not world.may_warn:
+        return
+    node = world.serving(0)
+    losses = world.request(node, "GET", "/ring").json()["cluster"]["losses"]
+    for loss in losses:
+        world.reach("possible loss accepted")
+        world.request(node, "POST", "/ring", accept=loss["id"])
+    for tenant in world.tenants.values():
+        tenant.safe -= tenant.unflushed_at_loss if losses else set()
+        tenant.at_risk, tenant.unflushed_at_loss = set(), set()
+    SCHEDULER.sleep(POLL_S)
+    world.may_warn = False
+
+
+def _check_processed(world: World, tenant: TenantModel, processed: list) -> None:
+    """The lines of a processed request are in no live file."""
+    earlier = set().union(*(request.earlier for request in processed))
+    if earlier and not world.has_old_files:
+        world.reach("processed delete request checked")
+        if found := earlier & (world.flushed(tenant) | _on_disks(world, earlier)):
+            raise Violation(f"a processed request has left lines: {some_of(found)}")
+
+
+def _on_disks(world: World, entries: set) -> set:
+    """Return the entries whose text is in a file outside the object store."""
+    paths = (
+        path
+        for node in world.members()
+        for path in node.data.rglob("*")
+        if path.is_file() and not path.is_relative_to(node.data / "chunks")
+    )
+    ids = {id_.decode() for path in paths for id_ in ID.findall(path.read_bytes())}
+    return {entry for entry in entries if entry.id in ids}
+
+
+def _leftovers(world: World, tenant: TenantModel, expired_ns: int) -> str:
+    """Return what is still to do for a tenant; "" if nothing."""
+    contents = world.reader.contents(tenant.name)
+    rows = contents.rows(contents.packs)
+    if foreign := [row for row in rows if row not in tenant.sent]:
+        raise Violation(f"stored rows were never pushed: {some_of(foreign)}")
+    stored, sent = tenant.entries_of(rows), tenant.sent.values()
+    deleted = set().union(*(each.matched for each in tenant.in_force(DeleteRequest)))
+    rules = tenant.in_force(Retention)
+    expired = set().union(*(each.hidden(sent, expired_ns) for each in rules))
+    left = {
+        "unflushed entries": tenant.bounds().must - stored,
+        "unused or missing packs": contents.packs.keys() ^ contents.live_packs(),
+        "entries stored twice": [row[1:3] for row, n in Counter(rows).items() if n > 1],
+        "packs with entries of other days": _misplaced(contents),
+        "deleted or expired entries": (deleted | expired) & stored,
+        "days beyond the size limit": _days_beyond_limit(tenant, contents),
+    }
+    if not any(left.values()) and deleted:
+        left["deleted entries on disks"] = _on_disks(world, deleted)
+    found = (f"{what}: {some_of(items)}" for what, items in left.items() if items)
+    return "; ".join(f"{tenant.name}: {each}" for each in found)
+
+
+def _misplaced(contents: Contents) -> list[str]:
+    return [
+        key
+        for key, pack in contents.packs.items()
+        if any(row[1] // DAY_NS != pack.day for row in pack.rows)
+    ]
+
+
+def _days_beyond_limit(tenant: TenantModel, contents: Contents) -> list[int]:
+    size_bytes = sum(pack.size_bytes for pack in contents.packs.values())
+    is_over = any(size_bytes > each.size_bytes for each in tenant.in_force(SizeLimit))
+    return (
+        sorted({pack.day for pack in contents.packs.values()})[:-1] if is_over else []
+    )

@@ -1,0 +1,246 @@
+"""Run one history, in a forked process.
+
+So no cache or constant carries over to the next run, and killed servers need not be
+taken apart. For the same reason a run collects no garbage: that would run their
+`finally` blocks.
+"""
+
+import faulthandler
+import gc
+import hashlib
+import importlib
+import os
+import pickle
+import random
+import resource
+import sys
+import tempfile
+import traceback
+import warnings
+from collections import Counter
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import grpc
+import structlog
+from simulation.entries import DAY_NS, SECOND_NS
+from simulation.history import History, Step
+from simulation.platform.network import Broken
+from simulation.platform.scheduler import SCHEDULER, Process
+from simulation.recovery import end_steps, finish, heal
+from simulation.steps import KINDS, NotPossible
+from simulation.world import Violation, World
+
+from loki_py.errors import LokiError
+from loki_py.kernels.sandbox import compiled
+from loki_py.runtime import scheduler
+
+FIRST_DAY_NS = 1_749_513_600 * SECOND_NS  # 2025-06-10
+STEP_S_MAX = 2.0
+"""How long the next step waits for the end of one that is not exclusive."""
+
+REAL_S_MAX = 300
+"""A run that takes longer spins."""
+
+PRELOADED = ("loki_py.app.cluster", "loki_py.app.routes", "anyio._backends._asyncio")
+"""What servers import only when they need it."""
+
+MEMORY_FOLDER = Path("/dev/shm")
+FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken)
+"""Any other exception that ends a task, or is logged, is a bug."""
+
+EVENTS = {
+    "WAL replayed": "WAL replayed",
+    "handed over": "chunks handed over",
+    "packs merged": "packs merged",
+    "merge undone": "merge undone",
+    "repair ended": "ring repaired",
+    "day is over a size limit, and hidden until it is removed": "day over a size limit",
+    "pack had no index file, and was indexed again": "pack indexed again",
+}
+"""Log messages of the store that count as reached."""
+
+
+@dataclass
+class Outcome:
+    """What came of a history.
+
+    Attributes:
+        failure: "" if the store kept its promises.
+        steps_begun: how many steps of the history had begun at the end.
+        is_late: whether the failure came after all steps had ended.
+        digest: of the history and of all that happened.
+    """
+
+    failure: str = ""
+    steps_begun: int = 0
+    is_late: bool = False
+    reached: Counter[str] = field(default_factory=Counter)
+    trace: list[str] = field(default_factory=list)
+    digest: str = ""
+
+    @property
+    def steps(self) -> int:
+        return sum(n for what, n in self.reached.items() if what.startswith("step: "))
+
+    @property
+    def kind(self) -> str:
+        """What failed, without the particulars."""
+        return self.failure.partition(":")[0]
+
+
+@dataclass(frozen=True)
+class Options:
+    """How a history is run.
+
+    Attributes:
+        is_verbose: whether the outcome gets a trace, with the logs of the servers.
+        finishes: whether the store must recover and finish its work after the steps.
+    """
+
+    is_verbose: bool = False
+    finishes: bool = True
+
+
+class Run:
+    """The operator of a run, and the reader of its logs."""
+
+    def __init__(self, history: History, folder: Path, options: Options) -> None:
+        self.outcome = Outcome()
+        self.world: World | None = None
+        self.log: list[str] = []
+        self._history, self._folder, self._options = history, folder, options
+
+    def main(self) -> None:
+        world = self.world = World(self._history.setup, self._folder, self._check_error)
+        world.start()
+        heal(world)
+        for step in self._history.steps:
+            self.outcome.steps_begun += 1
+            self._begin(world, step)
+        world.note("the steps end")
+        end_steps(world)
+        if self._options.finishes:
+            self.outcome.is_late = True
+            finish(world)
+
+    def on_event(self, _logger: object, level: str, event: dict) -> None:
+        """Take an event of a server's log; a processor of structlog."""
+        fiber, message = SCHEDULER.current, event.pop("event")
+        if fiber is not None and fiber.process.is_alive and level != "debug":
+            if event.pop("exc_info", None) and (error := sys.exception()):
+                self._check_error(error)
+                event["exception"] = repr(error)
+            if message in EVENTS:
+                self.world.reach(EVENTS[message])
+            if self._options.is_verbose:
+                fields = " ".join(f"{key}={value}" for key, value in event.items())
+                where = f"{SCHEDULER.now_s:11.4f}     [{fiber.process.host}]"
+                self.log.append(f"{where} {level}: {message} {fields}")
+        raise structlog.DropEvent
+
+    def _begin(self, world: World, step: Step) -> None:
+        kind, work = KINDS[step.name], _Work(world, step)
+        SCHEDULER.rng.seed(step.seed)
+        random.seed(step.seed)
+        world.note(str(step))
+        if kind.is_exclusive:
+            work()
+            return
+        fiber = world.in_background(work)
+        if step.then_ms < 0:
+            fiber.ended.wait_for(lambda: fiber.is_done, STEP_S_MAX)
+        else:
+            SCHEDULER.sleep(step.then_ms / 1_000)
+
+    def _check_error(self, error: BaseException) -> None:
+        if not isinstance(error, FORESEEN):
+            text = "".join(traceback.format_exception(error))
+            SCHEDULER.fail(Violation(f"{type(error).__name__} in the store:\n{text}"))
+
+
+@dataclass
+class _Work:
+    world: World
+    step: Step
+
+    def __call__(self) -> None:
+        step, name = self.step, f"step: {self.step.name}"
+        # Two steps with one seed must not make the same entries.
+        rng = random.Random(f"{step.seed} {step.name} {step.arguments}")
+        self.world.reached[name] += 1
+        try:
+            KINDS[step.name].function(self.world, rng, **step.arguments)
+        except NotPossible:
+            self.world.reached[name] -= 1
+
+    def __str__(self) -> str:
+        return str(self.step)
+
+
+def prepare() -> None:
+    """Do once what every run would, as far as it starts no threads."""
+    for name in PRELOADED:
+        importlib.import_module(name)
+    compiled()
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    gc.freeze()
+
+
+def run(history: History, options: Options) -> Outcome:
+    parent = MEMORY_FOLDER if MEMORY_FOLDER.is_dir() else None
+    with tempfile.TemporaryDirectory(prefix="simulation-", dir=parent) as folder:
+        path = Path(folder, "outcome")
+        if not (pid := os.fork()):
+            try:
+                path.write_bytes(pickle.dumps(_run_here(history, folder, options)))
+            except Exception:  # noqa: BLE001  # reported by the parent
+                traceback.print_exc()
+            finally:
+                os._exit(0)
+        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        if path.exists():
+            return pickle.loads(path.read_bytes())
+    return Outcome(
+        f"the run has crashed or hangs: status {status}",
+        len(history.steps),
+        is_late=True,
+    )
+
+
+def _run_here(history: History, folder: str, options: Options) -> Outcome:
+    gc.disable()
+    faulthandler.enable()
+    faulthandler.dump_traceback_later(REAL_S_MAX, exit=True)
+    warnings.simplefilter("ignore")
+    setup = history.setup
+    for path, value in setup.thresholds.items():
+        module, _, name = path.rpartition(".")
+        setattr(sys.modules[f"loki_py.{module}"], name, value)
+    SCHEDULER.epoch_ns = FIRST_DAY_NS + random.Random(setup.seed).randrange(DAY_NS)
+    SCHEDULER.jitter_s = setup.jitter_us / 1e6
+    SCHEDULER.rng.seed(setup.seed)
+    random.seed(setup.seed)
+    scheduler.SCHEDULER.__init__(lambda: SCHEDULER.now_s)  # it has read the real clock
+    state = Run(history, Path(folder), options)
+    structlog.configure(processors=[state.on_event], cache_logger_on_first_use=True)
+    SCHEDULER.run(Process("operator"), state.main)
+    outcome = state.outcome
+    trace = [line.replace(folder, "") for line in state.world.trace]
+    outcome.failure = _text_of(SCHEDULER.failure).replace(folder, "")
+    outcome.reached = +state.world.reached
+    if options.is_verbose:
+        outcome.trace = sorted(
+            trace + state.log, key=lambda line: float(line.split()[0])
+        )
+    recorded = "\n".join([str(history), *trace, outcome.kind])
+    outcome.digest = hashlib.sha256(recorded.encode()).hexdigest()
+    return outcome
+
+
+def _text_of(error: BaseException | None) -> str:
+    if error is None or isinstance(error, Violation):
+        return str(error or "")
+    text = "".join(traceback.format_exception(error))
+    return f"{type(error).__name__} in the simulator:\n{text}"

@@ -1,0 +1,299 @@
+"""One run of `loki-py serve`: the production wiring, on a simulated environment."""
+
+import asyncio
+import contextlib
+import json
+import pickle
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass, field, replace
+from urllib.parse import urlencode
+
+from fakes.memory_store import MemoryStore
+from simulation.platform.grpc_network import GrpcNetwork
+from simulation.platform.loop import Loop
+from simulation.platform.network import Network
+from simulation.platform.scheduler import SCHEDULER, Process, Signal
+from simulation.platform.services import BucketClient, EtcdClient, Memcached
+
+from loki_py.app.merge_process import workspace_of
+from loki_py.app.stop_deadline import STOP_S_MAX
+from loki_py.app.wiring import wire
+from loki_py.compaction import output
+from loki_py.config.schema import Config
+from loki_py.errors import LokiError, NotReady, Unavailable
+from loki_py.runtime.clock import SystemClock
+from loki_py.runtime.logs import LogLevel
+from loki_py.runtime.tasks import end_task
+
+NO_RESPONSE = 0
+"""The status if the process ended first."""
+
+
+@dataclass(frozen=True)
+class Surroundings:
+    """What all processes share.
+
+    Attributes:
+        on_error: called with each exception that ends a task or a callback.
+    """
+
+    network: Network
+    bucket: MemoryStore
+    memcached: Memcached
+    on_error: Callable[[BaseException], None]
+
+
+@dataclass
+class Response:
+    """An HTTP response, or all that a websocket has received."""
+
+    status: int = NO_RESPONSE
+    headers: dict[str, str] = field(default_factory=dict)
+    body: bytes = b""
+    frames: list[str] = field(default_factory=list)
+    is_whole: bool = False
+
+    @property
+    def is_ok(self) -> bool:
+        return self.is_whole and 0 < self.status < 400
+
+    def json(self):
+        return json.loads(self.body)
+
+    def __str__(self) -> str:
+        if not self.is_whole:
+            return "no response"
+        text = "" if self.is_ok else self.body.decode(errors="replace").strip()[:300]
+        return f"{self.status} {text}".strip()
+
+    def add(self, message: Mapping) -> None:
+        """Take a message of ASGI."""
+        kind = message["type"].removeprefix("websocket.")
+        if kind == "http.response.start":
+            self.status = message["status"]
+            self.headers = {k.decode(): v.decode() for k, v in message["headers"]}
+        elif kind == "http.response.body":
+            self.body += message.get("body", b"")
+            self.is_whole = not message.get("more_body")
+        elif kind == "accept":
+            self.status = 101
+        elif kind == "send":
+            self.frames.append(message["text"])
+
+
+class Server:
+    """A process with the life cycle of `app/serve.py`; also its own `Environment`.
+
+    Attributes:
+        children: its merge processes.
+        changed: notified when a response grows and when the process ends.
+        has_stopped_cleanly: whether it has exited with status 0.
+    """
+
+    clock = SystemClock()
+
+    def __init__(self, config: Config, process: Process, around: Surroundings) -> None:
+        self.process = process
+        self.children: list[Process] = []
+        self.changed = Signal()
+        self.has_stopped_cleanly = False
+        self._config, self._around = config, around
+        self._wired = None
+        self._requests: dict[asyncio.Task, asyncio.Event] = {}
+        self._stopping = asyncio.Event()
+        self._loop = Loop(process, around.on_error)
+        self._loop.call_soon(self._loop.create_task, self._run())
+        process.on_death.append(self.changed.notify)
+
+    # The environment.
+
+    def memory_bytes(self) -> int:
+        return 4 << 30
+
+    def buckets_of(self, places, _registry) -> list[BucketClient]:
+        return [BucketClient(self._around.network, self._around.bucket) for _ in places]
+
+    def memcached_of(self, _config, _metrics) -> Memcached:
+        return self._around.memcached
+
+    def kv_of(self, config: Config) -> EtcdClient:
+        timeout_s = config.common.ring.kvstore.etcd.call_ns_max / 1e9
+        return EtcdClient(self._around.network, timeout_s)
+
+    def network(self) -> GrpcNetwork:
+        return GrpcNetwork(self._around.network)
+
+    def job_runner_of(self, config: Config, instance_id: str) -> "MergeProcess":
+        return MergeProcess(self, lambda: workspace_of(config, instance_id, self))
+
+    def terminate(self) -> None:
+        self._loop.call_soon_threadsafe(self._stopping.set)
+
+    # What clients do.
+
+    @property
+    def is_listening(self) -> bool:
+        return self.process.is_alive and not self._stopping.is_set()
+
+    @property
+    def is_ready(self) -> bool:
+        """What `/ready` would say."""
+        wired = self._wired
+        return (
+            self.is_listening and bool(wired) and not wired.lifecycle.reason_not_ready()
+        )
+
+    def request(self, method, path, tenant="", *, body=b"", **params) -> Response:
+        """Return the response when it is whole, or when the process has ended."""
+        scope = _scope_of("http", path, tenant, params) | {"method": method}
+        with self._opened(scope, {"type": "http.request", "body": body}) as response:
+            self.changed.wait_for(lambda: self._is_over(response))
+        return response
+
+    def websocket(self, path: str, tenant: str, **params):
+        """Return a context with a response that grows; it is whole once closed."""
+        scope = _scope_of("websocket", path, tenant, params)
+        return self._opened(scope, {"type": "websocket.connect"})
+
+    def _is_over(self, response: Response) -> bool:
+        return response.is_whole or not self.process.is_alive or response.status < 0
+
+    @contextlib.contextmanager
+    def _opened(self, scope: dict, first: dict):
+        response, gone = Response(), asyncio.Event()
+        serve = self._serve(scope, [first], response, gone)
+        self._loop.call_soon_threadsafe(self._loop.create_task, serve)
+        try:
+            yield response
+        finally:
+            self._loop.call_soon_threadsafe(gone.set)
+
+    async def _serve(self, scope, messages, response: Response, gone) -> None:
+        async def receive() -> dict:
+            if messages:
+                return messages.pop()
+            await gone.wait()
+            return {"type": f"{scope['type']}.disconnect", "code": 1000}
+
+        async def send(message: dict) -> None:
+            response.add(message)
+            self.changed.notify()
+
+        task = asyncio.current_task()
+        try:
+            if self._wired is not None and not self._stopping.is_set():
+                self._requests[task] = gone if scope["type"] == "websocket" else None
+                await self._wired.app(scope, receive, send)
+        finally:
+            self._requests.pop(task, None)
+            response.status = response.status if response.is_whole else -1
+            self.changed.notify()
+
+    # The life cycle.
+
+    async def _run(self) -> None:
+        wired = self._wired = wire(self._config, LogLevel(), self)
+        starting = asyncio.create_task(wired.lifecycle.start())
+        stopping = asyncio.create_task(self._stopping.wait())
+        await asyncio.wait({starting, stopping}, return_when=asyncio.FIRST_COMPLETED)
+        has_started = starting.done() and not starting.exception()
+        if has_started:
+            await stopping
+        self._stopping.set()
+        wired.lifecycle.draining = True
+        with contextlib.suppress(LokiError, OSError):
+            await end_task(starting)
+        await self._drain()
+        is_clean = await wired.stop(self._start_deadline)
+        self.has_stopped_cleanly = is_clean and has_started
+        self._exit()
+
+    async def _drain(self) -> None:
+        for gone in filter(None, self._requests.values()):
+            gone.set()
+        if self._requests:
+            timeout_s = self._config.server.shutdown_ns_max / 1e9
+            await asyncio.wait(list(self._requests), timeout=timeout_s)
+        for task in self._requests:
+            task.cancel()
+
+    def _start_deadline(self) -> None:
+        def check() -> None:
+            if self._wired.flushes_on_stop() and not self._wired.store.is_silent:
+                self._start_deadline()
+            else:
+                self._exit()
+
+        self._loop.call_later(STOP_S_MAX, check)
+
+    def _exit(self) -> None:
+        SCHEDULER.kill(self.process)
+        SCHEDULER.block()
+
+
+def _scope_of(kind: str, path: str, tenant: str, params: Mapping) -> dict:
+    headers = {
+        b"host": b"localhost",
+        b"accept": b"application/json",
+        b"content-type": b"application/json",
+        b"x-loki-response-encoding-flags": b"categorize-labels",
+        b"x-scope-orgid": tenant.encode(),
+    }
+    return {
+        "type": kind,
+        "asgi": {"spec_version": "2.4"},
+        "scheme": "http",
+        "path": path,
+        "query_string": urlencode(params).encode(),
+        "headers": list(headers.items()),
+    }
+
+
+class MergeProcess:
+    """A `JobRunner` on a process of its own, which may outlive a killed parent."""
+
+    def __init__(self, parent: Server, new_workspace: Callable) -> None:
+        self._parent, self._new_workspace = parent, new_workspace
+        self._process: Process | None = None
+        self._workspace = None
+        self._is_closed = False
+
+    def run(self, job, /, *args, **options):
+        if self._is_closed:
+            raise NotReady("the compactor is stopping")
+        if self._process is None or not self._process.is_alive:
+            self._workspace = None
+            self._process = replace(self._parent.process, on_death=[], held=[])
+            self._parent.children.append(self._process)
+        result, sent = Future(), pickle.dumps((job, args, options))
+
+        def work() -> None:
+            result.set_result(pickle.dumps(self._result_of(*pickle.loads(sent))))
+
+        def lost() -> None:
+            if not result.done():
+                result.set_exception(
+                    Unavailable("the merge process ended unexpectedly")
+                )
+
+        self._process.on_death[:] = [*self._process.on_death, lost]
+        SCHEDULER.spawn(self._process, work)
+        found = pickle.loads(result.result())
+        if isinstance(found, Exception):
+            raise found
+        return found
+
+    def release(self, *, for_good: bool = False) -> None:
+        self._is_closed |= for_good
+        if self._process is not None:
+            SCHEDULER.kill(self._process)
+
+    def _result_of(self, job, args, options) -> object:
+        try:
+            if self._workspace is None:
+                made = self._new_workspace()
+                self._workspace = replace(made, pack_bytes=output.PACK_BYTES)
+            return job(self._workspace, *args, **options)
+        except Exception as error:  # noqa: BLE001  # raised where the compactor waits
+            return error

@@ -1,0 +1,256 @@
+"""Everything that one run consists of, and what its steps have in common."""
+
+import contextlib
+import json
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from pathlib import Path
+
+from fakes.memory_store import MemoryStore
+from simulation.buckets import BucketReader
+from simulation.entries import DAY_NS, HOUR_NS, Entry
+from simulation.history import Setup
+from simulation.model import Retention, SizeLimit, TenantModel
+from simulation.nodes import Node
+from simulation.platform.network import Network
+from simulation.platform.scheduler import SCHEDULER, Fiber, Process, Signal
+from simulation.platform.services import ETCD, Etcd, Memcached
+from simulation.servers import Response, Surroundings
+from simulation.steps import NODES, TENANTS, NotPossible
+
+from loki_py.config.loader import parse_config
+from loki_py.config.schema import Config
+from loki_py.storage.filesystem import FilesystemStore
+
+DEFAULT_RETENTION_HOURS = 24
+"""Applies only while the overrides are empty."""
+
+TRUSTED_SKEW_NS = 2 * HOUR_NS
+"""docs/deletion.md: a compactor goes by a clock that is ahead by up to this much."""
+
+FIXED_SETTINGS = {
+    "auth_enabled": "true",
+    "otlp.grpc_listen_port": "0",
+    "querier.worker_threads": "2",
+    "limits_config.max_entries_limit_per_query": "0",
+    "limits_config.max_query_length": "0s",
+    "limits_config.reject_old_samples": "false",
+    "limits_config.retention_period": f"{DEFAULT_RETENTION_HOURS}h",
+}
+
+
+class Violation(Exception):
+    """The store has broken a promise. Up to a colon, the message says which."""
+
+
+class World:
+    """The nodes, their servers, and the model.
+
+    Attributes:
+        trace: what has happened, with its virtual time.
+        reached: how often each step, fault and optimization took effect.
+        factor: the replication factor that servers start with.
+        is_calm: no fault or restart since the last recovery, so nothing may fail.
+        disturbances: counts the faults and restarts.
+        is_healing: faults end now, whatever time they had left.
+        weakest_factor, disks_lost: since the last recovery.
+        may_warn: whether entries may be lost for good, and responses say so.
+        skew_span_ns: the furthest that clocks have been behind and ahead.
+        has_old_files: whether a restore may have brought deleted text back.
+    """
+
+    def __init__(self, setup: Setup, folder: Path, on_error: Callable) -> None:
+        self.setup, self.folder = setup, folder
+        self.trace: list[str] = []
+        self.reached: Counter[str] = Counter()
+        self.factor = self.weakest_factor = setup.factor
+        self.is_calm = self.is_healing = self.may_warn = self.has_old_files = False
+        self.are_overrides_empty = False
+        self.overrides_emptied = 0
+        self.live_entries: set[Entry] = set()
+        self.disturbances = self.disks_lost = self.pushes_count = 0
+        self.skew_span_ns = 0, 0
+        self.resumed_s = self.quiet_s = 0.0
+        self.changed = Signal()
+        self.background: list[Fiber] = []
+        self.process = Process("operator")
+        self.network = Network(self.reach)
+        self.etcd = Etcd(self.network) if setup.is_cluster else None
+        bucket = MemoryStore()
+        around = Surroundings(self.network, bucket, Memcached(), on_error)
+        count = len(NODES) if setup.is_cluster else 1
+        self.nodes = [Node(n, folder, around, self.config_of) for n in range(count)]
+        self.objects, self.backup = bucket, MemoryStore()
+        if setup.store == "directory":
+            self.objects = FilesystemStore(self.nodes[0].data / "chunks")
+        self.reader = BucketReader(self.objects)
+        self.tenants = {name: TenantModel(name, self.clocks_ns) for name in TENANTS}
+        self.first_day_ns = SCHEDULER.true_ns() // DAY_NS * DAY_NS - 5 * DAY_NS
+        self._configs: dict[tuple, Config] = {}
+
+    def start(self) -> None:
+        self.write_overrides()
+        for node in self.nodes:
+            if self.setup.readers:
+                is_reader = 0 <= self.setup.nodes - 1 - node.number < self.setup.readers
+                node.target = "read,backend" if is_reader else "write"
+            node.is_member = node.number < self.setup.nodes
+            SCHEDULER.spawn(self.process, node.supervise)
+
+    # Settings.
+
+    def config_of(self, node: Node) -> Config:
+        key = node.name, node.address, self.factor
+        if key not in self._configs:
+            settings = FIXED_SETTINGS | self._own_settings(node) | self.setup.settings
+            assignments = [f"{name}={value}" for name, value in settings.items()]
+            self._configs[key] = parse_config("", assignments=assignments)
+        return self._configs[key]
+
+    @cached_property
+    def config(self) -> Config:
+        """For the settings that all nodes have in common."""
+        return self.config_of(self.nodes[0])
+
+    def _own_settings(self, node: Node) -> dict[str, object]:
+        settings = {
+            "target": node.target,
+            "common.path_prefix": node.data,
+            "common.instance_id": node.name,
+            "runtime_config.file": self.folder / "overrides.yaml",
+        }
+        if self.setup.store == "bucket":
+            settings["common.storage.s3.bucketnames"] = "logs"
+        if self.setup.is_cluster:
+            settings |= {
+                "common.replication_factor": self.factor,
+                "common.ring.kvstore.store": "etcd",
+                "common.ring.kvstore.etcd.endpoints": f'["{ETCD}"]',
+                "server.grpc_listen_address": node.address,
+                "server.grpc_listen_port": 9095,
+            }
+        if self.setup.zones:
+            settings["common.ring.zone_awareness_enabled"] = "true"
+            settings["common.ring.instance_availability_zone"] = self.zone_of(node)
+        return settings
+
+    def zone_of(self, node: Node) -> str:
+        return f"zone-{node.number % (self.setup.zones or len(NODES))}"
+
+    def write_overrides(self) -> None:
+        def limits_of(tenant: TenantModel) -> dict[str, object]:
+            own = [each for each in tenant.in_force(Retention) if each.destroys]
+            size_bytes = sum(each.size_bytes for each in tenant.in_force(SizeLimit))
+            retention = own[-1] if own else Retention(since_s=0)
+            return retention.overrides() | {"retention_bytes": f"{size_bytes}B"}
+
+        overrides = {name: limits_of(each) for name, each in self.tenants.items()}
+        text = "" if self.are_overrides_empty else json.dumps({"overrides": overrides})
+        (self.folder / "overrides.yaml").write_text(text)
+
+    # Nodes.
+
+    def members(self, component: str = "") -> list[Node]:
+        found = [node for node in self.nodes if node.is_member]
+        return [node for node in found if not component or node.has(component)]
+
+    def member(self, number: int, component: str = "") -> Node:
+        """Return that node, or the next one that is a member with the component."""
+        return _from(number, self.members(component))
+
+    def serving(self, number: int, component: str = "") -> Node:
+        """Do the same among the ready nodes, or else among those that listen."""
+        running = [n for n in self.members(component) if n.is_running]
+        ready = [node for node in running if node.is_ready]
+        return _from(number, ready or [n for n in running if n.server.is_listening])
+
+    def request(self, node: Node, method: str, path: str, *args, **options) -> Response:
+        """Send a request, which must not fail on our side if the world is calm."""
+        with self.watching() as was_calm:
+            response = node.server.request(method, path, *args, **options)
+            if was_calm() and (not response.is_whole or response.status >= 500):
+                raise Violation(f"a request fails without a fault: {path}: {response}")
+        return response
+
+    # Time.
+
+    def clocks_ns(self) -> tuple[int, int]:
+        skews = [0, *(node.skew_ns for node in self.nodes)]
+        trusted_ns = min(self.skew_span_ns[1], TRUSTED_SKEW_NS)
+        now_ns = SCHEDULER.true_ns()
+        return now_ns + min(skews), now_ns + max(*skews, trusted_ns)
+
+    def in_background(self, work: Callable[[], object]) -> Fiber:
+        """Start work that the next recovery waits for."""
+        self.background = [fiber for fiber in self.background if not fiber.is_done]
+        self.background.append(fiber := SCHEDULER.spawn(self.process, work))
+        return fiber
+
+    def last(self, seconds: float) -> None:
+        """Let a fault last so long, or until the world heals."""
+        self.changed.wait_for(lambda: self.is_healing, seconds)
+
+    def wait_unpaused(self, seconds: float) -> None:
+        """Return when every process has run for so long."""
+        while True:
+            began_s = SCHEDULER.now_s
+            SCHEDULER.sleep(seconds)
+            is_paused = any(
+                n.is_running and n.server.process.is_paused for n in self.nodes
+            )
+            if self.resumed_s <= began_s and not is_paused:
+                return
+
+    def skip(self, hours: int) -> None:
+        """Let time pass as if all machines were suspended; each timer fires once."""
+        self.disturb()
+        SCHEDULER.now_s += hours * 3_600
+        self.resumed_s = SCHEDULER.now_s
+
+    def disturb(self) -> None:
+        self.is_calm = False
+        self.disturbances += 1
+
+    @contextlib.contextmanager
+    def watching(self) -> Iterator[Callable[[], bool]]:
+        """Yield a function that returns whether the world has been calm since now."""
+        disturbances, was_calm = self.disturbances, self.is_calm
+        yield lambda: was_calm and self.disturbances == disturbances
+
+    # Data.
+
+    def flushed(self, tenant: TenantModel) -> set[Entry]:
+        """Return the entries in live packs."""
+        contents = self.reader.contents(tenant.name)
+        return tenant.entries_of(contents.rows(contents.live_packs()))
+
+    def note_lost_disk(self) -> None:
+        """Apply docs/operations.md, "Lost disks"; a single process does not warn."""
+        self.disks_lost += 1
+        if self.disks_lost <= self.weakest_factor // 2:
+            self.reach("disk lost within the tolerance")
+            return
+        self.may_warn = self.setup.is_cluster
+        for tenant in self.tenants.values():
+            unflushed = set(tenant.sent.values()) - self.flushed(tenant)
+            with tenant.changing():
+                if self.setup.is_cluster:
+                    tenant.at_risk.update(tenant.sent.values())
+                    tenant.unflushed_at_loss |= unflushed
+                else:
+                    tenant.safe -= unflushed
+
+    # The record.
+
+    def reach(self, what: str) -> None:
+        self.reached[what] += 1
+
+    def note(self, text: str) -> None:
+        self.trace.append(f"{SCHEDULER.now_s:11.4f} {text}")
+
+
+def _from(number: int, nodes: list[Node]) -> Node:
+    if not nodes:
+        raise NotPossible
+    return next((node for node in nodes if node.number >= number), nodes[0])
