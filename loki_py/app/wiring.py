@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_log = logger_of("server")
+_log = logger_of("feeder")
 
 
 class AloneView:

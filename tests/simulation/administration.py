@@ -8,7 +8,7 @@ from simulation.world import World
 POLL_S = 1.0
 
 
-@step(4, share=0.9, node=NODES, everywhere=(0, 1))
+@step(4, share=0.7, node=NODES, everywhere=(0, 1))
 def flush(world, _rng, *, node, everywhere=0):
     first = world.serving(node, "ingester")
     for each in world.members("ingester") if everywhere else [first]:
@@ -16,7 +16,7 @@ def flush(world, _rng, *, node, everywhere=0):
             world.note(f"  flush of {each}: {world.request(each, 'POST', '/flush')}")
 
 
-@step(4, share=0.9, node=NODES, closed=("false", "true"))
+@step(4, share=0.7, node=NODES, closed=("false", "true"))
 def compact(world, _rng, *, node, closed):
     """Run a round on that node and on all after it."""
     first = world.serving(node, "compactor")
@@ -80,7 +80,7 @@ def _leaves(node: Node, by: str) -> bool:
     return response.is_ok
 
 
-@step(0.7, share=0.5, fits=in_cluster, factor=(1, 2, 3, 3, 3, 5))
+@step(1, share=0.6, fits=in_cluster, factor=(1, 2, 3, 3, 3, 5))
 def set_factor(world, _rng, *, factor):
     """Restart all processes with another replication factor, one at a time."""
     zones = {world.zone_of(node) for node in world.members("ingester")}

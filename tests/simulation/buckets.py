@@ -54,15 +54,15 @@ class BucketReader:
     """Reads each object once, since objects never change.
 
     Attributes:
-        foreign: objects that the test wrote and the store must not touch.
+        ignored: the keys of objects that are not the store's.
     """
 
     objects: ObjectStore
-    foreign: dict[str, bytes] = field(default_factory=dict)
+    ignored: set[str] = field(default_factory=set)
     _decoded: dict[str, Pack | IndexFile] = field(default_factory=dict)
 
     def contents(self, tenant: str) -> Contents:
-        keys = set(self.objects.list(f"{tenant}/")) - self.foreign.keys()
+        keys = set(self.objects.list(f"{tenant}/")) - self.ignored
         packs, index = (
             {
                 key: self._read(key, decode)

@@ -14,7 +14,7 @@ from simulation.coverage import EXPECTED, LONG_RUN_STEPS
 from simulation.defects import DEFECTS, put_in
 from simulation.generation import history_of
 from simulation.history import History, parse_history
-from simulation.runs import Options, prepare, run
+from simulation.runs import Options, constant_of, prepare, run
 from simulation.shrinking import shrink
 from simulation.steps import check_step
 
@@ -85,6 +85,8 @@ def _read(path: Path) -> History:
         history = parse_history(path.read_text())
         for step in history.steps:
             check_step(step)
+        for name in history.setup.thresholds:
+            constant_of(name)
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
     return history

@@ -47,5 +47,7 @@ EXPECTED = {
     "processed delete request checked",
     "deletion held",
     "lines restored",
-    "tailed lines",
+    "tailed lines required",
+    "bucket: write applied late",
+    "nodes: host without power",
 }

@@ -1,5 +1,7 @@
 """What hides and removes entries: delete requests, retention and size limits."""
 
+import math
+
 from simulation.entries import DAY_NS, HOUR_NS, MINUTE_NS, SECOND_NS
 from simulation.model import DeleteRequest, Retention, Rule, SizeLimit, TenantModel
 from simulation.platform.scheduler import SCHEDULER
@@ -39,6 +41,8 @@ def delete(world, rng, *, node, tenant):
     params = {"query": request.filter.text, "start": start_s, "end": end_s}
     response = world.request(server, "POST", DELETE, tenant, **params)
     world.note(f"  delete {len(request.matched)} of {tenant}, {params}: {response}")
+    if response.is_refused and not world.skew_span_ns[0]:  # else it ends in the future
+        raise Violation(f"a valid delete request is refused: {response}")
     if response.is_ok:
         request.id, request.is_in_doubt = response.headers["x-delete-request-id"], False
         _wait_until_known(world)
@@ -69,15 +73,18 @@ def cancel_request(world: World, node, tenant: TenantModel, request, *, force) -
     params = {"request_id": request.id, "force": force}
     response = world.request(node, "DELETE", DELETE, tenant.name, **params)
     world.note(f"  cancel {params} of {tenant.name}: {response}")
-    if response.is_whole and response.status == 400:  # too late
+    behind_ns, ahead_ns = world.skew_span_ns
+    age_ns = (SCHEDULER.now_s - request.since_s) * 1e9 + ahead_ns - behind_ns
+    is_late = age_ns >= world.config.compactor.cancel_ns
+    if response.is_refused:
+        if force == "true" or not is_late:
+            raise Violation(f"a valid cancellation is refused: {response}")
         with tenant.changing():
             request.is_certain, request.is_in_doubt = was_certain, False
     elif response.is_ok:
         request.is_in_doubt = False
-        tenant.end(request)
-        behind_ns, ahead_ns = world.skew_span_ns
-        age_ns = (SCHEDULER.now_s - request.since_s) * 1e9 + ahead_ns - behind_ns
-        if age_ns < world.config.compactor.cancel_ns and not world.has_old_files:
+        tenant.end(request, SCHEDULER.now_s)
+        if not is_late:
             request.destroys = False
             _wait_until_known(world)
             if request in tenant.rules and not request.is_in_doubt:
@@ -90,10 +97,10 @@ def set_retention(world, _rng, *, tenant, hours, jobs_hours=0):
     rule = Retention(hours, jobs_hours, since_s=SCHEDULER.now_s)
     model = world.tenants[tenant]
     _replace(world, model, rule, [r for r in model.in_force(Retention) if r.destroys])
-    disturbances = world.overrides_emptied
+    emptied = world.overrides_emptied
     wait_for_overrides(world)
     with model.changing():
-        is_written = disturbances == world.overrides_emptied
+        is_written = emptied == world.overrides_emptied
         rule.is_certain = is_written and not (
             rule.has_ended or world.are_overrides_empty
         )
@@ -128,7 +135,7 @@ def empty_overrides(world, _rng, *, seconds):
     world.are_overrides_empty = False
     world.write_overrides()
     for tenant, rule in rules.items():
-        tenant.end(rule)
+        tenant.end(rule, SCHEDULER.now_s)
 
 
 def identity_of(request: DeleteRequest) -> tuple:
@@ -152,7 +159,10 @@ def compare_requests(world: World, tenant: TenantModel) -> list[DeleteRequest]:
         found = listed.pop(identity_of(request), None)
         if not request.is_in_doubt and request.has_ended != (found is None):
             raise Violation(f"a delete request is lost or back: {request.id}: {found}")
-        request.is_in_doubt, request.has_ended = False, found is None
+        if request.is_in_doubt:
+            request.is_in_doubt = False
+            request.ended_s = math.inf if found else SCHEDULER.now_s
+            request.spared.clear()
         if found is not None:
             request.id = found["request_id"]
             processed += [request] * (found["status"] == "processed")
@@ -161,13 +171,19 @@ def compare_requests(world: World, tenant: TenantModel) -> list[DeleteRequest]:
     return processed
 
 
+def was_processed(world: World, tenant: TenantModel, request: DeleteRequest) -> bool:
+    """Look into the bucket, since the API does not list cancelled requests."""
+    keys = world.objects.list(f"{tenant.name}/deletes/")
+    return any(key.endswith(f"-{request.id}.processed") for key in keys)
+
+
 def wait_for_overrides(world: World) -> None:
     world.wait_unpaused(world.config.runtime.period_ns / 1e9 + 1)
 
 
 def _replace(world: World, tenant: TenantModel, new: Rule | None, old: list) -> None:
     for rule in old:
-        tenant.end(rule)
+        tenant.end(rule, SCHEDULER.now_s)
     if new is not None:
         tenant.add(new)
     world.write_overrides()

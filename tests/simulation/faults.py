@@ -8,6 +8,7 @@ from simulation.entries import SECOND_NS
 from simulation.nodes import ENDINGS
 from simulation.platform.network import KEEPALIVE_S, Weather
 from simulation.platform.scheduler import SCHEDULER
+from simulation.recovery import end_steps, heal
 from simulation.steps import NODES, NotPossible, in_cluster, step, with_bucket
 from simulation.world import World
 
@@ -17,6 +18,8 @@ SECONDS = (1, 8, 30, 150)
 DOWN_SECONDS = (0, 0, 2, 20, 150)
 CRASH_S_MAX = 5.0
 """A process that writes too little for its crash is killed after this time."""
+
+TOLERATED_S_MAX = 600
 
 BACKOFF_S = 6.0
 """How long the store may go on refusing after a disk or a link works again."""
@@ -61,7 +64,7 @@ def crash(world, rng, *, node, how, during, write, seconds=0):
         if during == "start":
             chosen.end(rng.choice(ENDINGS))
             chosen.start()
-        chosen.crash_at(1 + write % 4 if during == "push" else write)
+        chosen.crash_at(1 + write % 4 if during == "push" else write, how)
         if during == "stop":
             chosen.server.terminate()
         elif during != "start":
@@ -103,6 +106,8 @@ def pause(world, _rng, *, node, seconds):
 )
 def disk_trouble(world, rng, *, node, state, seconds):
     disk = world.member(node).disk
+    if not disk.is_sound:
+        raise NotPossible
     with _fault(world, seconds):
         if state == "failing":
             disk.error_ratio = rng.choice((0.05, 0.3, 1))
@@ -164,6 +169,8 @@ def etcd_trouble(world, _rng, *, state, seconds):
     if state in WEATHER:
         _bad_weather(world, "etcd", WEATHER[state], seconds)
         return
+    if world.etcd.kv.is_full or not world.etcd.kv.is_reachable:
+        raise NotPossible
     with _fault(world, seconds):
         world.etcd.set_state(is_reachable=state == "full", is_full=state == "full")
     world.etcd.set_state()
@@ -207,6 +214,39 @@ def reuse_address(world, _rng, *, node, taken_by, how, seconds):
             second.end("kill")
             first.address, second.address = second.address, first.address
         world.last(seconds)
+
+
+@step(
+    0.7,
+    fits=in_cluster,
+    is_exclusive=True,
+    node=NODES,
+    fault=("kill", "power", "pause", "partition", "etcd"),
+    seconds=(0, 0, 70),
+)
+def tolerate(world, rng, *, node, fault, seconds=0):
+    """With one of three replicas gone, or without etcd, pushes and queries succeed."""
+    if fault != "etcd" and world.factor < 3:
+        raise NotPossible
+    heal(world)
+    chosen = world.member(node, "ingester")
+    causes = {
+        "pause": partial(pause, node=chosen.number),
+        "partition": partial(partition, node=chosen.number, of="everything"),
+        "etcd": partial(etcd_trouble, state="down"),
+    }
+    cause = causes.get(fault, partial(restart, node=chosen.number, how=fault))
+    world.in_background(partial(cause, world, rng, seconds=TOLERATED_S_MAX))
+    SCHEDULER.sleep(seconds + 1)
+    world.is_calm = True  # as far as clients of the other nodes can tell
+    for other in world.members():
+        options = {"node": other.number, "tenant": "large"}
+        if other is not chosen and other.has("distributor"):
+            operations.push(world, rng, lines=3, **options)
+        if other is not chosen and other.has("querier"):
+            operations.query(world, rng, kind="random", **options)
+    world.is_calm = False
+    end_steps(world)
 
 
 def _set_skew(world: World, node, skew_ns: int) -> None:

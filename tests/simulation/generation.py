@@ -3,11 +3,18 @@
 import random
 
 # ruff: disable[F401]  # they register their steps
-from simulation import administration, deletions, faults, operations, restores
+from simulation import (
+    administration,
+    deletions,
+    faults,
+    lost_disks,
+    lost_objects,
+    operations,
+)
 
 # ruff: enable[F401]
 from simulation.history import History, Setup, Step
-from simulation.steps import KINDS
+from simulation.steps import KINDS, TENANTS
 
 STEPS = 300
 FOCUS_KINDS, FOCUS_FACTOR = 2, 4
@@ -17,23 +24,28 @@ SETTINGS = {
     "ingester.head_size": ("2KB", "20KB", "200KB"),
     "ingester.head_max_age": ("5s", "30s"),
     "ingester.block_size": ("2KB", "32KB"),
-    "ingester.pack_target_size": ("10KB", "200KB"),
     "ingester.hot_tier_size": ("0B", "50KB"),
-    "ingester.flush_check_period": ("2s",),
-    "ingester.chunk_idle_period": ("10s", "1m"),
-    "ingester.max_chunk_age": ("1m",),
     "ingester.handover_max_size": ("4KB", "1MB"),
     "ingester.unordered_writes_window": ("0s",),
-    "compactor.compaction_interval": ("15s", "1m"),
     "compactor.compaction_delay": ("1m",),
     "compactor.retention_delete_delay": ("45s", "5m"),
     "compactor.delete_request_cancel_period": ("1s", "10s", "1m"),
+    "common.ring.heartbeat_period": ("15s",),
     "querier.max_concurrent": ("1",),
     "runtime_config.period": ("2s",),
     "pattern_ingester.enabled": ("true",),
     "limits_config.tsdb_max_bytes_per_shard": ("2KB", "50KB"),
 }
 """Other values than the defaults; a seed takes about half of the keys."""
+
+EAGER_SETTINGS = {
+    "ingester.pack_target_size": ("10KB", "200KB"),
+    "ingester.flush_check_period": ("2s",),
+    "ingester.chunk_idle_period": ("10s", "1m"),
+    "ingester.max_chunk_age": ("1m",),
+    "compactor.compaction_interval": ("15s", "1m"),
+}
+"""For some seeds only, because most faults of a ring matter only to unflushed lines."""
 
 BUCKET_SETTINGS = {
     f"{CACHE}.embedded_cache.enabled": ("true",),
@@ -43,6 +55,8 @@ BUCKET_SETTINGS = {
 THRESHOLDS = {
     "chunks.block_rows.SEARCHED_ROWS_MIN": (2,),
     "chunks.blocks.BLOCK_ROWS_MAX": (16, 200),
+    "chunks.pack_scan.SEARCHED_ROWS_MIN": (2,),
+    "logql.stages.search.SEARCHED_ROWS_MIN": (2,),
     "chunks.pack_order.ROW_GROUP_ROWS_MAX": (50, 300),
     "chunks.promoted_fields.FIELDS_SHARE": (1,),
     "chunks.promoted_fields.ROWS_MIN": (4,),
@@ -66,6 +80,9 @@ THRESHOLDS = {
 }
 """With these, a few hundred lines take the paths that are meant for millions."""
 
+ACTIVITIES = ((1, 1, 1), (20, 4, 1), (60, 1, 1))
+"""How often each tenant is chosen."""
+
 PAUSES_MS = (0, 1, 5, 30, 200, 1_000, 3_000)
 
 
@@ -74,9 +91,13 @@ def history_of(seed: int) -> History:
     setup = _setup_of(rng, seed)
     weights = _weights_of(rng, setup)
     overlap = rng.choice((0.1, 0.5, 0.9))
+    activity = dict(zip(TENANTS, rng.choice(ACTIVITIES), strict=True))
     steps = []
     for name in rng.choices(list(weights), list(weights.values()), k=STEPS):
-        arguments = {key: rng.choice(each) for key, each in KINDS[name].choices.items()}
+        arguments = {
+            key: rng.choices(each, [activity.get(value, 1) for value in each])[0]
+            for key, each in KINDS[name].choices.items()
+        }
         overlaps = rng.random() < overlap and not KINDS[name].is_exclusive
         then_ms = rng.choice(PAUSES_MS) if overlaps else -1
         steps.append(Step(name, arguments, then_ms, rng.randrange(100_000)))
@@ -98,11 +119,12 @@ def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
 
 
 def _setup_of(rng: random.Random, seed: int) -> Setup:
-    nodes = rng.choice((1, 1, 1, 1, 2, 3, 3, 3, 4, 5))
+    nodes = rng.choice((1, 1, 1, 1, 1, 1, 2, 3, 3, 3, 3, 4, 5))
     readers = int(nodes > 1 and rng.random() < 0.25)
     factor = rng.choice([f for f in (1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
     store = rng.choice(("bucket", "directory")) if nodes == 1 else "bucket"
     settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
+    settings |= EAGER_SETTINGS if rng.random() < 0.35 else {}
     return Setup(
         seed,
         nodes,

@@ -6,12 +6,16 @@ apply it, and the *may* while every process surely does.
 """
 
 import contextlib
+import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from simulation.entries import DAY_NS, HOUR_NS, Entry, Row
 from simulation.queries import Filter
+
+SPARED_AFTER_S = 15
+"""A line that is pushed so long after a rule was lifted is safe from it."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -21,15 +25,21 @@ class Rule:
     Attributes:
         since_s: the monotonic time at which it was made.
         is_certain: every process applies it.
-        has_ended: it was lifted, but a compactor may have to bring entries back.
+        ended_s: when it was lifted; a compactor may have to bring entries back.
+        spared: entries that were pushed well after that, which it cannot destroy.
         destroys: whether entries may be gone for good once it has been in force for the
             delete delay.
     """
 
     since_s: float
     is_certain: bool = False
-    has_ended: bool = False
+    ended_s: float = math.inf
+    spared: set[Entry] = field(default_factory=set)
     destroys: bool = True
+
+    @property
+    def has_ended(self) -> bool:
+        return self.ended_s < math.inf
 
     def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
         raise NotImplementedError
@@ -42,7 +52,8 @@ class DeleteRequest(Rule):
     Attributes:
         id: "" while it is not known whether the request was stored.
         is_in_doubt: whether only the list of requests can say if it is in force.
-        earlier: matched entries that were stored before it, and not again since.
+        earlier: matched entries that were stored before it was made without a fault
+            or a running push, and that were neither pushed nor restored since.
     """
 
     filter: Filter
@@ -165,6 +176,12 @@ class TenantModel:
         for request in (*self.rules_of(DeleteRequest), *self.lifted):
             request.note_sent(entries)
 
+    def acknowledge(self, entries: list[Entry], began_s: float) -> None:
+        self.safe.update(entries)
+        for rule in self.rules:
+            if began_s > rule.ended_s + SPARED_AFTER_S:
+                rule.spared.update(entries)
+
     def entries_of(self, rows: Iterable[Row]) -> set[Entry]:
         return {self.sent[row] for row in rows}
 
@@ -178,16 +195,17 @@ class TenantModel:
         with self.changing():
             self.rules.append(rule)
 
-    def end(self, rule: Rule) -> None:
+    def end(self, rule: Rule, now_s: float) -> None:
         with self.changing():
-            rule.is_certain, rule.has_ended = False, True
+            rule.is_certain, rule.ended_s = False, now_s
 
     def forget(self, rule: Rule, *, has_destroyed: bool) -> None:
         """Drop a rule that no process applies, and whose merges are undone."""
         with self.changing():
             self.rules.remove(rule)
             if has_destroyed:
-                self.safe -= rule.hidden(self.sent.values(), self.clocks_ns()[1])
+                hidden = rule.hidden(self.sent.values(), self.clocks_ns()[1])
+                self.safe -= hidden - rule.spared
         if isinstance(rule, DeleteRequest):
             self.lifted.append(rule)
 

@@ -24,7 +24,7 @@ class Node:
     Attributes:
         is_member: whether it belongs to the installation now.
         skew_ns: by how much its clock is ahead.
-        backup: a `restores.DiskBackup`, if one was made.
+        backup: a `lost_disks.DiskBackup`, if one was made.
         factor: the replication factor that its server was started with.
     """
 
@@ -46,7 +46,7 @@ class Node:
         self.server: Server | None = None
         self._around, self._config_of = around, config_of
         self._children: list[Process] = []
-        self._crash_in = 0
+        self._crash_in, self._crash_how = 0, ""
         self._changed = Signal()
 
     def __str__(self) -> str:
@@ -93,6 +93,7 @@ class Node:
     def start(self) -> None:
         process = Process(self.name, self.disk, lambda: self.skew_ns, self._on_io)
         process.on_death.append(self._changed.notify)
+        self._around.network.unpowered.discard(self.name)
         config = self._config_of(self)
         self.factor = config.common.replication_factor
         if self.server is not None:
@@ -107,25 +108,29 @@ class Node:
         if how == "stop" and self.is_running:
             self.server.terminate()
             self.wait_for_end()
-        # A merge process notices the death of its parent only after its job.
-        self._kill(with_children=how != "kill" or SCHEDULER.rng.random() < 0.5)
+        self._kill(how)
         if how == "power":
             self.disk.cut_power(SCHEDULER.rng.choice((0, 0.5, 0.9)))
 
-    def crash_at(self, writes: int) -> None:
-        """Kill the server before so many more writes have happened; 0 for never."""
-        self._crash_in = writes
+    def crash_at(self, writes: int, how: str = "kill") -> None:
+        """End the server before so many more writes have happened; 0 for never."""
+        self._crash_in, self._crash_how = writes, how
 
-    def _kill(self, *, with_children: bool) -> None:
+    def _kill(self, how: str) -> None:
+        if how == "power":
+            self._around.network.unpowered.add(self.name)
         if self.server is not None:
-            children = [*self._children, *self.server.children] if with_children else []
-            for process in (self.server.process, *children):
-                SCHEDULER.kill(process)
+            SCHEDULER.kill(self.server.process)
+            # A merge process notices the death of its parent only after its job.
+            if how != "kill" or SCHEDULER.rng.random() < 0.5:
+                for process in (*self._children, *self.server.children):
+                    SCHEDULER.kill(process)
 
     def _on_io(self, what: str) -> None:
         if self._crash_in:
             self._crash_in -= 1
             if not self._crash_in:
                 self._around.network.reached(f"crash at: {what}")
-                self._kill(with_children=True)
+                self._kill(self._crash_how)
+                SCHEDULER.kill(SCHEDULER.current.process)
                 SCHEDULER.block()

@@ -26,6 +26,7 @@ from simulation.queries import (
     random_query,
     some_of,
 )
+from simulation.servers import Response
 from simulation.steps import NODES, TENANTS, NotPossible, step
 from simulation.world import Violation, World
 
@@ -57,7 +58,7 @@ OPTIMIZATIONS = {
 
 
 @step(
-    60,
+    120,
     share=1,
     node=NODES,
     tenant=TENANTS,
@@ -98,7 +99,7 @@ def push_again(world, rng, *, node, tenant, lines):
 
 
 @step(
-    50,
+    40,
     share=1,
     node=NODES,
     tenant=("large", *TENANTS),
@@ -121,6 +122,8 @@ def tail(world, _rng, *, node, tenant, seconds):
     """No line is invented or repeated; without faults none is missing either."""
     model, server = world.tenants[tenant], world.serving(node, "querier").server
     params = {"query": EVERYTHING.text, "start": SCHEDULER.true_ns(), "limit": 1}
+    repeats = world.reached["nodes: request repeated"]
+    may_repeat = "nodes" in world.network.weather or SCHEDULER.now_s < world.quiet_s
     with (
         world.watching() as was_calm,
         server.websocket("/loki/api/v1/tail", tenant, **params) as socket,
@@ -136,13 +139,19 @@ def tail(world, _rng, *, node, tenant, seconds):
     lines = (v[1] for f in frames for stream in f["streams"] for v in stream["values"])
     shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
     world.note(f"  tail of {tenant}: {shown.total()} lines")
-    world.reached["tailed lines"] += shown.total()
     # A tail shows a push that is repeated, by its client or by the network, again.
-    copies = 1 + len(NODES) * bool(world.reached["nodes: request repeated"])
-    allowed = Counter({e.id: model.sendings[e] * copies for e in model.sent.values()})
+    may_repeat |= world.reached["nodes: request repeated"] > repeats
+    allowed = Counter(
+        {e.id: model.sendings[e] * (1 + may_repeat) for e in model.sent.values()}
+    )
     if extra := shown - allowed:
         raise Violation(f"a tail has lines too often: {tenant}: {some_of(extra)}")
-    if is_complete and (missing := [e for e in due if e.id not in shown]):
+    if not is_complete:
+        return
+    if socket.status != 101:
+        raise Violation(f"a tail ends without a fault: {tenant}: {socket}")
+    world.reached["tailed lines required"] += len(due)
+    if missing := [e for e in due if e.id not in shown]:
         raise Violation(f"a tail misses lines: {tenant}: {some_of(missing)}")
 
 
@@ -169,31 +178,42 @@ def send(
                 return
             raise
         tenant.send(entries)
-        world.pushes_count += 1
+        world.pushes_count, began_s = world.pushes_count + 1, SCHEDULER.now_s
         response = world.request(node, "POST", path, tenant.name, body=body)
         world.pushes_count -= 1
         world.note(f"  {len(entries)} lines of {tenant.name} to {node}: {response}")
-        if response.is_ok and not (path == BACKFILL and response.json()["refused"]):
-            tenant.safe.update(entries)
+        refusals = _refusals_in(response, path)
+        if response.is_ok and not refusals:
+            tenant.acknowledge(entries, began_s)
             world.live_entries.update(entries if path == PUSH and is_new else ())
+            world.reach("push acknowledged")
             return
-        if response.is_whole and response.status < 500:
+        if refusals:
+            is_late = path == PUSH and "too far behind" in refusals
+            if not (is_late or ("too new" in refusals and world.skew_span_ns[0])):
+                raise Violation(f"a valid push is refused: {refusals[:300]}")
             return
         world.reach("push without a clear outcome")
         SCHEDULER.sleep(RETRY_S)
 
 
+def _refusals_in(response: Response, path: str) -> str:
+    if response.is_ok and path == BACKFILL:
+        return "; ".join(response.json()["errors"])
+    return response.body.decode() if response.is_refused else ""
+
+
 def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> None:
     is_series = isinstance(asked, SeriesQuery)
     path = f"/loki/api/v1/{'series' if is_series else 'query_range'}"
-    params, may_warn = asked.params(), world.may_warn
+    params, may_warn = asked.params(), world.lost_s is not None
     with tenant.observed() as bounds:
         response = world.request(node, "GET", path, tenant.name, **params)
     what = f"{tenant.name} at {node}, {params}"
     if not response.is_ok:
         world.note(f"  query of {what}: {response}")
         world.reach("query failed")
-        if response.is_whole and response.status < 499:
+        if response.is_refused:
             raise Violation(f"a valid query is refused: {what}: {response}")
         return
     body = response.json()
@@ -201,7 +221,7 @@ def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> 
     size = sum(len(each.get("values", "1")) for each in result)
     world.note(f"  query of {what}: {size} of {len(bounds.must)}..{len(bounds.may)}")
     if warnings := body.get("warnings"):
-        if not (may_warn or world.may_warn):
+        if not may_warn and world.lost_s is None:
             raise Violation(f"a response warns without cause: {what}: {warnings}")
         world.reach("response with a warning")
         bounds.must -= bounds.at_risk

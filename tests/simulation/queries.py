@@ -129,8 +129,12 @@ class LogQuery:
         if len(found) > self.limit:
             return f"lines are beyond the limit: {len(found) - self.limit}"
         missing = [e for e in matching if e in must and e.row not in distinct]
+        sign = 1 if self.direction == "forward" else -1
+        for stream in result:
+            times = [sign * int(value[0]) for value in stream["values"]]
+            if times != sorted(times):
+                return f"lines are out of order: {stream['stream']}"
         if len(found) == self.limit:
-            sign = 1 if self.direction == "forward" else -1
             last = max(sign * row[1] for row in found)
             missing = [e for e in missing if sign * e.timestamp_ns < last]
         return f"lines are missing: {some_of(missing)}" if missing else ""
@@ -193,6 +197,8 @@ class MetricQuery:
             for series in result
             for at_s, value in series["values"]
         }
+        if len(found) < sum(len(series["values"]) for series in result):
+            return "points are there twice: in one series or in two"
         least = self._points(must)
         most = least if len(may) == len(must) else self._points(may)
         wrong = [

@@ -1,38 +1,48 @@
 """Once faults stop, the store must recover and finish its work in bounded time."""
 
+import random
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 
 from simulation.buckets import Contents
-from simulation.deletions import compare_requests, wait_for_overrides
+from simulation.deletions import compare_requests, wait_for_overrides, was_processed
 from simulation.entries import DAY_NS, ID
 from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
-from simulation.operations import all_of, check_query
+from simulation.operations import all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
-from simulation.steps import step
+from simulation.steps import NODES, step
 from simulation.world import Violation, World
 
 RECOVERY_S_MAX = 600
 """For the steps that still run, and again for readiness and all repairs."""
 
-POLL_S = 2.0
+POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
 """docs/compaction.md: by then every process has listed the bucket again."""
+
+TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 
 ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
 """The housekeeping gets so many rounds, each of a skip and some seconds of work."""
 
 
 @step(3, share=1, is_exclusive=True)
-def recover(world, _rng=None):
-    """End all faults, wait until the store is whole, and compare all lines."""
+def recover(world, rng):
+    """End all faults, wait until the store is whole, and use every node."""
     heal(world)
     for tenant in world.tenants.values():
         _check_processed(world, tenant, compare_requests(world, tenant))
     _forget_ended_rules(world)
+    if world.lost_s is not None:
+        SCHEDULER.sleep(max(world.lost_s + INDEX_S - SCHEDULER.now_s, 0))
+        for tenant in world.tenants.values():
+            tenant.at_risk &= tenant.unflushed_at_loss
+    for node in world.members("distributor"):
+        push(world, rng, node=node.number, tenant="large", lines=1)
     for tenant in world.tenants.values():
-        node = world.serving(SCHEDULER.rng.randrange(len(world.nodes)), "querier")
+        node = world.serving(rng.choice(NODES), "querier")
         check_query(world, node, tenant, all_of(world))
     _accept_losses(world)
 
@@ -53,8 +63,24 @@ def heal(world: World) -> None:
     end_steps(world)
     if not world.is_calm:
         _wait_for("the store does not recover", lambda: _problem_of(world))
-        world.is_calm = True
-        world.weakest_factor, world.disks_lost = world.factor, 0
+        _note_whole(world)
+
+
+def note_calm(world: World) -> None:
+    """Notice if the store has recovered by itself, so that failures count again."""
+    world.disturbers = [fiber for fiber in world.disturbers if not fiber.is_done]
+    if world.is_calm or world.disturbers or SCHEDULER.now_s < world.quiet_s:
+        return
+    disturbances = world.disturbances
+    if _problem_of(world) or world.disturbances != disturbances:
+        world.quiet_s = max(world.quiet_s, SCHEDULER.now_s + LOOK_S)
+    else:
+        _note_whole(world)
+
+
+def _note_whole(world: World) -> None:
+    world.is_calm, world.weakest_factor = True, world.factor
+    world.lost_disks.clear()
 
 
 def run_compactors(world: World) -> None:
@@ -81,21 +107,22 @@ def wait_for_index(world: World) -> None:
 
 def finish(world: World) -> None:
     """Left alone, the store must flush, merge and delete all that is due."""
-    recover(world)
+    rng = random.Random(world.setup.seed)
+    recover(world, rng)
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()
     for _ in range(ROUNDS_MAX):
         left = [_leftovers(world, each, expired_ns) for each in world.tenants.values()]
+        left += [f"a temporary file: {path}" for path in _temporary_files(world)]
         if not any(left):
             break
         world.skip(ROUND_HOURS)
         SCHEDULER.sleep(ROUND_S)
     else:
         raise Violation(f"the housekeeping does not finish: {[*filter(None, left)]}")
-    recover(world)
-    for key, data in world.reader.foreign.items():
-        if key not in world.objects.list(key) or world.objects.get(key) != data:
-            raise Violation(f"a foreign object was touched: {key}")
+    recover(world, rng)
+    if gone := world.foreign.difference(world.objects.list("")):
+        raise Violation(f"a foreign object was deleted: {min(gone)}")
 
 
 def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
@@ -108,25 +135,24 @@ def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
 
 def _problem_of(world: World) -> str:
     """Return why an operator would not call the store whole; "" if it is."""
+    if SCHEDULER.now_s < world.quiet_s:
+        return "the last fault may still have effects"
     members = world.members()
     for node in members:
         if not node.is_ready:
             return f"{node} is not ready"
     if not world.setup.is_cluster:
-        return "" if _takes_pushes(world) else "its disk is not used yet"
+        return ""
     ingesters = {(node.name, "ACTIVE") for node in world.members("ingester")}
     for node in members:
-        ring = node.server.request("GET", "/ring").json()
+        if not (response := node.server.request("GET", "/ring")).is_ok:
+            return f"{node} does not respond"
+        ring = response.json()
         shown = {(each["id"], each["state"]) for each in ring["shards"]}
         problems = ring["problems"][len(ring["cluster"]["losses"]) :]
         if problems or shown != ingesters:
             return f"{node} shows {problems or sorted(shown)}"
-    return "" if _takes_pushes(world) else "a disk is not used yet"
-
-
-def _takes_pushes(world: World) -> bool:
-    """Return whether the back-off of every WAL, and every delayed message, is over."""
-    return SCHEDULER.now_s >= world.quiet_s
+    return ""
 
 
 def _problem_of_compactors(world: World) -> str:
@@ -152,13 +178,13 @@ def _forget_ended_rules(world: World) -> None:
         wait_for_index(world)
     for tenant, rule in ended:
         is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
-        # The lines of a processed request do not return.
-        has_destroyed = rule.destroys and (is_ripe or isinstance(rule, DeleteRequest))
-        tenant.forget(rule, has_destroyed=has_destroyed)
+        if isinstance(rule, DeleteRequest):  # no delay saves what it has processed
+            is_ripe = bool(rule.id) and (is_ripe or was_processed(world, tenant, rule))
+        tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
 
 
 def _accept_losses(world: World) -> None:
-    if not world.may_warn:
+    if world.lost_s is None:
         return
     node = world.serving(0)
     losses = world.request(node, "GET", "/ring").json()["cluster"]["losses"]
@@ -169,16 +195,22 @@ def _accept_losses(world: World) -> None:
         tenant.safe -= tenant.unflushed_at_loss if losses else set()
         tenant.at_risk, tenant.unflushed_at_loss = set(), set()
     SCHEDULER.sleep(POLL_S)
-    world.may_warn = False
+    world.lost_s = None
 
 
 def _check_processed(world: World, tenant: TenantModel, processed: list) -> None:
     """The lines of a processed request are in no live file."""
     earlier = set().union(*(request.earlier for request in processed))
-    if earlier and not world.has_old_files:
+    if earlier:
         world.reach("processed delete request checked")
         if found := earlier & (world.flushed(tenant) | _on_disks(world, earlier)):
             raise Violation(f"a processed request has left lines: {some_of(found)}")
+
+
+def _temporary_files(world: World) -> list[Path]:
+    """They are compressed, so `_on_disks` would not find deleted lines in them."""
+    folders = (node.data / name for node in world.members() for name in TEMPORARY)
+    return [path for each in folders for path in each.rglob("*") if path.is_file()]
 
 
 def _on_disks(world: World, entries: set) -> set:

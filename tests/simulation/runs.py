@@ -5,6 +5,7 @@ taken apart. For the same reason a run collects no garbage: that would run their
 `finally` blocks.
 """
 
+import contextlib
 import faulthandler
 import gc
 import hashlib
@@ -24,14 +25,15 @@ from pathlib import Path
 import grpc
 import structlog
 from simulation.entries import DAY_NS, SECOND_NS
+from simulation.generation import THRESHOLDS
 from simulation.history import History, Step
 from simulation.platform.network import Broken
 from simulation.platform.scheduler import SCHEDULER, Process
-from simulation.recovery import end_steps, finish, heal
+from simulation.recovery import end_steps, finish, heal, note_calm
 from simulation.steps import KINDS, NotPossible
 from simulation.world import Violation, World
 
-from loki_py.errors import LokiError
+from loki_py.errors import CorruptData, LokiError
 from loki_py.kernels.sandbox import compiled
 from loki_py.runtime import scheduler
 
@@ -47,7 +49,7 @@ PRELOADED = ("loki_py.app.cluster", "loki_py.app.routes", "anyio._backends._asyn
 
 MEMORY_FOLDER = Path("/dev/shm")
 FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken)
-"""Any other exception that ends a task, or is logged, is a bug."""
+"""Any other exception that ends a task, or is logged, is a bug. So is `CorruptData`."""
 
 EVENTS = {
     "WAL replayed": "WAL replayed",
@@ -117,6 +119,7 @@ class Run:
         heal(world)
         for step in self._history.steps:
             self.outcome.steps_begun += 1
+            note_calm(world)
             self._begin(world, step)
         world.note("the steps end")
         end_steps(world)
@@ -154,7 +157,7 @@ class Run:
             SCHEDULER.sleep(step.then_ms / 1_000)
 
     def _check_error(self, error: BaseException) -> None:
-        if not isinstance(error, FORESEEN):
+        if not isinstance(error, FORESEEN) or isinstance(error, CorruptData):
             text = "".join(traceback.format_exception(error))
             SCHEDULER.fail(Violation(f"{type(error).__name__} in the store:\n{text}"))
 
@@ -178,10 +181,21 @@ class _Work:
         return str(self.step)
 
 
+def constant_of(path: str) -> tuple[object, str]:
+    """Return the module and name of a threshold. Raises: ValueError."""
+    module, _, name = path.rpartition(".")
+    with contextlib.suppress(ImportError):
+        if hasattr(found := importlib.import_module(f"loki_py.{module}"), name):
+            return found, name
+    raise ValueError(f"loki_py has no constant {path}")
+
+
 def prepare() -> None:
     """Do once what every run would, as far as it starts no threads."""
     for name in PRELOADED:
         importlib.import_module(name)
+    for path in THRESHOLDS:
+        constant_of(path)
     compiled()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
@@ -216,8 +230,7 @@ def _run_here(history: History, folder: str, options: Options) -> Outcome:
     warnings.simplefilter("ignore")
     setup = history.setup
     for path, value in setup.thresholds.items():
-        module, _, name = path.rpartition(".")
-        setattr(sys.modules[f"loki_py.{module}"], name, value)
+        setattr(*constant_of(path), value)
     SCHEDULER.epoch_ns = FIRST_DAY_NS + random.Random(setup.seed).randrange(DAY_NS)
     SCHEDULER.jitter_s = setup.jitter_us / 1e6
     SCHEDULER.rng.seed(setup.seed)

@@ -26,8 +26,8 @@ from loki_py.runtime.clock import SystemClock
 from loki_py.runtime.logs import LogLevel
 from loki_py.runtime.tasks import end_task
 
-NO_RESPONSE = 0
-"""The status if the process ended first."""
+NO_RESPONSE, BROKEN_OFF = 0, -1
+"""The status before the response begins, and once it has ended unfinished."""
 
 
 @dataclass(frozen=True)
@@ -57,6 +57,11 @@ class Response:
     @property
     def is_ok(self) -> bool:
         return self.is_whole and 0 < self.status < 400
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether it blames the request; 499 is for a client that has left."""
+        return self.is_whole and 400 <= self.status < 499
 
     def json(self):
         return json.loads(self.body)
@@ -100,7 +105,7 @@ class Server:
         self.has_stopped_cleanly = False
         self._config, self._around = config, around
         self._wired = None
-        self._requests: dict[asyncio.Task, asyncio.Event] = {}
+        self._requests: dict[asyncio.Task, asyncio.Event | None] = {}  # closes a tail
         self._stopping = asyncio.Event()
         self._loop = Loop(process, around.on_error)
         self._loop.call_soon(self._loop.create_task, self._run())
@@ -152,12 +157,16 @@ class Server:
         return response
 
     def websocket(self, path: str, tenant: str, **params):
-        """Return a context with a response that grows; it is whole once closed."""
+        """Return a context with a response that grows, with status 101 while open."""
         scope = _scope_of("websocket", path, tenant, params)
         return self._opened(scope, {"type": "websocket.connect"})
 
     def _is_over(self, response: Response) -> bool:
-        return response.is_whole or not self.process.is_alive or response.status < 0
+        return (
+            response.is_whole
+            or not self.process.is_alive
+            or response.status == BROKEN_OFF
+        )
 
     @contextlib.contextmanager
     def _opened(self, scope: dict, first: dict):
@@ -187,7 +196,7 @@ class Server:
                 await self._wired.app(scope, receive, send)
         finally:
             self._requests.pop(task, None)
-            response.status = response.status if response.is_whole else -1
+            response.status = response.status if response.is_whole else BROKEN_OFF
             self.changed.notify()
 
     # The life cycle.

@@ -68,6 +68,14 @@ def check_step(step: Step) -> None:
         signature(KINDS[step.name].function).bind(None, None, **step.arguments)
     except TypeError as error:
         raise ValueError(f"{step}: {error}") from None
+    for name, value in step.arguments.items():
+        choices = KINDS[step.name].choices[name]
+        if isinstance(choices[0], int) and not isinstance(value, int):
+            raise ValueError(f"{step}: {name} is a whole number")  # noqa: TRY004
+        if isinstance(choices[0], str) and value not in choices:
+            raise ValueError(
+                f"{step}: {name} is one of {', '.join(sorted({*choices}))}"
+            )
 
 
 def in_cluster(setup: Setup) -> bool:

@@ -11,7 +11,7 @@ from fakes.memory_store import MemoryStore
 from simulation.buckets import BucketReader
 from simulation.entries import DAY_NS, HOUR_NS, Entry
 from simulation.history import Setup
-from simulation.model import Retention, SizeLimit, TenantModel
+from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
 from simulation.nodes import Node
 from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Fiber, Process, Signal
@@ -54,10 +54,16 @@ class World:
         is_calm: no fault or restart since the last recovery, so nothing may fail.
         disturbances: counts the faults and restarts.
         is_healing: faults end now, whatever time they had left.
-        weakest_factor, disks_lost: since the last recovery.
-        may_warn: whether entries may be lost for good, and responses say so.
+        disturbers: the fibers of the steps that caused them, if these may still run.
+        quiet_s: when the last fault, with its delayed messages and back-offs, is over.
+        resumed_s: when a process last came out of a pause or a skip.
+        weakest_factor, lost_disks: since the store was last whole.
+        lost_s: when more disks were last lost than is tolerated; None if responses
+            have no reason to warn.
         skew_span_ns: the furthest that clocks have been behind and ahead.
-        has_old_files: whether a restore may have brought deleted text back.
+        pushes_count: the pushes that are under way.
+        live_entries: those that tails must have seen: pushed, not backfilled.
+        foreign: the keys of objects that are not the store's, and that must stay.
     """
 
     def __init__(self, setup: Setup, folder: Path, on_error: Callable) -> None:
@@ -65,11 +71,13 @@ class World:
         self.trace: list[str] = []
         self.reached: Counter[str] = Counter()
         self.factor = self.weakest_factor = setup.factor
-        self.is_calm = self.is_healing = self.may_warn = self.has_old_files = False
-        self.are_overrides_empty = False
-        self.overrides_emptied = 0
+        self.is_calm = self.is_healing = self.are_overrides_empty = False
+        self.disturbances = self.pushes_count = self.overrides_emptied = 0
+        self.disturbers: list[Fiber] = []
+        self.lost_disks: set[str] = set()
+        self.lost_s: float | None = None
         self.live_entries: set[Entry] = set()
-        self.disturbances = self.disks_lost = self.pushes_count = 0
+        self.foreign: set[str] = set()
         self.skew_span_ns = 0, 0
         self.resumed_s = self.quiet_s = 0.0
         self.changed = Signal()
@@ -211,6 +219,8 @@ class World:
     def disturb(self) -> None:
         self.is_calm = False
         self.disturbances += 1
+        if SCHEDULER.current in self.background:
+            self.disturbers.append(SCHEDULER.current)
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[Callable[[], bool]]:
@@ -225,13 +235,13 @@ class World:
         contents = self.reader.contents(tenant.name)
         return tenant.entries_of(contents.rows(contents.live_packs()))
 
-    def note_lost_disk(self) -> None:
+    def note_lost_disk(self, node: Node) -> None:
         """Apply docs/operations.md, "Lost disks"; a single process does not warn."""
-        self.disks_lost += 1
-        if self.disks_lost <= self.weakest_factor // 2:
+        self.lost_disks.add(node.name)
+        if len(self.lost_disks) <= self.weakest_factor // 2:
             self.reach("disk lost within the tolerance")
             return
-        self.may_warn = self.setup.is_cluster
+        self.lost_s = SCHEDULER.now_s if self.setup.is_cluster else None
         for tenant in self.tenants.values():
             unflushed = set(tenant.sent.values()) - self.flushed(tenant)
             with tenant.changing():
@@ -240,6 +250,12 @@ class World:
                     tenant.unflushed_at_loss |= unflushed
                 else:
                     tenant.safe -= unflushed
+
+    def note_old_files(self) -> None:
+        """Files have come back, which may have the lines of processed requests."""
+        for tenant in self.tenants.values():
+            for request in tenant.rules_of(DeleteRequest):
+                request.earlier.clear()
 
     # The record.
 

@@ -18,6 +18,8 @@ from simulation.platform.scheduler import SCHEDULER
 TOTAL_BYTES = 100 << 30
 SYNC_S_MAX = 0.004
 
+_SOUND = 0.1, 0.0, 1.0
+
 
 @dataclass(eq=False)
 class _Inode:
@@ -56,8 +58,12 @@ class Disk:
         root.mkdir()
         self.sync_all()
 
+    @property
+    def is_sound(self) -> bool:
+        return (self.used_ratio, self.error_ratio, self.slowness) == _SOUND
+
     def repair(self) -> None:
-        self.used_ratio, self.error_ratio, self.slowness = 0.1, 0.0, 1.0
+        self.used_ratio, self.error_ratio, self.slowness = _SOUND
 
     def usage(self) -> "shutil._ntuple_diskusage":
         used = int(TOTAL_BYTES * self.used_ratio)

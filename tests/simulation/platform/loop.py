@@ -11,6 +11,12 @@ from simulation.platform.scheduler import SCHEDULER, Process
 ITERATION_S = 2e-5
 """The time that one iteration takes, so that a busy loop lets others run."""
 
+RETRIEVAL_S = 2.0
+"""A named task belongs to a service; if it fails, somebody must notice in this time."""
+
+SHORT_TASKS = ("compaction",)
+"""Named tasks that may fail after their caller has left."""
+
 
 class Task(asyncio.Task):
     """Has a hash that is not its address, so sets of tasks have a repeatable order."""
@@ -79,7 +85,16 @@ class Loop(asyncio.BaseEventLoop):
         return task
 
     def _check(self, task: Task) -> None:
-        if not task.cancelled() and (error := task.exception()):
+        if task.cancelled() or task._exception is None:
+            return
+        self._on_error(task._exception)
+        if not task.get_name().startswith(("Task-", *SHORT_TASKS)):
+            self.call_later(RETRIEVAL_S, self._check_retrieved, task)
+
+    def _check_retrieved(self, task: Task) -> None:
+        if task._log_traceback:
+            error = RuntimeError(f"the task {task.get_name()} has died")
+            error.__cause__ = task._exception
             self._on_error(error)
 
     def _report(self, _loop: "Loop", context: dict) -> None:

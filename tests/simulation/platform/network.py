@@ -18,7 +18,7 @@ LATENCY_S_MAX = 0.002
 KEEPALIVE_S = 9.0
 """A call without a deadline fails this long after one of its messages was lost."""
 
-SERVERS = ("etcd", "bucket", "memcached")
+SERVERS = ("etcd", "bucket")
 """Hosts that are no nodes."""
 
 Handler = Callable[[object], AsyncIterator[object]]
@@ -59,6 +59,8 @@ class Network:
     """All links.
 
     Attributes:
+        hosts: by their addresses.
+        unpowered: hosts that do not even refuse connections.
         cuts: pairs of hosts between which nothing passes; a pair may be there twice.
         weather: by the name of a server, or "nodes" for the links between those.
 
@@ -69,12 +71,15 @@ class Network:
     def __init__(self, reached: Callable[[str], None]) -> None:
         self.reached = reached
         self.listeners: dict[str, Listener] = {}
+        self.hosts: dict[str, str] = {}
+        self.unpowered: set[str] = set()
         self.cuts: list[frozenset[str]] = []
         self.weather: dict[str, Weather] = {}
 
     def listen(self, address: str, listener: Listener) -> None:
         assert address not in self.listeners, f"{address} is in use"
         self.listeners[address] = listener
+        self.hosts[address] = listener.loop.process.host
 
         def close() -> None:
             self.stop_listening(address, listener)
@@ -89,6 +94,9 @@ class Network:
     def delay_s(self, source: str, target: str, what: str) -> float | None:
         """Return how long a message takes; None if it is lost."""
         rng, link = SCHEDULER.rng, _link_of(source, target)
+        if source in self.unpowered or target in self.unpowered:
+            self.reached(f"{link}: host without power")
+            return None
         if self.cuts and frozenset((source, target)) in self.cuts:
             self.reached(f"{link}: cut off")
             return None
@@ -140,8 +148,7 @@ class Call:
         self._deadline = None
         if timeout_s is not None:
             self._deadline = self._loop.call_later(timeout_s, self.end, TimeoutError())
-        listener = network.listeners.get(address)
-        self._hosts = self._loop.process.host, listener and listener.loop.process.host
+        self._hosts = self._loop.process.host, network.hosts.get(address, "")
         self._send("request", self._accept)
 
     async def read(self) -> object:

@@ -26,6 +26,9 @@ EXPIRY_S = 0.5
 SILENCE_S_MAX = 15.0
 """How long a call to the bucket may take to fail, with all its attempts."""
 
+LATE_SHARE, LATE_S_MAX = 0.2, 5.0
+"""Of the writes that time out, these take effect up to so long afterwards."""
+
 PAGE_KEYS = 7
 """Keys in one page of a listing; so few that a listing often meets a write."""
 
@@ -175,7 +178,14 @@ class BucketClient:
             raise Unavailable("bucket: not tried, because the process stops")
         if is_write:
             process.on_io(verb)
-        self._pass(process, "request")
+        try:
+            self._pass(process, "request")
+        except Unavailable:
+            if is_write and SCHEDULER.rng.random() < LATE_SHARE:
+                self.network.reached("bucket: write applied late")
+                late_s = SCHEDULER.rng.random() * LATE_S_MAX
+                SCHEDULER.call_at(SCHEDULER.now_s + late_s, action)
+            raise
         try:
             return action()
         finally:

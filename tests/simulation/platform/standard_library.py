@@ -27,6 +27,8 @@ from simulation.platform.scheduler import SCHEDULER, Process
 NATIVE_LIBRARIES = ("grpc", "numpy", "polars", "prometheus_client", "pyarrow.parquet")
 """Imported first, so that they keep real locks: they call no simulated I/O."""
 
+_real_writev = os.writev
+
 
 def install() -> None:
     assert "loki_py.wal" not in sys.modules
@@ -77,7 +79,15 @@ def _replace_clocks() -> None:
 
 def _replace_files() -> None:
     replace = partial(_replace, on_disk=True)
-    for name in ("rename", "replace", "unlink", "rmdir", "ftruncate", "truncate"):
+    for name in (
+        "rename",
+        "replace",
+        "link",
+        "unlink",
+        "rmdir",
+        "ftruncate",
+        "truncate",
+    ):
         replace(os, name, _change)
     replace(os, "mkdir", _mkdir)
     replace(os, "open", _open_descriptor)
@@ -116,18 +126,25 @@ def _open_descriptor(real: Callable, process: Process, path, flags, *args, **opt
 
 
 def _open_file(real: Callable, process: Process, path, mode="r", *args, **options):
-    if mode[0] in "wxa":
-        _before_write(process, "create", needs_space=True)
-    return real(path, mode, *args, **options)
+    if mode[0] not in "wxa":
+        return real(path, mode, *args, **options)
+    _before_write(process, "create", needs_space=True)
+    file = io.BufferedWriter(_File(path, mode[0]))
+    return file if "b" in mode else io.TextIOWrapper(file, "utf-8")
+
+
+class _File(io.FileIO):
+    def write(self, data) -> int:
+        return _writev(_real_writev, SCHEDULER.current.process, self.fileno(), [data])
 
 
 def _writev(real: Callable, process: Process, descriptor: int, buffers) -> int:
-    """Now and then write only a part, so that a crash or an error tears a record."""
+    """Now and then write only a part, so that a crash or an error tears the whole."""
     _before_write(process, "write", needs_space=True)
     if SCHEDULER.rng.random() < 0.8:
         return real(descriptor, buffers)
     data = b"".join(map(memoryview, buffers))
-    return real(descriptor, [data[: SCHEDULER.rng.randint(1, len(data))]])
+    return real(descriptor, [data[: SCHEDULER.rng.randint(1, len(data) or 1)]])
 
 
 def _sync(_real: Callable, process: Process, descriptor: int) -> None:

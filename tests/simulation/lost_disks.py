@@ -1,32 +1,20 @@
-"""Lost files, backups and restores, each handled as the documentation says."""
+"""Disks that are lost, missing or restored, each handled as the documentation says."""
 
 import contextlib
+import os
 import shutil
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from simulation.administration import POLL_S, can_spare
-from simulation.buckets import BucketReader
-from simulation.deletions import cancel_request
-from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
+from simulation.model import Absence, DeleteRequest
 from simulation.nodes import ENDINGS, Node
 from simulation.platform.scheduler import SCHEDULER
-from simulation.recovery import heal, recover, run_compactors, wait_for_index
-from simulation.steps import NODES, TENANTS, NotPossible, in_cluster, step
-from simulation.world import Violation, World
+from simulation.steps import NODES, NotPossible, in_cluster, step
+from simulation.world import World
 
 COPY_S_MAX = 0.05
 """For one file of a backup."""
-
-DELAY_ROUNDS_MAX = 5
-
-FOREIGN_KEYS = (
-    "notes.txt",
-    "other/packs/readme",
-    "{tenant}/packs/2025-06-10/export.parquet",
-    "{tenant}/index/2025-06-10/_SUCCESS",
-    "{tenant}/packs/copy/1.parquet",
-)
 
 
 @dataclass
@@ -37,7 +25,7 @@ class DiskBackup:
     files: dict[Path, bytes] = field(default_factory=dict)
 
 
-@step(1, share=0.4, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
+@step(1.5, node=NODES, how=ENDINGS, seconds=(0, 0, 20))
 def lose_disk(world, _rng, *, node, how, seconds=0):
     """The node returns with an empty disk."""
     chosen = world.member(node, "ingester")
@@ -45,9 +33,8 @@ def lose_disk(world, _rng, *, node, how, seconds=0):
         _take_down(world, chosen, how)
         chosen.disk.erase()
         if world.setup.store == "directory":
-            _doubt_requests(world)
-            world.reader.foreign.clear()
-        world.note_lost_disk()
+            _note_other_directory(world)
+        world.note_lost_disk(chosen)
         world.last(seconds)
 
 
@@ -61,7 +48,7 @@ def forget_node(world, _rng, *, node):
         chosen.is_member = False
         _take_down(world, chosen, "kill")
         chosen.disk.erase()
-        world.note_lost_disk()
+        world.note_lost_disk(chosen)
         _forget(world, chosen)
 
 
@@ -83,7 +70,7 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
             return
         folder.rename(unmounted)
         chosen.disk.sync_all()
-        absences = _note_missing_volume(world)
+        absences = _note_missing_volume(world, chosen)
         chosen.start()
         world.last(seconds)
         _stop_cleanly(chosen)
@@ -93,15 +80,15 @@ def mount_late(world, _rng, *, node, volume, how, seconds):
         unmounted.rename(folder)
         chosen.disk.sync_all()
         if world.setup.is_cluster:
-            world.note_lost_disk()
-        world.has_old_files = True
+            world.note_lost_disk(chosen)
+        world.note_old_files()
         for tenant, absence in absences:
             tenant.forget(absence, has_destroyed=False)
 
 
-def _note_missing_volume(world: World) -> list:
+def _note_missing_volume(world: World, node: Node) -> list:
     if world.setup.is_cluster:
-        world.note_lost_disk()
+        world.note_lost_disk(node)
         return []
     absences = []
     for tenant in world.tenants.values():
@@ -151,12 +138,13 @@ def restore_disk(world, _rng, *, node, how):
         for path, data in chosen.backup.files.items():
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(data)
+            os.utime(path, ns=(SCHEDULER.true_ns(),) * 2)
         chosen.disk.sync_all()
-        world.has_old_files = True
+        world.note_old_files()
         if not world.setup.is_cluster:
             _note_restored_process(world, chosen.backup)
             return
-        world.note_lost_disk()
+        world.note_lost_disk(chosen)
         if is_recent:  # docs/operations.md, "Known limitations"
             _forget(world, chosen)
 
@@ -169,114 +157,13 @@ def _note_restored_process(world: World, backup: DiskBackup) -> None:
                 set() if is_directory else world.flushed(tenant)
             )
     if is_directory:
-        _doubt_requests(world)
-        world.reader.foreign.clear()
+        _note_other_directory(world)
 
 
 def _serial_of(node: Node, files: dict[Path, bytes] | None = None) -> int:
     path = node.data / "wal" / "disk-id"
     on_disk = {path: path.read_bytes()} if path.exists() else {}
     return int((on_disk if files is None else files).get(path, b"0").split()[-1])
-
-
-@step(3, share=0.3)
-def back_up_objects(world, _rng):
-    """Add the packs and index files to an incremental backup."""
-    for key in world.objects.list(""):
-        is_data = "/packs/" in key or "/index/" in key
-        if is_data and key not in world.reader.foreign:
-            world.backup.put(key, world.objects.get(key))
-
-
-@step(
-    0.7,
-    share=1,
-    follows="back_up_objects",
-    is_exclusive=True,
-    tenant=("large", *TENANTS),
-)
-def restore_objects(world, _rng, *, tenant):
-    """Follow docs/compaction.md, "Restore from a backup"."""
-    model, keys = world.tenants[tenant], list(world.backup.list(f"{tenant}/"))
-    if not keys:
-        raise NotPossible
-    recover(world)
-    for request in model.in_force(DeleteRequest):
-        cancel_request(world, world.serving(0, "querier"), model, request, force="true")
-    for rule in (*model.in_force(Retention), *model.in_force(SizeLimit)):
-        model.end(rule)
-    world.write_overrides()
-    recover(world)
-    _compact_until_deleted(world, tenant)
-    for key in sorted(keys, key=lambda key: "/index/" in key):
-        _put(world, key, world.backup.get(key))
-    world.has_old_files = True
-    model.add(absence := Absence(set(model.sent.values()), since_s=SCHEDULER.now_s))
-    run_compactors(world)
-    wait_for_index(world)
-    contents = BucketReader(world.backup).contents(tenant)
-    indexed = set().union(*(file.packs for file in contents.index.values()))
-    restored = model.entries_of(contents.rows(indexed))
-    world.reached["lines restored"] += len(restored - model.safe)
-    model.safe |= restored
-    model.forget(absence, has_destroyed=False)
-    recover(world)
-
-
-def _compact_until_deleted(world: World, tenant: str) -> None:
-    for _ in range(DELAY_ROUNDS_MAX):
-        run_compactors(world)
-        waiting = [
-            each
-            for node in world.members("compactor")
-            for each in world.request(node, "POST", "/compactor/plan").json()["objects"]
-            if each["reason"] == "delete_request" and each["key"].startswith(tenant)
-        ]
-        if not waiting:
-            return
-        world.skip(3)
-        heal(world)
-    raise Violation(f"the housekeeping does not finish: {waiting[0]}")
-
-
-@step(0.4, share=0.3, is_exclusive=True, tenant=TENANTS)
-def lose_index_file(world, rng, *, tenant):
-    """Its packs must outlive the delete delay, and be indexed again."""
-    model = world.tenants[tenant]
-    if not world.reader.contents(tenant).index:
-        raise NotPossible
-    recover(world)
-    model.add(absence := Absence(set(model.sent.values()), since_s=SCHEDULER.now_s))
-    world.disturb()
-    world.has_old_files = True
-    for key in rng.sample(
-        live := world.reader.contents(tenant).live_index(), bool(live)
-    ):
-        world.objects.delete(key)
-    for _ in range(2):
-        world.skip(3)
-        heal(world)
-        run_compactors(world)
-    wait_for_index(world)
-    model.forget(absence, has_destroyed=False)
-    recover(world)
-
-
-@step(0.5, share=0.2, tenant=TENANTS)
-def put_foreign_object(world, rng, *, tenant):
-    key = rng.choice(FOREIGN_KEYS).format(tenant=tenant)
-    world.reader.foreign[key] = b"not written by the store"
-    _put(world, key, world.reader.foreign[key])
-
-
-def _put(world: World, key: str, data: bytes) -> None:
-    if world.setup.store == "bucket":
-        world.objects.put(key, data)
-        return
-    path = world.nodes[0].data / "chunks" / key
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_bytes(data)
-    world.nodes[0].disk.sync_all()
 
 
 def _parts_of(world: World) -> tuple[str, ...]:
@@ -305,8 +192,9 @@ def _forget(world: World, node: Node) -> None:
         SCHEDULER.sleep(POLL_S)
 
 
-def _doubt_requests(world: World) -> None:
-    """The delete requests are in the directory that was lost or replaced."""
+def _note_other_directory(world: World) -> None:
+    """The object store, with the delete requests, was lost or replaced."""
+    world.foreign.intersection_update(world.objects.list(""))
     for tenant in world.tenants.values():
         with tenant.changing():
             tenant.rules += tenant.lifted

@@ -1,0 +1,120 @@
+"""Backups and accidents of the object store, each handled as the documentation says."""
+
+from simulation.buckets import BucketReader
+from simulation.deletions import cancel_request
+from simulation.model import Absence, DeleteRequest, Retention, SizeLimit
+from simulation.platform.scheduler import SCHEDULER
+from simulation.recovery import heal, recover, run_compactors, wait_for_index
+from simulation.steps import TENANTS, NotPossible, step
+from simulation.world import Violation, World
+
+DELAY_ROUNDS_MAX = 5
+
+FOREIGN_KEYS = (
+    "notes.txt",
+    "other/packs/readme",
+    "{tenant}/packs/2025-06-10/export.parquet",
+    "{tenant}/index/2025-06-10/_SUCCESS",
+    "{tenant}/packs/copy/1.parquet",
+)
+
+
+@step(3, share=0.3)
+def back_up_objects(world, _rng):
+    """Add the packs and index files to an incremental backup."""
+    for key in world.objects.list(""):
+        is_data = "/packs/" in key or "/index/" in key
+        if is_data and key not in world.reader.ignored:
+            world.backup.put(key, world.objects.get(key))
+
+
+@step(
+    0.7,
+    share=1,
+    follows="back_up_objects",
+    is_exclusive=True,
+    tenant=("large", *TENANTS),
+)
+def restore_objects(world, rng, *, tenant):
+    """Follow docs/compaction.md, "Restore from a backup"."""
+    model, keys = world.tenants[tenant], list(world.backup.list(f"{tenant}/"))
+    if not keys:
+        raise NotPossible
+    recover(world, rng)
+    for request in model.in_force(DeleteRequest):
+        cancel_request(world, world.serving(0, "querier"), model, request, force="true")
+    for rule in (*model.in_force(Retention), *model.in_force(SizeLimit)):
+        model.end(rule, SCHEDULER.now_s)
+    world.write_overrides()
+    recover(world, rng)
+    _compact_until_deleted(world, tenant)
+    for key in sorted(keys, key=lambda key: "/index/" in key):
+        _put(world, key, world.backup.get(key))
+    world.note_old_files()
+    model.add(absence := Absence(set(model.sent.values()), since_s=SCHEDULER.now_s))
+    run_compactors(world)
+    wait_for_index(world)
+    contents = BucketReader(world.backup).contents(tenant)
+    indexed = set().union(*(file.packs for file in contents.index.values()))
+    restored = model.entries_of(contents.rows(indexed))
+    world.reached["lines restored"] += len(restored - model.safe)
+    model.safe |= restored
+    model.forget(absence, has_destroyed=False)
+    recover(world, rng)
+
+
+def _compact_until_deleted(world: World, tenant: str) -> None:
+    for _ in range(DELAY_ROUNDS_MAX):
+        run_compactors(world)
+        waiting = [
+            each
+            for node in world.members("compactor")
+            for each in world.request(node, "POST", "/compactor/plan").json()["objects"]
+            if each["reason"] == "delete_request" and each["key"].startswith(tenant)
+        ]
+        if not waiting:
+            return
+        world.skip(3)
+        heal(world)
+    raise Violation(f"the housekeeping does not finish: {waiting[0]}")
+
+
+@step(0.4, share=0.3, is_exclusive=True, tenant=TENANTS)
+def lose_index_file(world, rng, *, tenant):
+    """Its packs must outlive the delete delay, and be indexed again."""
+    model = world.tenants[tenant]
+    if not world.reader.contents(tenant).index:
+        raise NotPossible
+    recover(world, rng)
+    model.add(absence := Absence(set(model.sent.values()), since_s=SCHEDULER.now_s))
+    world.disturb()
+    world.note_old_files()
+    for key in rng.sample(
+        live := world.reader.contents(tenant).live_index(), bool(live)
+    ):
+        world.objects.delete(key)
+    for _ in range(2):
+        world.skip(3)
+        heal(world)
+        run_compactors(world)
+    wait_for_index(world)
+    model.forget(absence, has_destroyed=False)
+    recover(world, rng)
+
+
+@step(0.5, share=0.2, tenant=TENANTS)
+def put_foreign_object(world, rng, *, tenant):
+    key = rng.choice(FOREIGN_KEYS).format(tenant=tenant)
+    world.reader.ignored.add(key)
+    world.foreign.add(key)
+    _put(world, key, b"not written by the store")
+
+
+def _put(world: World, key: str, data: bytes) -> None:
+    if world.setup.store == "bucket":
+        world.objects.put(key, data)
+        return
+    path = world.nodes[0].data / "chunks" / key
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(data)
+    world.nodes[0].disk.sync_all()
