@@ -8,8 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from loki_py.errors import CorruptData
-from loki_py.model.components import InstanceLost
+from loki_py.errors import CorruptData, Unavailable
 from loki_py.model.scan import ReadStats
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.plan.planner import Planner
@@ -77,7 +76,10 @@ class QueryShards:
                 try:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
-                except (InstanceLost, CorruptData):
+                except (
+                    Unavailable,
+                    CorruptData,
+                ):  # it is lost, stops, or has no bucket
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
                     run.scan([], [planner.unopened(pack) for pack in packs])
