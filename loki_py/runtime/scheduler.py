@@ -22,7 +22,7 @@ from contextvars import Token, copy_context
 from dataclasses import dataclass, field
 from typing import Any, Generic, ParamSpec, Self, TypeVar
 
-from loki_py.errors import ClientGone, LimitExceeded
+from loki_py.errors import ClientGone, LimitExceeded, NotReady
 from loki_py.model.checkpoints import Preemptible, current_job
 from loki_py.system import (
     lower_thread_priority,
@@ -338,6 +338,7 @@ class FairThreadPool:
     ) -> None:
         self._pool = ThreadPoolExecutor(count, name, lower_thread_priority, (niceness,))
         self._lock = threading.Lock()
+        self._is_closed = False
         self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
 
     def of(self, tenant: str = "") -> Executor:
@@ -346,7 +347,10 @@ class FairThreadPool:
         return _TenantExecutor(self, tenant or (job.tenant if job else ""))
 
     def start(self, tenant: str, work: Callable[[], None]) -> None:
+        """Raise NotReady once the pool is closed."""
         with self._lock:
+            if self._is_closed:
+                raise NotReady("the process is stopping")
             self._queue.push(tenant, work)
             taken = self._queue.pop()
         if taken is not None:
@@ -354,6 +358,7 @@ class FairThreadPool:
 
     def close(self) -> None:
         """Wait for the work that was submitted."""
+        self._is_closed = True
         self._pool.shutdown(wait=True)
 
     def _run(self, taken: tuple[str, Callable[[], None]] | None) -> None:

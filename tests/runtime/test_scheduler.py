@@ -7,7 +7,7 @@ from contextvars import copy_context
 
 import pytest
 
-from loki_py.errors import ClientGone, LimitExceeded
+from loki_py.errors import ClientGone, LimitExceeded, NotReady
 from loki_py.model.checkpoints import checkpoint
 from loki_py.runtime.scheduler import (
     PAUSE_S_MAX,
@@ -101,6 +101,14 @@ def test_no_tenant_waits_for_a_thread_of_another():
     assert not any(future.done() for future in busy)
     release.set()
     pool.close()
+
+
+def test_work_for_a_closed_pool_is_refused_as_during_a_stop():
+    pool = FairThreadPool(8, each_max=2, name="test")
+    pool.close()
+
+    with pytest.raises(NotReady, match="stopping"):
+        pool.of("a").submit(int)
 
 
 def test_a_worker_that_another_one_starts_is_no_nicer_than_that():

@@ -17,7 +17,13 @@ from typing import TypeVar
 
 import pyarrow as pa
 
-from loki_py.errors import CorruptData, LokiError, ObjectNotFound, UnknownVersion
+from loki_py.errors import (
+    CorruptData,
+    LokiError,
+    NotReady,
+    ObjectNotFound,
+    UnknownVersion,
+)
 from loki_py.index.chunk_table import ChunkTable
 from loki_py.index.files import (
     IndexLinks,
@@ -333,7 +339,10 @@ class StoreIndex:
         self._tenants.put(tenant, index, min(size_bytes, INDEX_BYTES_MAX))
 
     def _call(self, function: Callable[[], T]) -> "asyncio.Future[T]":
-        return asyncio.get_running_loop().run_in_executor(self._pool, function)
+        try:
+            return asyncio.get_running_loop().run_in_executor(self._pool, function)
+        except RuntimeError:  # a listing has outlasted its query, and the pool
+            raise NotReady("the querier is stopping") from None
 
 
 def _first_key(tenant: str, first_day: int) -> str:
