@@ -9,6 +9,7 @@ from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
 from loki_py.app.installation import id_in_directory
+from loki_py.app.merge_process import scratch_of
 from loki_py.app.querier import ReadPath
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
@@ -62,6 +63,7 @@ def compactor_component(
         own.interval_ns,
         owns=(lambda _: True) if ring is None else ring.owns,
         disk=_disk_of(base, ingesters),
+        scratch=scratch_of(base.config, base.instance_id),
     )
     services: dict[str, Service] = {} if ring is None else {"compactor-ring": ring}
     services |= {f"clickhouse-{number}": sink for number, sink in enumerate(sinks)}

@@ -59,6 +59,11 @@ def main() -> None:
         results.flush()
 
 
+def scratch_of(config: "Config", instance_id: str) -> Path:
+    """Return the folder of one compactor; several may share the directory above."""
+    return Path(config.common.path_prefix) / "compactor" / instance_id
+
+
 def workspace_of(
     config: "Config", instance_id: str, environment: "Environment"
 ) -> "Workspace":
@@ -70,8 +75,7 @@ def workspace_of(
 
     store = store_of(config, environment, CollectorRegistry())
     store.open()
-    # Of its own: compactors may share the directory above.
-    folder = Path(config.common.path_prefix) / "compactor" / instance_id
+    folder = scratch_of(config, instance_id)
     return Workspace(store.store, instance_id, folder, environment.clock)
 
 

@@ -10,9 +10,11 @@ merge process.
 
 import asyncio
 import contextlib
+import shutil
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
+from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from loki_py.compaction.catalog import folder_of
@@ -74,6 +76,7 @@ class Compactor:
         interval_ns: between rounds; 0 works only on request.
         owns: returns whether this compactor is responsible for a tenant.
         disk: the limit of a single process on its own disk, and what gives way first.
+        scratch: the `Workspace.folder` of its jobs.
     """
 
     tools: Tools
@@ -82,6 +85,7 @@ class Compactor:
     interval_ns: int
     owns: Callable[[str], bool] = lambda _: True
     disk: tuple[DiskShare, HotTier] | None = None
+    scratch: Path | None = None
     progress: Progress = field(default_factory=Progress)
     _tenants: dict[str, TenantCompactor] = field(default_factory=dict)
     _rests: dict[str, int] = field(default_factory=dict)
@@ -202,6 +206,7 @@ class Compactor:
 
     async def _record_start(self) -> None:
         """Record the time for the next start, unless that is work for a round."""
+        await asyncio.to_thread(self._empty_scratch)
         if await asyncio.to_thread(self.tools.policy.holds.needs_all_listings):
             await self._update_installations()
         else:
@@ -232,6 +237,7 @@ class Compactor:
 
     async def _round(self, kind: Round) -> list[Work]:
         with self.metrics.running.track_inprogress():
+            await asyncio.to_thread(self._empty_scratch)
             await self._update_holds()
             await asyncio.to_thread(self._find_tenants)
             self._report_holds()
@@ -256,6 +262,11 @@ class Compactor:
         self.metrics.set_aside.set(len(self.set_aside()))
         self.metrics.last_success.set(self.tools.clock.now_ns() / 1e9)
         return done
+
+    def _empty_scratch(self) -> None:
+        """Remove the files of an interrupted merge, which may have deleted lines."""
+        if self.scratch is not None:
+            shutil.rmtree(self.scratch, ignore_errors=True)  # the next round retries
 
     def _find_tenants(self) -> None:
         """Keep a `TenantCompactor` for each tenant that is ours now. Blocking."""

@@ -198,3 +198,14 @@ async def test_index_of_a_newer_release_is_named_and_left_alone(world, monkeypat
     with pytest.raises(AssertionError, match="newer release"):
         await world.rows()
     assert len(world.objects()) == 2
+
+
+async def test_round_removes_the_files_of_a_merge_that_was_killed(world):
+    """They may have lines that are deleted later, and no further merge may be due."""
+    world.restart(scratch=world.space.folder)
+    world.space.folder.mkdir(exist_ok=True)
+    (leftover := world.space.folder / "20249.parquet").write_bytes(b"secret")
+
+    await world.compactor.run_scheduled()
+
+    assert not leftover.exists()
