@@ -221,7 +221,7 @@ def reuse_address(world, _rng, *, node, taken_by, how, seconds):
     fits=in_cluster,
     is_exclusive=True,
     node=NODES,
-    fault=("kill", "power", "pause", "partition", "etcd"),
+    fault=(*ENDINGS, "pause", "partition", "bucket", "etcd"),
     seconds=(0, 0, 70),
 )
 def tolerate(world, rng, *, node, fault, seconds=0):
@@ -233,6 +233,7 @@ def tolerate(world, rng, *, node, fault, seconds=0):
     causes = {
         "pause": partial(pause, node=chosen.number),
         "partition": partial(partition, node=chosen.number, of="everything"),
+        "bucket": partial(partition, node=chosen.number, of="bucket"),
         "etcd": partial(etcd_trouble, state="down"),
     }
     cause = causes.get(fault, partial(restart, node=chosen.number, how=fault))
@@ -244,7 +245,8 @@ def tolerate(world, rng, *, node, fault, seconds=0):
         if other is not chosen and other.has("distributor"):
             operations.push(world, rng, lines=3, **options)
         if other is not chosen and other.has("querier"):
-            operations.query(world, rng, kind="random", **options)
+            for kind in ("random", "dashboard", "dashboard"):
+                operations.query(world, rng, kind=kind, **options)
     world.is_calm = False
     end_steps(world)
 

@@ -108,6 +108,10 @@ def wait_for_index(world: World) -> None:
 def finish(world: World) -> None:
     """Left alone, the store must flush, merge and delete all that is due."""
     rng = random.Random(world.setup.seed)
+    for node in world.members():
+        if node.disk.has_failed:  # docs/deletion.md: only a start removes what is left
+            world.disturb()
+            node.end("stop")
     recover(world, rng)
     wait_for_index(world)
     expired_ns = SCHEDULER.true_ns()

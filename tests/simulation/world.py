@@ -237,6 +237,8 @@ class World:
 
     def note_lost_disk(self, node: Node) -> None:
         """Apply docs/operations.md, "Lost disks"; a single process does not warn."""
+        if node.name in self.lost_disks and self.setup.is_cluster:
+            self.lost_s = SCHEDULER.now_s  # it may warn, though nothing more is missing
         self.lost_disks.add(node.name)
         if len(self.lost_disks) <= self.weakest_factor // 2:
             self.reach("disk lost within the tolerance")

@@ -44,6 +44,7 @@ class Disk:
     Attributes:
         used_ratio: what `disk_usage` reports; at 1, what needs space fails.
         error_ratio: the share of writes and syncs that fail with EIO.
+        has_failed: whether one ever did.
         slowness: by which factor syncs take longer.
 
     Args:
@@ -54,6 +55,7 @@ class Disk:
         self.root = root
         self._reached = reached
         self._inodes: dict[int, _Inode] = {}
+        self.has_failed = False
         self.repair()
         root.mkdir()
         self.sync_all()
@@ -76,6 +78,7 @@ class Disk:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         if self.error_ratio and SCHEDULER.rng.random() < self.error_ratio:
             self._reached("disk: I/O error")
+            self.has_failed = True
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def sync_s(self) -> float:
