@@ -80,6 +80,10 @@ class HotTier:
 
         Raises: OSError if a file cannot be deleted; the next call tries again.
         """
+        # If the caller is cancelled, the thread that deletes goes on, under the lock.
+        await asyncio.shield(self._trim(bytes_max))
+
+    async def _trim(self, bytes_max: int | None) -> None:
         async with self._deleting:
             self._drop_due(bytes_max)
             await self._blocks.delete_unused()

@@ -143,7 +143,8 @@ class IngesterCalls(ReadCalls):
                     yield _tailed(batch, is_dropped=True)
 
     async def flush(self, _request: wire.FlushRequest, _: memoryview) -> bytes:
-        await self._ingester.flush()
+        # If the caller goes away, the threads go on, and no other flush may begin.
+        await asyncio.shield(self._ingester.flush())
         return encode_message(wire.Done())
 
     async def evict(self, request: wire.EvictRequest, _: memoryview) -> bytes:

@@ -1,6 +1,8 @@
 """Local copies leave the ingester on request, and nothing is lost with them."""
 
+import asyncio
 import struct
+import threading
 from pathlib import Path
 
 import pytest
@@ -12,7 +14,9 @@ from loki_py.chunks import blocks
 from loki_py.config.units import DAY_NS
 from loki_py.encoding.checksum import crc32c
 from loki_py.errors import UnknownVersion
+from loki_py.ingester import blockstore
 from loki_py.model.object_keys import parts_of_key
+from loki_py.runtime.tasks import end_task
 
 SECRET = (0, 0, "card=4111111111111111")
 ALWAYS = {"start_ns": 0, "end_ns": 1 << 62}
@@ -225,3 +229,30 @@ async def test_flush_lies_under_the_day_of_its_newest_entry(tmp_path, days_off):
         ("index", "2023-11-14"),
         ("packs", "2023-11-14"),
     ]
+
+
+async def test_cancelled_call_does_not_let_two_threads_delete_the_same_files(
+    tmp_path, monkeypatch
+):
+    """A compactor that goes away cancels its call, but not the thread."""
+    cell, began, gate = Cell(tmp_path), threading.Semaphore(0), threading.Event()
+    async with cell.ingester() as ingester:
+        await ingester.push("t", cell.batch(SECRET))
+        await ingester.flush()
+        packs, syncs = list(cell.store.list("t/packs/")), []
+
+        def sync_folder(folder):
+            syncs.append(folder)
+            began.release()
+            gate.wait(60)
+
+        monkeypatch.setattr(blockstore, "sync_folder", sync_folder)
+        first = asyncio.create_task(ingester.drop_replaced("t", packs))
+        await asyncio.to_thread(began.acquire)
+
+        await end_task(first)
+        second = asyncio.create_task(ingester.drop_replaced("t", packs))
+        asyncio.get_running_loop().call_soon(gate.set)
+        await second
+
+        assert (len(syncs), files_with_secret(cell)) == (1, [])
