@@ -80,7 +80,7 @@ def _leaves(node: Node, by: str) -> bool:
     return response.is_ok
 
 
-@step(1, share=0.6, fits=in_cluster, factor=(1, 2, 3, 3, 3, 5))
+@step(2, share=0.6, fits=in_cluster, factor=(1, 1, 2, 3, 3, 3, 5))
 def set_factor(world, _rng, *, factor):
     """Restart all processes with another replication factor, one at a time."""
     zones = {world.zone_of(node) for node in world.members("ingester")}

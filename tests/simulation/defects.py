@@ -24,34 +24,6 @@ def _delete_by_number(wal_folder: Path, files) -> None:
             segment_path(wal_folder, number).unlink()
 
 
-DEFECTS: dict[str, tuple[str, object]] = {
-    # Flush records name block files by numbers, which start again.
-    "reused-block-number": (
-        "chunks.block_reader.BlockFile.__init__",
-        _name_by_generation,
-    ),
-    # A start deletes the segments up to a block file's last one, read or not.
-    "unread-wal-segments": ("ingester.service.delete_cut_segments", _delete_by_number),
-    # A processed request justifies its merges for ever, also when a backup has them.
-    "restore-after-delete": (
-        "compaction.cleaning.Cleaner.erased",
-        lambda _: frozenset(),
-    ),
-    # An ingester that returns with another disk starts no repair.
-    "empty-disk": ("ring.repairs.cause_of", lambda *_, **__: None),
-    # Queries go by the configured replication factor, not by that of the entries.
-    "raised-factor": (
-        "ring.replication.placement_of",
-        lambda _, configured: configured,
-    ),
-    # A process serves calls that are meant for the one that had its address.
-    "reused-address": ("app.cluster._Callee.identity", property(lambda _: _Anybody())),
-    "no-wal-fsync": ("wal.log.SegmentWriter._sync_now", lambda *_: None),
-    "one-replica": ("distributor.replication.quorum_of", lambda _: 1),
-}
-"""By name: what is replaced in `loki_py`, and by what."""
-
-
 class _Anybody(str):
     __slots__ = ()
 
@@ -59,6 +31,33 @@ class _Anybody(str):
         return False
 
 
+DEFECTS: dict[str, dict[str, object]] = {
+    # Flush records name block files by numbers, which start again.
+    "reused-block-number": {
+        "chunks.block_reader.BlockFile.__init__": _name_by_generation
+    },
+    # A start deletes the segments up to a block file's last one, read or not.
+    "unread-wal-segments": {"ingester.service.delete_cut_segments": _delete_by_number},
+    # A processed request justifies its merges for ever, also when a backup has them.
+    "restore-after-delete": {
+        "compaction.cleaning.Cleaner.erased": lambda _: frozenset()
+    },
+    # An ingester that returns with another disk starts no repair.
+    "empty-disk": {"ring.repairs.cause_of": lambda *_, **__: None},
+    # Entries count as replicated as is configured now, not as they were written.
+    "raised-factor": {
+        "ring.replication.placement_of": lambda _, configured: configured,
+        "ring.desc.Placement.covers": lambda *_: True,
+        "ring.desc.Placement.weakest": lambda _before, now: now,
+    },
+    # A process serves calls that are meant for the one that had its address.
+    "reused-address": {"app.cluster._Callee.identity": property(lambda _: _Anybody())},
+    "no-wal-fsync": {"wal.log.SegmentWriter._sync_now": lambda *_: None},
+    "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
+}
+"""By name: what is replaced in `loki_py`, and by what."""
+
+
 def put_in(name: str) -> None:
-    target, replacement = DEFECTS[name]
-    patch(f"loki_py.{target}", replacement).start()
+    for target, replacement in DEFECTS[name].items():
+        patch(f"loki_py.{target}", replacement).start()

@@ -121,7 +121,7 @@ def _weights_of(rng: random.Random, setup: Setup) -> dict[str, float]:
 def _setup_of(rng: random.Random, seed: int) -> Setup:
     nodes = rng.choice((1, 1, 1, 1, 1, 1, 2, 3, 3, 3, 3, 4, 5))
     readers = int(nodes > 1 and rng.random() < 0.25)
-    factor = rng.choice([f for f in (1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
+    factor = rng.choice([f for f in (1, 1, 2, 3, 3, 3, 3, 5) if f <= nodes - readers])
     store = rng.choice(("bucket", "directory")) if nodes == 1 else "bucket"
     settings = SETTINGS | (BUCKET_SETTINGS if store == "bucket" else {})
     settings |= EAGER_SETTINGS if rng.random() < 0.35 else {}
