@@ -10,6 +10,7 @@ POLL_S = 1.0
 
 @step(4, share=0.7, node=NODES, everywhere=(0, 1))
 def flush(world, _rng, *, node, everywhere=0):
+    """Call /flush on one ingester, or on all."""
     first = world.serving(node, "ingester")
     for each in world.members("ingester") if everywhere else [first]:
         if each.is_running:
@@ -18,7 +19,7 @@ def flush(world, _rng, *, node, everywhere=0):
 
 @step(4, share=0.7, node=NODES, closed=("false", "true"))
 def compact(world, _rng, *, node, closed):
-    """Run a round on that node and on all after it."""
+    """Run a round on that node and on all after it; `closed` merges today too."""
     first = world.serving(node, "compactor")
     for each in world.members("compactor"):
         if each.is_running and each.number >= first.number:
@@ -28,12 +29,13 @@ def compact(world, _rng, *, node, closed):
 
 @step(2, share=0.8, is_exclusive=True, seconds=(5, 12, 40))
 def wait(_world, _rng, *, seconds):
+    """Let the servers run."""
     SCHEDULER.sleep(seconds)
 
 
 @step(1, is_exclusive=True, hours=(1, 3, 3, 25))
 def skip(world, _rng, *, hours):
-    """Suspend all machines; a wrong clock would be trusted afterwards."""
+    """Suspend all machines, unless a clock is wrong, which would then be trusted."""
     if any(node.skew_ns for node in world.nodes):
         raise NotPossible
     world.skip(hours)
@@ -41,7 +43,7 @@ def skip(world, _rng, *, hours):
 
 @step(1, share=0.4, fits=in_cluster, node=NODES, disk=("empty", "old"))
 def add_node(world, _rng, *, node, disk):
-    """An old disk is that of an ingester that has left for good."""
+    """Start another node; an old disk is that of an ingester that has left for good."""
     vacant = [each for each in world.nodes if not (each.is_member or each.is_reserved)]
     if not vacant:
         raise NotPossible

@@ -1,13 +1,17 @@
 """The command line of `scripts/simulate`; docs/simulation.md describes it."""
 
 import argparse
+import contextlib
 import hashlib
 import json
+import math
 import re
+import signal
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from simulation.coverage import EXPECTED, LONG_RUN_STEPS
@@ -16,7 +20,10 @@ from simulation.generation import history_of
 from simulation.history import History, parse_history
 from simulation.runs import Options, constant_of, prepare, run
 from simulation.shrinking import shrink
-from simulation.steps import check_step
+from simulation.steps import KINDS, check_step, usage_of
+
+from loki_py.config.loader import parse_config
+from loki_py.errors import ConfigInvalid
 
 
 def main() -> int:
@@ -26,6 +33,12 @@ def main() -> int:
         files = {path: _read(path) for path in options.replay or ()}
     except (OSError, ValueError) as error:
         parser.error(str(error))
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if options.steps:
+        for name, kind in sorted(KINDS.items()):
+            _print(f"{usage_of(name)}\n    {kind.function.__doc__}")
+        return 0
     if options.print:
         for _, history in _histories(options.seeds, files):
             _print(history)
@@ -42,19 +55,20 @@ def main() -> int:
 def _simulate(histories: Iterator[tuple[str, History]], options) -> dict[str, object]:
     began_s, digest, reached = time.monotonic(), hashlib.sha256(), Counter()
     count, steps, failed = 0, 0, []
-    for name, history in histories:
-        outcome = run(history, Options(is_verbose=options.trace))
-        count, steps = count + 1, steps + outcome.steps
-        reached += outcome.reached
-        digest.update(outcome.digest.encode())
-        if options.trace:
-            _print("\n".join(outcome.trace))
-        if outcome.failure:
-            failed.append(name)
-            _report(name, history, outcome, options.shrink_seconds)
-        is_late = time.monotonic() - began_s >= options.seconds
-        if is_late or len(failed) >= options.failures:
-            break
+    with contextlib.suppress(KeyboardInterrupt):
+        for name, history in histories:
+            outcome = run(history, Options(is_verbose=options.trace))
+            count, steps = count + 1, steps + outcome.steps
+            reached += outcome.reached
+            digest.update(outcome.digest.encode())
+            if options.trace:
+                _print("\n".join(outcome.trace))
+            if outcome.failure:
+                failed.append(name)
+                _report(name, history, outcome, options.shrink_seconds)
+            is_late = time.monotonic() - began_s >= options.seconds
+            if is_late or len(failed) >= options.failures:
+                break
     return {
         "seeds": count,
         "steps": steps,
@@ -82,12 +96,12 @@ def _histories(seeds: range | None, files: dict) -> Iterator[tuple[str, History]
 
 def _read(path: Path) -> History:
     try:
-        history = parse_history(path.read_text())
-        for step in history.steps:
-            check_step(step)
+        history = parse_history(path.read_text(), check_step)
         for name in history.setup.thresholds:
             constant_of(name)
-    except ValueError as error:
+        settings = history.setup.settings.items()
+        parse_config("", assignments=[f"{key}={value}" for key, value in settings])
+    except (ValueError, ConfigInvalid) as error:
         raise ValueError(f"{path}: {error}") from None
     return history
 
@@ -96,35 +110,28 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         "scripts/simulate", description="Run the store under a seeded simulator."
     )
-    add, source = (
-        parser.add_argument,
-        parser.add_mutually_exclusive_group(required=True),
-    )
-    source.add_argument(
-        "--seeds", type=_seeds_of, metavar="A-B", help="one seed, or a range of them"
-    )
-    source.add_argument(
-        "--replay", type=Path, nargs="+", metavar="FILE", help="histories as text"
-    )
-    add(
-        "--seconds",
-        type=float,
-        default=float("inf"),
-        metavar="N",
-        help="begin no further history after this time",
-    )
-    add("--failures", type=int, default=1, metavar="N", help="stop after so many (1)")
-    add(
-        "--shrink-seconds",
-        type=float,
-        default=120,
-        metavar="N",
-        help="the time for shrinking each failure (120); 0 does not shrink",
-    )
+    add = parser.add_mutually_exclusive_group(required=True).add_argument
+    add("--seeds", type=_seeds_of, metavar="A-B", help="one seed, or a range of them")
+    add("--replay", type=Path, nargs="+", metavar="FILE", help="histories as text")
+    add("--steps", action="store_true", help="list the steps and their arguments")
+    for name, default, least, meaning in (
+        ("--seconds", math.inf, 1, "begin no further history after this time"),
+        ("--failures", 1, 1, "stop after so many failures"),
+        ("--shrink-seconds", 120, 0, "the time for shrinking each failure"),
+    ):
+        kind, text = partial(_number_of, least), f"{meaning} (default: {default})"
+        parser.add_argument(name, type=kind, default=default, metavar="N", help=text)
+    add = parser.add_argument
     add("--defect", choices=DEFECTS, help="put a known defect into the store")
     add("--trace", action="store_true", help="print all responses and server logs")
     add("--print", action="store_true", help="only print the histories")
     return parser
+
+
+def _number_of(least: int, text: str) -> int:
+    if not (text.isdecimal() and int(text) >= least):
+        raise argparse.ArgumentTypeError(f"expected a whole number, {least} or more")
+    return int(text)
 
 
 def _seeds_of(text: str) -> range:

@@ -17,6 +17,7 @@ SPREAD_S, SLOW_SPREAD_S = 2, 30
 
 @step(3, node=NODES, tenant=("large", *TENANTS))
 def delete(world, rng, *, node, tenant):
+    """Request the deletion of a random filter around the time of some line."""
     model, server = world.tenants[tenant], world.serving(node, "querier")
     if not model.sent:
         raise NotPossible
@@ -94,6 +95,7 @@ def cancel_request(world: World, node, tenant: TenantModel, request, *, force) -
 
 @step(1.5, tenant=TENANTS, hours=(0, 0, 24, 48, 72), jobs_hours=(0, 0, 24, 96))
 def set_retention(world, _rng, *, tenant, hours, jobs_hours=0):
+    """0 hours is no limit; `jobs_hours` is for the streams of one service."""
     rule = Retention(hours, jobs_hours, since_s=SCHEDULER.now_s)
     model = world.tenants[tenant]
     _replace(world, model, rule, [r for r in model.in_force(Retention) if r.destroys])
@@ -108,7 +110,7 @@ def set_retention(world, _rng, *, tenant, hours, jobs_hours=0):
 
 @step(1, share=0.3, tenant=("large", "large", "small"), kilobytes=(0, 0, 1, 30, 100))
 def limit_size(world, _rng, *, tenant, kilobytes):
-    """0 lifts the limit."""
+    """Set `retention_bytes`; 0 lifts the limit."""
     rule = SizeLimit(kilobytes << 10, since_s=SCHEDULER.now_s) if kilobytes else None
     model = world.tenants[tenant]
     _replace(world, model, rule, model.in_force(SizeLimit))

@@ -27,6 +27,7 @@ BACKOFF_S = 6.0
 
 @step(4, share=0.9, node=NODES, how=("stop", *ENDINGS), seconds=DOWN_SECONDS)
 def restart(world, _rng, *, node, how, seconds=0):
+    """End a process, and start it again after so many seconds."""
     chosen = world.member(node)
     with chosen.reserved():
         world.disturb()
@@ -36,6 +37,7 @@ def restart(world, _rng, *, node, how, seconds=0):
 
 @step(0.5, share=0.4, fits=in_cluster, how=ENDINGS)
 def restart_all(world, _rng, *, how):
+    """End all processes together, and start them again."""
     nodes = [node for node in world.members() if not node.is_reserved]
     world.disturb()
     with contextlib.ExitStack() as stack:
@@ -57,7 +59,7 @@ def restart_all(world, _rng, *, how):
     seconds=DOWN_SECONDS,
 )
 def crash(world, rng, *, node, how, during, write, seconds=0):
-    """End a process right before one of its writes, to its disk or to the bucket."""
+    """End a process right before its nth write, to its disk or to the bucket."""
     chosen = world.serving(node)
     with chosen.reserved():
         world.disturb()
@@ -105,6 +107,7 @@ def pause(world, _rng, *, node, seconds):
     seconds=SECONDS,
 )
 def disk_trouble(world, rng, *, node, state, seconds):
+    """A disk is beyond its ceiling, has no space, has I/O errors, or syncs slowly."""
     disk = world.member(node).disk
     if not disk.is_sound:
         raise NotPossible
@@ -155,17 +158,20 @@ WEATHER = {
 
 @step(1.5, fits=in_cluster, state=(*WEATHER, "repeating"), seconds=SECONDS)
 def network_trouble(world, _rng, *, state, seconds):
+    """Messages between all nodes are lost, delayed or repeated."""
     weather = Weather(repeated=0.3) if state == "repeating" else WEATHER[state]
     _bad_weather(world, "nodes", weather, seconds)
 
 
 @step(1.5, fits=with_bucket, state=tuple(WEATHER), seconds=SECONDS)
 def bucket_trouble(world, _rng, *, state, seconds):
+    """Requests to the bucket and their responses are lost or delayed."""
     _bad_weather(world, "bucket", WEATHER[state], seconds)
 
 
 @step(1.5, fits=in_cluster, state=(*WEATHER, "refusing", "full"), seconds=SECONDS)
 def etcd_trouble(world, _rng, *, state, seconds):
+    """Messages to and from etcd are lost or delayed, or it refuses calls or writes."""
     if state in WEATHER:
         _bad_weather(world, "etcd", WEATHER[state], seconds)
         return

@@ -8,8 +8,10 @@
 Every step has a seed of its own, so it does much the same when others are left out.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields, replace
+
+NODES_MAX = 5
 
 Arguments = Mapping[str, int | str]
 
@@ -38,6 +40,21 @@ class Setup:
     jitter_us: int = 100
     settings: Mapping[str, str] = field(default_factory=dict)
     thresholds: Mapping[str, int] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        for name in ("seed", "nodes", "factor", "readers", "zones", "jitter_us"):
+            _require(isinstance(getattr(self, name), int), f"{name} is a whole number")
+        writers = self.nodes - self.readers
+        _require(1 <= self.nodes <= NODES_MAX, f"nodes is 1 to {NODES_MAX}")
+        _require(0 < writers <= self.nodes, "readers is 0 or more, and less than nodes")
+        _require(1 <= self.factor <= writers, f"factor is 1 to {writers}, the writers")
+        _require(
+            self.zones == 0 or self.zones >= self.factor,
+            "zones is 0, or factor or more",
+        )
+        _require(self.jitter_us > 0, "jitter_us is above 0")
+        stores = ("bucket",) if self.is_cluster else ("bucket", "directory")
+        _require(self.store in stores, f"store is {' or '.join(stores)}")
 
     @property
     def is_cluster(self) -> bool:
@@ -76,35 +93,51 @@ class History:
         return "\n".join([*lines, *map(str, self.steps)]) + "\n"
 
 
-def parse_history(text: str) -> History:
-    """Return the history; lines that begin with `#` are comments.
+def parse_history(text: str, check: Callable[[Step], None] = lambda _: None) -> History:
+    """Return the history; `#` begins a comment.
 
-    Raises: ValueError, with the number of the line.
+    Raises: ValueError, with the number of the line; also if `check` does.
     """
-    setup, settings, thresholds, steps = {"seed": 0}, {}, {}, []
+    setups, settings, thresholds, steps = [], {}, {}, []
     for number, line in enumerate(text.splitlines(), start=1):
-        if not line.strip() or line.startswith("#"):
+        if not (words := line.partition("#")[0].split()):
             continue
-        name, *words = line.split()
-        if not all("=" in word for word in words):
-            raise ValueError(f"line {number}: expected name=value after {name!r}")
-        texts = dict(word.split("=", 1) for word in words)
-        values = {
-            k: int(v) if v.lstrip("-").isdecimal() else v for k, v in texts.items()
-        }
-        if name == "setup":
-            setup |= values
-        elif name == "set":
-            settings |= texts
-        elif name == "threshold":
-            thresholds |= values
-        else:
-            then_ms, seed = values.pop("then_ms", -1), values.pop("seed", 0)
-            steps.append(Step(name, values, then_ms, seed))
-    try:
-        return History(Setup(**setup, settings=settings, thresholds=thresholds), steps)
-    except TypeError as error:
-        raise ValueError(f"setup: {error}") from None
+        try:
+            name, texts = words[0], _texts_of(words)
+            values = {key: _value_of(each) for key, each in texts.items()}
+            if name == "setup":
+                _require(not setups, "a file has one history, with one setup")
+                unknown = values.keys() - {each.name for each in fields(Setup)[:-2]}
+                _require(not unknown, f"setup has no {min(unknown, default='')}")
+                setups.append(Setup(**{"seed": 0} | values))
+            elif name == "set":
+                settings |= texts
+            elif name == "threshold":
+                thresholds |= {key: int(each) for key, each in texts.items()}
+            else:
+                timing = values.pop("then_ms", -1), values.pop("seed", 0)
+                steps.append(Step(name, values, *map(int, timing)))
+                check(steps[-1])
+        except ValueError as error:
+            raise ValueError(f"line {number}: {error}") from None
+    _require(bool(steps), "there is no step")
+    setup = setups[0] if setups else Setup(0)
+    return History(replace(setup, settings=settings, thresholds=thresholds), steps)
+
+
+def _texts_of(words: list[str]) -> dict[str, str]:
+    is_paired = all("=" in word for word in words[1:])
+    _require(is_paired, f"expected name=value after {words[0]!r}")
+    return dict(word.split("=", 1) for word in words[1:])
+
+
+def _value_of(text: str) -> int | str:
+    return int(text) if text.removeprefix("-").isdecimal() else text
+
+
+def _require(holds: object, rule: str) -> None:
+    if not holds:
+        raise ValueError(rule)
 
 
 def _line_of(name: str, arguments: Arguments) -> str:

@@ -126,6 +126,7 @@ def back_up_disk(world, rng, *, node):
 
 @step(1, share=1, follows="back_up_disk", node=NODES, how=ENDINGS)
 def restore_disk(world, _rng, *, node, how):
+    """End a node that has a backup, put that back, and start it."""
     backed_up = [each for each in world.members() if each.backup is not None]
     if not backed_up:
         raise NotPossible

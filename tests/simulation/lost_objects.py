@@ -81,7 +81,7 @@ def _compact_until_deleted(world: World, tenant: str) -> None:
 
 @step(0.4, share=0.3, is_exclusive=True, tenant=TENANTS)
 def lose_index_file(world, rng, *, tenant):
-    """Its packs must outlive the delete delay, and be indexed again."""
+    """Delete an index file; its packs must stay, and be indexed again."""
     model = world.tenants[tenant]
     if not world.reader.contents(tenant).index:
         raise NotPossible
@@ -104,6 +104,7 @@ def lose_index_file(world, rng, *, tenant):
 
 @step(0.5, share=0.2, tenant=TENANTS)
 def put_foreign_object(world, rng, *, tenant):
+    """Put an object into the bucket that the store must leave alone."""
     key = rng.choice(FOREIGN_KEYS).format(tenant=tenant)
     world.reader.ignored.add(key)
     world.foreign.add(key)

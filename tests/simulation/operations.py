@@ -67,6 +67,7 @@ OPTIMIZATIONS = {
     retries=(0, 3, 3),
 )
 def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
+    """Push new lines of up to three services, that many hours old."""
     lines = 1 if tenant == "tiny" else lines
     services = rng.sample(SERVICES, rng.randint(1, 3))
     entries = _new_entries(world, rng, tenant, services, lines, age_hours)
@@ -82,6 +83,7 @@ def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
     age_hours=(1, 5, 30, 54, 80),
 )
 def backfill(world, rng, *, node, tenant, lines, age_hours):
+    """Import new lines of one service through the backfill route."""
     services = [rng.choice(("api", "web", *SERVICES))]
     entries = _new_entries(world, rng, tenant, services, lines, age_hours)
     send(world, node, world.tenants[tenant], entries, BACKFILL, retries=3)
@@ -106,6 +108,7 @@ def push_again(world, rng, *, node, tenant, lines):
     kind=("random", "random", "random", "dashboard", "everything", "series"),
 )
 def query(world, rng, *, node, tenant, kind):
+    """Send a query, and compare its response with the model."""
     model = world.tenants[tenant]
     if kind == "dashboard":
         start_ns = world.first_day_ns

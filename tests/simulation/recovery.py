@@ -1,14 +1,9 @@
-"""Once faults stop, the store must recover and finish its work in bounded time."""
+"""Once faults stop, the store must recover in bounded time, with all its lines."""
 
-import random
-from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 
-from simulation.buckets import Contents
 from simulation.deletions import compare_requests, wait_for_overrides, was_processed
-from simulation.entries import DAY_NS, ID
-from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
+from simulation.model import DeleteRequest, Retention, TenantModel
 from simulation.operations import all_of, check_query, push
 from simulation.platform.scheduler import SCHEDULER
 from simulation.queries import some_of
@@ -21,11 +16,6 @@ RECOVERY_S_MAX = 600
 POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
 """docs/compaction.md: by then every process has listed the bucket again."""
-
-TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
-
-ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
-"""The housekeeping gets so many rounds, each of a skip and some seconds of work."""
 
 
 @step(3, share=1, is_exclusive=True)
@@ -103,30 +93,6 @@ def wait_for_index(world: World) -> None:
         with tenant.changing():
             for rule in (*tenant.in_force(DeleteRequest), *tenant.in_force(Retention)):
                 rule.is_certain = True
-
-
-def finish(world: World) -> None:
-    """Left alone, the store must flush, merge and delete all that is due."""
-    rng = random.Random(world.setup.seed)
-    for node in world.members():
-        if node.disk.has_failed:  # docs/deletion.md: only a start removes what is left
-            world.disturb()
-            node.end("stop")
-    recover(world, rng)
-    wait_for_index(world)
-    expired_ns = SCHEDULER.true_ns()
-    for _ in range(ROUNDS_MAX):
-        left = [_leftovers(world, each, expired_ns) for each in world.tenants.values()]
-        left += [f"a temporary file: {path}" for path in _temporary_files(world)]
-        if not any(left):
-            break
-        world.skip(ROUND_HOURS)
-        SCHEDULER.sleep(ROUND_S)
-    else:
-        raise Violation(f"the housekeeping does not finish: {[*filter(None, left)]}")
-    recover(world, rng)
-    if gone := world.foreign.difference(world.objects.list("")):
-        raise Violation(f"a foreign object was deleted: {min(gone)}")
 
 
 def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
@@ -207,63 +173,5 @@ def _check_processed(world: World, tenant: TenantModel, processed: list) -> None
     earlier = set().union(*(request.earlier for request in processed))
     if earlier:
         world.reach("processed delete request checked")
-        if found := earlier & (world.flushed(tenant) | _on_disks(world, earlier)):
+        if found := earlier & (world.flushed(tenant) | world.on_disks(earlier)):
             raise Violation(f"a processed request has left lines: {some_of(found)}")
-
-
-def _temporary_files(world: World) -> list[Path]:
-    """They are compressed, so `_on_disks` would not find deleted lines in them."""
-    folders = (node.data / name for node in world.members() for name in TEMPORARY)
-    return [path for each in folders for path in each.rglob("*") if path.is_file()]
-
-
-def _on_disks(world: World, entries: set) -> set:
-    """Return the entries whose text is in a file outside the object store."""
-    paths = (
-        path
-        for node in world.members()
-        for path in node.data.rglob("*")
-        if path.is_file() and not path.is_relative_to(node.data / "chunks")
-    )
-    ids = {id_.decode() for path in paths for id_ in ID.findall(path.read_bytes())}
-    return {entry for entry in entries if entry.id in ids}
-
-
-def _leftovers(world: World, tenant: TenantModel, expired_ns: int) -> str:
-    """Return what is still to do for a tenant; "" if nothing."""
-    contents = world.reader.contents(tenant.name)
-    rows = contents.rows(contents.packs)
-    if foreign := [row for row in rows if row not in tenant.sent]:
-        raise Violation(f"stored rows were never pushed: {some_of(foreign)}")
-    stored, sent = tenant.entries_of(rows), tenant.sent.values()
-    deleted = set().union(*(each.matched for each in tenant.in_force(DeleteRequest)))
-    rules = tenant.in_force(Retention)
-    expired = set().union(*(each.hidden(sent, expired_ns) for each in rules))
-    left = {
-        "unflushed entries": tenant.bounds().must - stored,
-        "unused or missing packs": contents.packs.keys() ^ contents.live_packs(),
-        "entries stored twice": [row[1:3] for row, n in Counter(rows).items() if n > 1],
-        "packs with entries of other days": _misplaced(contents),
-        "deleted or expired entries": (deleted | expired) & stored,
-        "days beyond the size limit": _days_beyond_limit(tenant, contents),
-    }
-    if not any(left.values()) and deleted:
-        left["deleted entries on disks"] = _on_disks(world, deleted)
-    found = (f"{what}: {some_of(items)}" for what, items in left.items() if items)
-    return "; ".join(f"{tenant.name}: {each}" for each in found)
-
-
-def _misplaced(contents: Contents) -> list[str]:
-    return [
-        key
-        for key, pack in contents.packs.items()
-        if any(row[1] // DAY_NS != pack.day for row in pack.rows)
-    ]
-
-
-def _days_beyond_limit(tenant: TenantModel, contents: Contents) -> list[int]:
-    size_bytes = sum(pack.size_bytes for pack in contents.packs.values())
-    is_over = any(size_bytes > each.size_bytes for each in tenant.in_force(SizeLimit))
-    return (
-        sorted({pack.day for pack in contents.packs.values()})[:-1] if is_over else []
-    )

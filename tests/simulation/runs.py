@@ -14,6 +14,7 @@ import os
 import pickle
 import random
 import resource
+import signal
 import sys
 import tempfile
 import traceback
@@ -27,9 +28,10 @@ import structlog
 from simulation.entries import DAY_NS, SECOND_NS
 from simulation.generation import THRESHOLDS
 from simulation.history import History, Step
+from simulation.housekeeping import finish
 from simulation.platform.network import Broken
 from simulation.platform.scheduler import SCHEDULER, Process
-from simulation.recovery import end_steps, finish, heal, note_calm
+from simulation.recovery import end_steps, heal, note_calm
 from simulation.steps import KINDS, NotPossible
 from simulation.world import Violation, World
 
@@ -173,8 +175,11 @@ class _Work:
         rng = random.Random(f"{step.seed} {step.name} {step.arguments}")
         self.world.reached[name] += 1
         try:
+            if not KINDS[step.name].fits(self.world.setup):
+                raise NotPossible  # noqa: TRY301
             KINDS[step.name].function(self.world, rng, **step.arguments)
         except NotPossible:
+            self.world.note(f"  {step.name}: not possible now")
             self.world.reached[name] -= 1
 
     def __str__(self) -> str:
@@ -213,7 +218,12 @@ def run(history: History, options: Options) -> Outcome:
                 traceback.print_exc()
             finally:
                 os._exit(0)
-        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        try:
+            status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        except KeyboardInterrupt:
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+            raise
         if path.exists():
             return pickle.loads(path.read_bytes())
     return Outcome(
@@ -225,6 +235,8 @@ def run(history: History, options: Options) -> Outcome:
 
 def _run_here(history: History, folder: str, options: Options) -> Outcome:
     gc.disable()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)  # the parent ends this process
     faulthandler.enable()
     faulthandler.dump_traceback_later(REAL_S_MAX, exit=True)
     warnings.simplefilter("ignore")

@@ -15,7 +15,7 @@ class _Shrinker:
 
     def fails(self, history: History) -> bool:
         """Take the history if it fails in the same way, up to its failure."""
-        if time.monotonic() > self._end_s:
+        if time.monotonic() > self._end_s or not history.steps:
             return False
         outcome = run(history, Options(finishes=self.outcome.is_late))
         if outcome.kind != self.outcome.kind:

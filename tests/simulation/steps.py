@@ -7,12 +7,15 @@ of the world does not allow it.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from inspect import signature
+from inspect import Parameter, signature
 
-from simulation.history import Setup, Step
+from simulation.history import NODES_MAX, Setup, Step
 
 TENANTS = ("large", "small", "tiny")
-NODES = range(5)
+NODES = range(NODES_MAX)
+
+ONLY_CHOICES = ("node", "taken_by", "factor")
+"""Numbers that a written history cannot choose freely."""
 
 
 class NotPossible(Exception):
@@ -60,22 +63,33 @@ def step(
     return register
 
 
+def usage_of(name: str) -> str:
+    """Return a step with the values that seeds choose; brackets show a default."""
+    kind, words = KINDS[name], [name]
+    parameters = signature(kind.function).parameters
+    for key, choices in kind.choices.items():
+        word = f"{key}={'|'.join(map(str, dict.fromkeys(choices)))}"
+        default = parameters[key].default
+        words.append(word if default is Parameter.empty else f"[{word}, or {default}]")
+    return " ".join(words)
+
+
 def check_step(step: Step) -> None:
     """Raise ValueError if there is no such kind, or it takes other arguments."""
     if step.name not in KINDS:
-        raise ValueError(f"unknown step {step.name!r}; there are {', '.join(KINDS)}")
+        raise ValueError(f"unknown step {step.name!r}; --steps lists them")
+    kind = KINDS[step.name]
     try:
-        signature(KINDS[step.name].function).bind(None, None, **step.arguments)
+        signature(kind.function).bind(None, None, **step.arguments)
     except TypeError as error:
-        raise ValueError(f"{step}: {error}") from None
+        raise ValueError(f"{error}; expected {usage_of(step.name)}") from None
     for name, value in step.arguments.items():
-        choices = KINDS[step.name].choices[name]
-        if isinstance(choices[0], int) and not isinstance(value, int):
-            raise ValueError(f"{step}: {name} is a whole number")  # noqa: TRY004
-        if isinstance(choices[0], str) and value not in choices:
-            raise ValueError(
-                f"{step}: {name} is one of {', '.join(sorted({*choices}))}"
-            )
+        choices = kind.choices[name]
+        if isinstance(choices[0], str) or name in ONLY_CHOICES:
+            if value not in choices:
+                raise ValueError(f"{name}={value}; expected {usage_of(step.name)}")
+        elif isinstance(value, str) or value < min(1, *choices):
+            raise ValueError(f"{name} is a whole number, {min(1, *choices)} or more")
 
 
 def in_cluster(setup: Setup) -> bool:

@@ -1,13 +1,17 @@
 """The store keeps its promises under the simulator, and the simulator can fail."""
 
 import json
+import re
 import subprocess
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from simulation.defects import DEFECTS
+from simulation.generation import history_of
 from simulation.history import parse_history
+from simulation.steps import KINDS, check_step
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "simulate"
 HISTORIES = sorted((Path(__file__).parent / "histories").glob("*.txt"))
@@ -51,16 +55,15 @@ def test_histories_that_once_failed_pass():
 
 
 def test_history_does_the_same_in_another_interpreter_and_after_other_runs(tmp_path):
-    printed = subprocess.check_output([SCRIPT, "--seeds", "0", "--print"], text=True)
-    history = parse_history(printed)
-    lines = printed.rstrip().splitlines()[: 40 - len(history.steps)]
-    (path := tmp_path / "history.txt").write_text("\n".join(lines))
+    history = next(each for each in map(history_of, range(99)) if each.setup.nodes == 3)
+    history = replace(history, steps=history.steps[:40])
+    (path := tmp_path / "history.txt").write_text(str(history))
 
     _, once, _ = simulate("--replay", path, "--trace")
     _, twice, _ = simulate("--replay", path, path, "--trace")
 
-    assert history.setup.is_cluster
-    assert f"{history}\n" == printed
+    assert parse_history(str(history), check_step) == history
+    assert "to node-" in once
     assert twice == f"{once}\n{once}"
 
 
@@ -100,13 +103,34 @@ def test_random_histories_find_a_defect_within_ten_minutes(defect):
     [
         ("push 3", "line 1: expected name=value after 'push'"),
         ("explode node=1", "unknown step 'explode'"),
-        ("push node=1", "missing a required argument: 'tenant'"),
+        ("push node=1", "expected push node=0|1|2|3|4 tenant=large|small|tiny"),
+        ("restart node=0 how=pwoer", "line 1: how=pwoer; expected restart"),
+        ("wait seconds=1\nskip hours=-3", "line 2: hours is a whole number, 1 or more"),
+        ("setup nodes=3 factor=3 zones=2", "line 1: zones is 0, or factor or more"),
+        ("setup\nrecover\nsetup", "line 3: a file has one history"),
+        ("# nothing", "there is no step"),
     ],
 )
-def test_invalid_history_is_refused(tmp_path, text, error):
-    (path := tmp_path / "history.txt").write_text(text)
+def test_invalid_history_is_refused(text, error):
+    with pytest.raises(ValueError, match=re.escape(error)):
+        parse_history(text, check_step)
+
+
+@pytest.mark.parametrize(
+    "line", ["set ingester.head_size=banana", "threshold errors.X=1"]
+)
+def test_invalid_setting_is_no_failure_of_the_store(tmp_path, line):
+    (path := tmp_path / "history.txt").write_text(f"{line}\nrecover")
 
     done = subprocess.run([SCRIPT, "--replay", path], capture_output=True, text=True)
 
-    assert done.returncode == 2
-    assert error in done.stderr
+    assert (done.returncode, done.stdout) == (2, "")
+    assert line.split()[1].partition("=")[0] in done.stderr
+
+
+def test_manual_names_every_step_and_defect_and_its_example_is_valid():
+    page = (SCRIPT.parents[1] / "docs" / "simulation.md").read_text()
+    example = page.partition("```text")[2].partition("```")[0]
+
+    assert [name for name in (*KINDS, *DEFECTS) if f"`{name}`" not in page] == []
+    assert len(parse_history(example, check_step).steps) == 4

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from fakes.memory_store import MemoryStore
 from simulation.buckets import BucketReader
-from simulation.entries import DAY_NS, HOUR_NS, Entry
+from simulation.entries import DAY_NS, HOUR_NS, ID, Entry
 from simulation.history import Setup
 from simulation.model import DeleteRequest, Retention, SizeLimit, TenantModel
 from simulation.nodes import Node
@@ -234,6 +234,17 @@ class World:
         """Return the entries in live packs."""
         contents = self.reader.contents(tenant.name)
         return tenant.entries_of(contents.rows(contents.live_packs()))
+
+    def on_disks(self, entries: set[Entry]) -> set[Entry]:
+        """Return the entries whose text is in a file outside the object store."""
+        paths = (
+            path
+            for node in self.members()
+            for path in node.data.rglob("*")
+            if path.is_file() and not path.is_relative_to(node.data / "chunks")
+        )
+        ids = {id_.decode() for path in paths for id_ in ID.findall(path.read_bytes())}
+        return {entry for entry in entries if entry.id in ids}
 
     def note_lost_disk(self, node: Node) -> None:
         """Apply docs/operations.md, "Lost disks"; a single process does not warn."""
