@@ -30,7 +30,7 @@ def main() -> int:
     parser = _parser()
     options = parser.parse_args()
     try:
-        files = {path: _read(path) for path in options.replay or ()}
+        files = [(str(path), _read(path)) for path in options.replay or ()]
     except (OSError, ValueError) as error:
         parser.error(str(error))
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
@@ -89,8 +89,8 @@ def _report(name: str, history: History, outcome, shrink_s: float) -> None:
         _print(history)
 
 
-def _histories(seeds: range | None, files: dict) -> Iterator[tuple[str, History]]:
-    yield from ((str(path), history) for path, history in files.items())
+def _histories(seeds: range | None, files: list) -> Iterator[tuple[str, History]]:
+    yield from files
     yield from ((f"seed {seed}", history_of(seed)) for seed in seeds or ())
 
 
