@@ -82,7 +82,7 @@ class Cluster:
         pool = partial(
             IngesterPool, config.ingester_client, network=network, clock=clock
         )
-        caller = Caller(settings.placement, self._stale_digest)
+        caller = Caller(settings.placement, self._ring.stamp)
         self._pool = pool(caller=caller, local=self._local_of)
         self._queriers_pool = pool(caller=Caller(settings.placement))
         self._sent = TransferCounters(registry, "sent")
@@ -274,9 +274,6 @@ class Cluster:
             index_s=index_lag_ns(self._config) / NS_PER_S,
         )
 
-    def _stale_digest(self) -> str | None:
-        return self._ring.digest() if self._ring.is_away else None
-
     def _local_of(self, instance: InstanceDesc) -> Ingester | None:
         """Return our ingester if the entry is that of this very process."""
         if self.membership is None or instance.instance_id != self._own.instance_id:
@@ -322,8 +319,8 @@ class _Callee:
     def identity(self) -> str:
         return identity_of(self.own.cluster_id, self.instance_id, self.own.disk_id)
 
-    def ring_digest(self) -> str | None:
-        return None if self.ring.is_away else self.ring.digest()
+    def is_outdated(self, stamp: str) -> bool:
+        return self.ring.is_outdated(stamp)
 
     async def admit(self) -> None:
         if self.holder is not None:

@@ -17,6 +17,7 @@ from loki_py.ring import repairs
 from loki_py.ring.desc import Holding, InstanceDesc, Placement
 from loki_py.ring.holders import DataRing
 from loki_py.ring.lifecycler import Lifecycler
+from loki_py.ring.views import NOTICE_S
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of
 from loki_py.runtime.tasks import backoff_s
@@ -24,9 +25,6 @@ from loki_py.runtime.tasks import backoff_s
 REFRESH_NS = 10_000_000_000
 """How often the disk's serial is raised while there are unflushed entries. A backup
 that is younger than this at the time of a crash passes for the disk itself."""
-
-NOTICE_S = 0.5
-"""How long queriers get to notice a weaker placement, before it is used."""
 
 RELEASE_ATTEMPTS_MAX = 20
 """Attempts to delete the key, over about half a minute; nobody else would do it."""
@@ -112,7 +110,8 @@ class OwnHolder:
             return  # the store may yet learn of the key of our former disk
         async with self._writing:
             if self._holding is None:
-                await self._write(self._first_key)
+                is_new = self._lifecycler.desc.instance_id not in self._ring.keys
+                await self._write(self._first_key, pause_s=NOTICE_S if is_new else 0)
                 self._log_if_weak()
             elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))

@@ -22,6 +22,7 @@ from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.holder_keys import HolderKeys
 from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
+from loki_py.ring.views import Views
 from loki_py.ring.watcher import RingWatcher
 from loki_py.runtime.clock import Clock
 
@@ -38,7 +39,8 @@ class DataRing(RingWatcher):
     def __init__(self, kv: KvStore, settings: RingSettings, *, clock: Clock) -> None:
         super().__init__(kv, replace(settings, announces_leaving=True), clock=clock)
         self._holders = RingWatcher(kv, settings.of_holders, clock=clock)
-        self.on_change = self._holders.on_change = self._drop_forgotten
+        self._views = Views()
+        self.on_change, self._holders.on_change = self._drop_forgotten, self._note_keys
         self.writes = HolderKeys(kv, settings, clock)
 
     async def start(self) -> None:
@@ -68,13 +70,24 @@ class DataRing(RingWatcher):
         """Grows whenever either watcher finds that the store has gone back."""
         return self.setbacks + self._holders.setbacks
 
-    def digest(self) -> str:
-        """Return a hash of what reads rely on, to compare it between processes."""
+    def stamp(self) -> str:
+        """Return which holder keys a read relies on now; see `views`."""
+        return self._views.stamp(is_away=self.is_away)
+
+    def is_outdated(self, stamp: str) -> bool:
+        """Return whether we know better than the process with that stamp."""
+        now_ns = self._clock.monotonic_ns()
+        return not self.is_away and self._views.is_outdated(stamp, now_ns=now_ns)
+
+    def _note_keys(self) -> None:
+        self._drop_forgotten()
         facts = [
             (name, each.disk_id, each.holding and each.holding.placement)
             for name, each in sorted(self.keys.items())
         ]
-        return f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
+        digest = f"{mmh3.hash128(msgspec.json.encode(facts)):x}"
+        now_ns = self._clock.monotonic_ns()
+        self._views.note(digest, self._holders.revision, now_ns=now_ns)
 
     def _drop_forgotten(self) -> None:
         """Remove the instances that have neither an entry nor a holder key any more."""

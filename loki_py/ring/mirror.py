@@ -46,6 +46,7 @@ class RingMirror:
 
     Attributes:
         refused: instances whose entries this program cannot read, and why.
+        revision: the store's, up to which we know all writes.
         heard_ns: the wall clock when the store last responded.
     """
 
@@ -54,7 +55,7 @@ class RingMirror:
         self._clock = clock
         self._instances: dict[str, InstanceDesc] = {}
         self._revisions: dict[str, int] = {}  # of the keys that the store has
-        self._revision = 0
+        self.revision = 0
         self._outdated: set[str] = set()
         self._unconfirmed: set[str] = set()  # without a heartbeat since an outage
         self._grace_ns: dict[str, int] = {}  # its end, monotonic
@@ -81,8 +82,8 @@ class RingMirror:
 
         In one history, we would have seen every write up to our revision.
         """
-        return listing.revision < self._revision or any(
-            entry.revision <= self._revision
+        return listing.revision < self.revision or any(
+            entry.revision <= self.revision
             and entry.revision != self._revisions.get(self._name_of(key))
             for key, entry in listing.entries.items()
         )
@@ -106,7 +107,7 @@ class RingMirror:
             for name, entry in changed.items():
                 self._put(name, entry)
         self._drop_expired()
-        self._revision = listing.revision
+        self.revision = listing.revision
         self.heard_ns, self.is_loaded, self.is_away = self._clock.now_ns(), True, False
 
     def apply(self, changes: Sequence[KvChange]) -> None:
@@ -120,7 +121,7 @@ class RingMirror:
             else:
                 self._put(name, change.entry)
                 self._unconfirmed.discard(name)
-                self._revision = max(self._revision, change.entry.revision)
+                self.revision = max(self.revision, change.entry.revision)
         self._drop_expired()
         self.heard_ns = self._clock.now_ns()
 

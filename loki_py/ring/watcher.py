@@ -79,6 +79,10 @@ class RingWatcher(TaskService):
         return self._mirror.is_away
 
     @property
+    def revision(self) -> int:
+        return self._mirror.revision
+
+    @property
     def is_settling(self) -> bool:
         """Whether all that we know is from a store that has only just come back."""
         settled_ns = self._settled_ns

@@ -68,11 +68,11 @@ class Caller:
 
     Attributes:
         placement: of its pushes. With replicas, its selections ask for range digests.
-        stale_digest: returns `DataRing.digest` while etcd cannot be reached, else None.
+        stamp: returns `DataRing.stamp`; None for calls that do not rely on the ring.
     """
 
     placement: Placement
-    stale_digest: Callable[[], str | None] = lambda: None
+    stamp: Callable[[], str | None] = lambda: None
 
 
 class PushEncoder:
@@ -129,7 +129,7 @@ class GrpcIngester:
             names.PLACEMENT_KEY,
             msgspec.json.encode(caller.placement).decode(),
         )
-        self._stale_digest = caller.stale_digest
+        self._stamp = caller.stamp
         self._methods = {}
         version = min(instance.reads.get(names.CALLS, 1), names.CALLS_VERSION)
         for name in wire.REQUESTS:
@@ -143,8 +143,8 @@ class GrpcIngester:
         metadata = [self._callee]
         if method in wire.PUSHES:
             metadata.append(self._placed)
-        elif digest := self._stale_digest():
-            metadata.append((names.RING_KEY, digest))
+        elif stamp := self._stamp():
+            metadata.append((names.RING_KEY, stamp))
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:

@@ -18,7 +18,7 @@ PLACEMENT_KEY = "loki-py-placement"
 """Metadata of a push with its `Placement` as JSON."""
 
 RING_KEY = "loki-py-ring"
-"""Metadata of a caller that cannot reach etcd: the digest of the ring that it knows."""
+"""Metadata of a read with the holder keys that it relies on; see `ring.views`."""
 
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000

@@ -48,8 +48,8 @@ class Callee(Protocol):
     def identity(self) -> str:
         """See `InstanceDesc.identity`."""
 
-    def ring_digest(self) -> str | None:
-        """Return `DataRing.digest`; None if this process cannot reach etcd."""
+    def is_outdated(self, stamp: str) -> bool:
+        """See `DataRing.is_outdated`."""
 
     async def admit(self) -> None:
         """Return when a call may be served, or raise LokiError."""
@@ -180,9 +180,9 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
     wanted = metadata.get(names.CALLEE_KEY)
     if wanted is not None and wanted != callee.identity:
         return f"its address belongs to another process, {callee.identity}"
-    digest = metadata.get(names.RING_KEY)
-    if digest is not None and callee.ring_digest() not in {None, digest}:
-        return "the ring has changed since the caller lost contact with etcd"
+    stamp = metadata.get(names.RING_KEY)
+    if stamp is not None and callee.is_outdated(stamp):
+        return "the ring has changed since the caller last heard from etcd"
     try:
         await callee.admit()
         if name in PUSHES:

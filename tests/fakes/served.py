@@ -16,7 +16,7 @@ from loki_py.transport.pool import IngesterPool
 
 @contextlib.asynccontextmanager
 async def served(
-    ingester, *, client=None, tls=None, name="i-1", callee=None, digest=None, **entry
+    ingester, *, client=None, tls=None, name="i-1", callee=None, stamp=None, **entry
 ):
     """Yield a client of the ingester with that ring entry, over a real connection."""
     calls = IngesterCalls(ingester, leaves=ServedLeaves())
@@ -35,7 +35,7 @@ async def served(
         config,
         network=TcpNetwork(),
         clock=SystemClock(),
-        caller=Caller(Placement(3), lambda: digest),
+        caller=Caller(Placement(3), lambda: stamp),
     )
     await pool.start()
     address = f"127.0.0.1:{server.port}"

@@ -19,11 +19,11 @@ BATCH = batch_of([({"app": "a"}, 1, "one")])
 class Callee:
     identity = "c/i-1/d"
 
-    def __init__(self, error=None, digest="now"):
-        self.admitted, self.error, self.digest = [], error, digest
+    def __init__(self, error=None):
+        self.admitted, self.error = [], error
 
-    def ring_digest(self):
-        return self.digest
+    def is_outdated(self, stamp):
+        return stamp != "now"
 
     async def admit(self):
         if self.error:
@@ -69,7 +69,7 @@ async def test_process_that_does_not_admit_a_call_counts_as_unreachable():
 
 
 async def test_caller_with_an_outdated_ring_may_push_but_not_read():
-    async with served(FakeIngester(), callee=Callee(), digest="old", **ENTRY) as (
+    async with served(FakeIngester(), callee=Callee(), stamp="old", **ENTRY) as (
         client,
         _,
     ):
@@ -78,10 +78,9 @@ async def test_caller_with_an_outdated_ring_may_push_but_not_read():
             await CALLS["series"](client)
 
 
-@pytest.mark.parametrize("digest", ["old", None], ids=["unchanged", "etcd is down"])
-async def test_caller_without_etcd_reads_unless_the_callee_knows_better(digest):
-    callee = Callee(digest=digest)
-    async with served(FakeIngester(), callee=callee, digest="old", **ENTRY) as (
+async def test_caller_with_a_current_ring_reads():
+    callee = Callee()
+    async with served(FakeIngester(), callee=callee, stamp="now", **ENTRY) as (
         client,
         _,
     ):
