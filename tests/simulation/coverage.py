@@ -41,6 +41,7 @@ EXPECTED = {
     "possible loss accepted",
     "response with a warning",
     "push without a clear outcome",
+    "query abandoned",
     "factor raised",
     "factor lowered",
     "delete request cancelled in time",

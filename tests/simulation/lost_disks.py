@@ -176,6 +176,8 @@ def _take_down(world: World, node: Node, how: str) -> None:
     world.disturb()
     node.end(how)
     node.end("stop")
+    while world.pushes_count and not world.setup.is_cluster:
+        SCHEDULER.sleep(0.01)  # or the model would hear of a push after its loss
 
 
 def _forget(world: World, node: Node) -> None:

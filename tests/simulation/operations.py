@@ -31,6 +31,7 @@ from simulation.steps import NODES, TENANTS, NotPossible, step
 from simulation.world import Violation, World
 
 PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
+QUERY_RANGE, SERIES = "/loki/api/v1/query_range", "/loki/api/v1/series"
 
 LINES_MAX = {"large": 4_000, "small": 400, "tiny": 20}
 """What a tenant pushes in one history."""
@@ -118,6 +119,16 @@ def query(world, rng, *, node, tenant, kind):
     else:
         chosen = all_of(world, series=kind == "series")
     check_query(world, world.serving(node, "querier"), model, chosen)
+
+
+@step(5, share=0.3, node=NODES, tenant=("large", *TENANTS), after_ms=(1, 3, 10, 30))
+def abandon_query(world, rng, *, node, tenant, after_ms):
+    """The client leaves before the response; later queries must not notice."""
+    start_ns = world.first_day_ns
+    asked = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+    server = world.serving(node, "querier").server
+    response = server.abandon(after_ms / 1e3, QUERY_RANGE, tenant, **asked.params())
+    world.reached["query abandoned"] += not response.is_whole
 
 
 @step(1.5, node=NODES, tenant=TENANTS, seconds=(5, 20))
@@ -208,7 +219,7 @@ def _refusals_in(response: Response, path: str) -> str:
 
 def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> None:
     is_series = isinstance(asked, SeriesQuery)
-    path = f"/loki/api/v1/{'series' if is_series else 'query_range'}"
+    path = SERIES if is_series else QUERY_RANGE
     params, may_warn = asked.params(), world.lost_s is not None
     with tenant.observed() as bounds:
         response = world.request(node, "GET", path, tenant.name, **params)

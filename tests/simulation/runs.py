@@ -121,6 +121,7 @@ class Run:
         heal(world)
         for step in self._history.steps:
             self.outcome.steps_begun += 1
+            world.wait_for_a_node()
             note_calm(world)
             self._begin(world, step)
         world.note("the steps end")

@@ -156,6 +156,13 @@ class Server:
             self.changed.wait_for(lambda: self._is_over(response))
         return response
 
+    def abandon(self, after_s: float, path: str, tenant: str, **params) -> Response:
+        """Send a GET, and close the connection after that time."""
+        scope = _scope_of("http", path, tenant, params) | {"method": "GET"}
+        with self._opened(scope, {"type": "http.request"}) as response:
+            self.changed.wait_for(lambda: self._is_over(response), after_s)
+        return response
+
     def websocket(self, path: str, tenant: str, **params):
         """Return a context with a response that grows, with status 101 while open."""
         scope = _scope_of("websocket", path, tenant, params)
@@ -286,7 +293,7 @@ class MergeProcess:
                     Unavailable("the merge process ended unexpectedly")
                 )
 
-        self._process.on_death[:] = [*self._process.on_death, lost]
+        self._process.on_death.append(lost)
         SCHEDULER.spawn(self._process, work)
         found = pickle.loads(result.result())
         if isinstance(found, Exception):

@@ -29,6 +29,8 @@ DEFAULT_RETENTION_HOURS = 24
 TRUSTED_SKEW_NS = 2 * HOUR_NS
 """docs/deletion.md: a compactor goes by a clock that is ahead by up to this much."""
 
+OUTAGE_S_MAX = 200
+
 FIXED_SETTINGS = {
     "auth_enabled": "true",
     "otlp.grpc_listen_port": "0",
@@ -172,6 +174,12 @@ class World:
         running = [n for n in self.members(component) if n.is_running]
         ready = [node for node in running if node.is_ready]
         return _from(number, ready or [n for n in running if n.server.is_listening])
+
+    def wait_for_a_node(self) -> None:
+        """While all are down, further steps would do nothing."""
+        end_s = SCHEDULER.now_s + OUTAGE_S_MAX
+        while SCHEDULER.now_s < end_s and not any(n.is_running for n in self.nodes):
+            SCHEDULER.sleep(0.1)
 
     def request(self, node: Node, method: str, path: str, *args, **options) -> Response:
         """Send a request, which must not fail on our side if the world is calm."""

@@ -50,7 +50,7 @@ class Fiber(greenlet.greenlet):
         super().__init__(parent=SCHEDULER.hub)
         self.process, self.work, self.ident = process, work, ident
         self.loop: Any = None
-        self.waits = 0
+        self.waits = self.locks_count = 0
         self.locals: dict[object, dict[str, Any]] = {}
         self.ended = Signal()
         self.is_done = False

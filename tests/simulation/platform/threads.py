@@ -6,15 +6,35 @@ from concurrent.futures import Executor, Future
 
 from simulation.platform.scheduler import SCHEDULER, Signal
 
+PREEMPTION_SHARE = 0.05
+
 
 def get_ident() -> int:
     fiber = SCHEDULER.current
     return _thread.get_ident() if fiber is None else fiber.ident
 
 
-class Lock:
-    __slots__ = ("__weakref__", "_is_held", "_released")
+class _Block:
+    """`with` for a lock. Before a thread takes its first one, it may lose the CPU.
 
+    Never while it has one: killed then, it would keep a lock that all processes share.
+    """
+
+    def __enter__(self) -> bool:
+        if (fiber := SCHEDULER.current) is not None:
+            is_free = fiber.loop is None and not fiber.locks_count
+            if is_free and SCHEDULER.rng.random() < PREEMPTION_SHARE:
+                SCHEDULER.sleep(SCHEDULER.jitter_s)
+            fiber.locks_count += 1
+        return self.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+        if SCHEDULER.current is not None:
+            SCHEDULER.current.locks_count -= 1
+
+
+class Lock(_Block):
     def __init__(self) -> None:
         self._is_held = False
         self._released: Signal | None = None
@@ -28,7 +48,7 @@ class Lock:
         self._is_held = True
         return True
 
-    def release(self, *_: object) -> None:
+    def release(self) -> None:
         self._is_held = False
         if self._released is not None:
             self._released.notify()
@@ -36,10 +56,8 @@ class Lock:
     def locked(self) -> bool:
         return self._is_held
 
-    __enter__, __exit__ = acquire, release
 
-
-class RLock:
+class RLock(_Block):
     """With the three private methods that `threading.Condition` looks for."""
 
     def __init__(self) -> None:
@@ -53,7 +71,7 @@ class RLock:
         self._count += 1
         return True
 
-    def release(self, *_: object) -> None:
+    def release(self) -> None:
         self._count -= 1
         if self._count <= 0:
             self._release_save()
@@ -69,8 +87,6 @@ class RLock:
     def _acquire_restore(self, count: int) -> None:
         self.acquire()
         self._count = count
-
-    __enter__, __exit__ = acquire, release
 
 
 class Local:
