@@ -19,9 +19,14 @@ COPY_S_MAX = 0.05
 
 @dataclass
 class DiskBackup:
-    """The files by their paths, and by tenant what was safe when the copy began."""
+    """The files by their paths.
+
+    Attributes:
+        safe, etcd_faults: by tenant what was safe, and a count, when the copy began.
+    """
 
     safe: dict[str, set]
+    etcd_faults: int
     files: dict[Path, bytes] = field(default_factory=dict)
 
 
@@ -114,7 +119,8 @@ def _stop_cleanly(node: Node) -> None:
 def back_up_disk(world, rng, *, node):
     """Copy the parts of a data directory in order, while the store runs."""
     chosen = world.member(node, "ingester")
-    backup = DiskBackup({name: set(each.safe) for name, each in world.tenants.items()})
+    safe = {name: set(each.safe) for name, each in world.tenants.items()}
+    backup = DiskBackup(safe, _etcd_faults_of(world))
     with chosen.reserved():
         for part in _parts_of(world):
             for path in sorted((chosen.data / part).rglob("*")):
@@ -146,7 +152,8 @@ def restore_disk(world, _rng, *, node, how):
             _note_restored_process(world, chosen.backup)
             return
         world.note_lost_disk(chosen)
-        if is_recent:  # docs/operations.md, "Known limitations"
+        # docs/operations.md, "Known limitations": such a copy passes for the disk.
+        if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
             _forget(world, chosen)
 
 
@@ -159,6 +166,10 @@ def _note_restored_process(world: World, backup: DiskBackup) -> None:
             )
     if is_directory:
         _note_other_directory(world)
+
+
+def _etcd_faults_of(world: World) -> int:
+    return sum(n for what, n in world.reached.items() if what.startswith("etcd: "))
 
 
 def _serial_of(node: Node, files: dict[Path, bytes] | None = None) -> int:

@@ -35,6 +35,7 @@ from simulation.recovery import end_steps, heal, note_calm
 from simulation.steps import KINDS, NotPossible
 from simulation.world import Violation, World
 
+from loki_py.config.loader import parse_config
 from loki_py.errors import CorruptData, LokiError
 from loki_py.kernels.sandbox import compiled
 from loki_py.runtime import scheduler
@@ -202,6 +203,7 @@ def prepare() -> None:
         importlib.import_module(name)
     for path in THRESHOLDS:
         constant_of(path)
+    parse_config("")  # as reading a history does, which must make no difference
     compiled()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))

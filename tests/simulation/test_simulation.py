@@ -67,6 +67,15 @@ def test_history_does_the_same_in_another_interpreter_and_after_other_runs(tmp_p
     assert twice == f"{once}\n{once}"
 
 
+def test_printed_history_of_a_seed_has_its_digest(tmp_path):
+    seed = next(n for n in range(99) if history_of(n).setup.nodes == 1)
+    (path := tmp_path / "history.txt").write_text(str(history_of(seed)))
+
+    summaries = simulate("--seeds", seed)[2], simulate("--replay", path)[2]
+
+    assert summaries[0]["digest"] == summaries[1]["digest"]
+
+
 def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path):
     defect = "--defect", "no-wal-fsync"
     lines = ["setup seed=1", "set ingester.block_size=2KB"]

@@ -22,7 +22,7 @@ class _Block:
 
     def __enter__(self) -> bool:
         if (fiber := SCHEDULER.current) is not None:
-            is_free = fiber.loop is None and not fiber.locks_count
+            is_free = fiber.process.disk and not (fiber.loop or fiber.locks_count)
             if is_free and SCHEDULER.rng.random() < PREEMPTION_SHARE:
                 SCHEDULER.sleep(SCHEDULER.jitter_s)
             fiber.locks_count += 1
