@@ -54,19 +54,23 @@ def restart_all(world, _rng, *, how):
     share=0.6,
     node=NODES,
     how=("kill", "power", "power"),
-    during=("push", "flush", "flush", "compact", "stop", "start"),
+    during=("push", "flush", "flush", "compact", "clean", "stop", "start"),
     write=(1, 2, 3, 4, 5, 6, 8, 10, 13, 16, 20, 25, 32),
     seconds=DOWN_SECONDS,
 )
 def crash(world, rng, *, node, how, during, write, seconds=0):
-    """End a process right before its nth write, to its disk or to the bucket."""
+    """End a process at its nth write; during `clean`, hours later, at a deletion."""
     chosen = world.serving(node)
     with chosen.reserved():
         world.disturb()
         if during == "start":
             chosen.end(rng.choice(ENDINGS))
             chosen.start()
-        chosen.crash_at(1 + write % 4 if during == "push" else write, how)
+        elif during == "clean":
+            administration.skip(world, rng, hours=3)
+        count = 1 + write % 4 if during in {"push", "clean"} else write
+        is_selective = during == "clean" and world.setup.store == "bucket"
+        chosen.crash_at(count, how, "delete" if is_selective else "")
         if during == "stop":
             chosen.server.terminate()
         elif during != "start":

@@ -46,7 +46,7 @@ class Node:
         self.server: Server | None = None
         self._around, self._config_of = around, config_of
         self._children: list[Process] = []
-        self._crash_in, self._crash_how = 0, ""
+        self._crash_in, self._crash_how, self._crash_kind = 0, "", ""
         self._changed = Signal()
 
     def __str__(self) -> str:
@@ -112,9 +112,9 @@ class Node:
         if how == "power":
             self.disk.cut_power(SCHEDULER.rng.choice((0, 0.5, 0.9)))
 
-    def crash_at(self, writes: int, how: str = "kill") -> None:
-        """End the server before so many more writes have happened; 0 for never."""
-        self._crash_in, self._crash_how = writes, how
+    def crash_at(self, writes: int, how: str = "kill", kind: str = "") -> None:
+        """End the server at its nth write from now, of a kind or any; 0 for never."""
+        self._crash_in, self._crash_how, self._crash_kind = writes, how, kind
 
     def _kill(self, how: str) -> None:
         if how == "power":
@@ -127,7 +127,7 @@ class Node:
                     SCHEDULER.kill(process)
 
     def _on_io(self, what: str) -> None:
-        if self._crash_in:
+        if self._crash_in and what.endswith(self._crash_kind):
             self._crash_in -= 1
             if not self._crash_in:
                 self._around.network.reached(f"crash at: {what}")

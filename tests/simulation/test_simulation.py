@@ -89,7 +89,7 @@ def test_failure_is_shrunk_to_a_history_that_fails_only_with_the_defect(tmp_path
 
     shrunk = parse_history(text)
     assert (status, shrunk.setup.settings) == (1, {})
-    assert [step.name for step in shrunk.steps] == ["push", "restart", "wait", "query"]
+    assert [step.name for step in shrunk.steps] == ["push", "restart", "query"]
     assert "lines are missing" in text
     path.write_text(text)
     assert simulate("--replay", path, *defect, "--shrink-seconds", 0)[0] == 1
