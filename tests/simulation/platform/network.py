@@ -149,6 +149,7 @@ class Call:
         if timeout_s is not None:
             self._deadline = self._loop.call_later(timeout_s, self.end, TimeoutError())
         self._hosts = self._loop.process.host, network.hosts.get(address, "")
+        self._loop.process.on_death.append(self._close)
         self._send("request", self._accept)
 
     async def read(self) -> object:
@@ -175,15 +176,25 @@ class Call:
         self._arrived.append(last)
         self._changed.set()
         self.on_end()
+        self._loop.process.on_death.remove(self._close)
         if self._deadline is not None:
             self._deadline.cancel()
-        if self._listener is not None and (task := self._listener.calls.get(self)):
-            cancel = partial(self._listener.loop.call_soon_threadsafe, task.cancel)
-            SCHEDULER.call_at(SCHEDULER.now_s + LATENCY_S_MAX, cancel)
+        self._cancel_server(LATENCY_S_MAX)
 
     def respond(self, message: object) -> None:
         receive = partial(self._loop.call_soon_threadsafe, self._receive, message)
         self._send("response", receive)
+
+    def _close(self) -> None:
+        """Have the server notice that the caller has died, late if it has no power."""
+        self._is_over = True
+        is_silent = self._hosts[0] in self._network.unpowered
+        self._cancel_server(KEEPALIVE_S if is_silent else LATENCY_S_MAX)
+
+    def _cancel_server(self, delay_s: float) -> None:
+        if self._listener is not None and (task := self._listener.calls.get(self)):
+            cancel = partial(self._listener.loop.call_soon_threadsafe, task.cancel)
+            SCHEDULER.call_at(SCHEDULER.now_s + delay_s, cancel)
 
     def _send(self, what: str, deliver: Callable[[], object]) -> None:
         if self._is_torn:
