@@ -4,6 +4,7 @@ import pytest
 from fakes.memory_store import MemoryStore
 from test_store_reader import NOW, STREAMS, Bucket, S, entries, lines_of, scan
 
+from loki_py.errors import NotReady
 from loki_py.model.object_keys import index_key, ulid_of
 from loki_py.querier.sources import index as reader_module
 from loki_py.querier.sources.index import DAY_NS
@@ -112,3 +113,10 @@ async def test_what_nobody_asks_for_any_more_is_forgotten(reader, monkeypatch):
 
     assert len(found.fragments) == 1
     assert len(reader.index._tenants.get("t").table.keys) == 2
+
+
+async def test_listing_after_the_stop_is_refused_as_not_ready(reader):
+    reader.close()
+
+    with pytest.raises(NotReady, match="stopping"):
+        await reader.select("t", scan(start=-3600))

@@ -27,17 +27,20 @@ from loki_py.model.components import Discard, InstanceLost, PushAnswer
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
+from loki_py.querier.exec.served import ServedLeaves
 from loki_py.replicas.partials import counts_of
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
 from loki_py.runtime.clock import ManualClock, SystemClock
+from loki_py.runtime.tasks import end_task
 from loki_py.transport import grpc_names as names
 from loki_py.transport import pool as pool_module
 from loki_py.transport.grpc_calls import error_of_call
 from loki_py.transport.grpc_client import Caller
 from loki_py.transport.grpc_names import RECONNECT_MS_MIN
+from loki_py.transport.ingester_calls import IngesterCalls
 from loki_py.transport.network import TcpNetwork
 from loki_py.transport.pool import LOOK_NS, IngesterPool
-from loki_py.wire.messages import ColumnsDesc, ReadRequest
+from loki_py.wire.messages import ColumnsDesc, FlushRequest, ReadRequest
 
 A, B = {"app": "a"}, {"app": "b", "env": 'x"\n'}
 EVERY_APP = (Matcher("app", MatchType.REGEXP, ".+"),)
@@ -363,6 +366,30 @@ async def test_series_and_flush_are_passed_on():
     assert list(none) == []
     assert warnings == ["a file is damaged"]
     assert ingester.flushed == 1
+
+
+async def test_flush_goes_on_when_its_caller_leaves():
+    """Its threads would, and a second flush of the same files could begin."""
+    ingester, began, gate = FakeIngester(), asyncio.Event(), asyncio.Event()
+    ended = asyncio.get_running_loop().create_future()
+
+    async def flush():
+        began.set()
+        try:
+            await gate.wait()
+        finally:
+            ended.set_result(gate.is_set())
+
+    ingester.flush = flush
+    call = asyncio.create_task(
+        IngesterCalls(ingester, leaves=ServedLeaves()).flush(FlushRequest(), b"")
+    )
+    await began.wait()
+
+    await end_task(call)
+    gate.set()
+
+    assert await ended
 
 
 async def test_health_is_told():
