@@ -46,7 +46,10 @@ class Views:
         return f"{digest}@{0 if is_away else self._revision}"
 
     def is_outdated(self, stamp: str, *, now_ns: int) -> bool:
-        """Return whether a stamp lacks a change that we have known for LAG_NS_MAX."""
+        """Return whether a stamp lacks a change that we have known for LAG_NS_MAX.
+
+        The first view allows no lag, because its changes may be of any age.
+        """
         views = self._views
         while len(views) > 1 and views[1].seen_ns <= now_ns - LAG_NS_MAX:
             views.popleft()

@@ -236,8 +236,15 @@ def test_single_live_replica_of_three_is_refused_before_sending():
     )
 
 
-def test_two_live_replicas_of_three_are_enough():
-    check_enough_replicas(routed([0], [0], count=2), replication_factor=3, unhealthy=[])
+@pytest.mark.parametrize(("factor", "quorum"), [(2, 2), (3, 2), (4, 3), (5, 3)])
+def test_majority_of_live_replicas_is_enough_and_one_fewer_is_not(factor, quorum):
+    def check(count):
+        live = routed([0], [0], count=count)
+        check_enough_replicas(live, replication_factor=factor, unhealthy=[])
+
+    check(quorum)
+    with pytest.raises(QuorumNotReached, match=f"at least {quorum} live replicas"):
+        check(quorum - 1)
 
 
 @pytest.mark.parametrize("answers", list(product("arf", repeat=3)))

@@ -21,6 +21,14 @@ def test_reader_that_lacks_a_change_is_refused_once_a_watch_would_have_told_it(i
     assert ours.is_outdated(stamp, now_ns=LAG_NS_MAX)
 
 
+def test_ingester_that_has_just_started_allows_no_lag():
+    """The change that the reader lacks may be hours old."""
+    stamp, ours = views_of("a").stamp(is_away=False), Views()
+    ours.note("b", 20, now_ns=0)
+
+    assert ours.is_outdated(stamp, now_ns=0)
+
+
 def test_ingester_that_is_behind_refuses_nobody_for_that():
     stamp = views_of("a", "b").stamp(is_away=False)
 

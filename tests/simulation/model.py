@@ -7,6 +7,7 @@ apply it, and the *may* while every process surely does.
 
 import contextlib
 import math
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -19,7 +20,7 @@ SPARED_AFTER_S = 15
 
 
 @dataclass(eq=False, kw_only=True)
-class Rule:
+class Rule(ABC):
     """Hides entries.
 
     Attributes:
@@ -41,8 +42,9 @@ class Rule:
     def has_ended(self) -> bool:
         return self.ended_s < math.inf
 
+    @abstractmethod
     def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
-        raise NotImplementedError
+        """Return the entries that it hides by a clock that shows that time."""
 
 
 @dataclass(eq=False)

@@ -76,10 +76,8 @@ class QueryShards:
                 try:
                     messages = run.context.result_of(calls[name])
                     partials = decoded_partials(messages, (), stats)
-                except (
-                    Unavailable,
-                    CorruptData,
-                ):  # it is lost, stops, or has no bucket
+                except (Unavailable, CorruptData):
+                    # That querier is lost, stops, or has no bucket.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
                     run.scan([], [planner.unopened(pack) for pack in packs])
