@@ -401,8 +401,8 @@ def write_durably(
 ) -> None:
     """Write a file that is there whole and durable, or not at all. Blocking.
 
-    If syncing the folder fails, removing the file is not durable either: after a crash
-    the complete file may be there.
+    If syncing the folder fails, a new file is removed, which is not durable either:
+    after a crash it may be there, complete. One that has replaced another stays.
 
     Args:
         sync: makes the bytes written so far durable.
@@ -410,13 +410,15 @@ def write_durably(
 
     Raises: OSError.
     """
-    written = temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
+    unwanted = temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
+    is_new = not path.exists()
     try:
         with temporary.open("wb") as opened:
             write_paced(opened, buffers, sync=sync)
-        written = temporary.rename(path)
+        temporary.rename(path)
+        unwanted = path if is_new else temporary
         sync_names(path.parent)
     except BaseException:
         with contextlib.suppress(OSError):
-            written.unlink(missing_ok=True)
+            unwanted.unlink(missing_ok=True)
         raise

@@ -34,6 +34,11 @@ class DiskId:
     serial: int = 0
     had_folders: bool = False
 
+    @property
+    def is_stored(self) -> bool:
+        """Whether the next start finds this id; `advance` tries again if not."""
+        return self.serial > 0
+
     def open(self, new_id: str) -> None:
         """Read the id, or store the new one.
 

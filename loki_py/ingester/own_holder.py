@@ -116,10 +116,11 @@ class OwnHolder:
             elif not self._is_seen:
                 await self._write(partial(self._next_key, self._holding))
             since_ns, now_ns = self._unflushed_since_ns(), self._clock.monotonic_ns()
-            if self._holding and since_ns is not None and now_ns >= self._refresh_ns:
+            needs_refresh = since_ns is not None or not self._disk.is_stored
+            if self._holding and needs_refresh and now_ns >= self._refresh_ns:
                 self._refresh_ns = now_ns + REFRESH_NS
                 await asyncio.to_thread(self._disk.advance)
-                since_ns = max(since_ns, self._holding.since_ns)
+                since_ns = max(since_ns or 0, self._holding.since_ns)
                 holding = Holding(self._holding.placement, since_ns, self._disk.serial)
                 await self._write(partial(self._next_key, holding))
 

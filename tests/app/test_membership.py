@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from unittest.mock import patch
 
 import pytest
 from fakes.memory_kv import MemoryKv
@@ -10,7 +11,7 @@ from fakes.rings import instance
 from loki_py.app import membership
 from loki_py.app.membership import IngesterMembership
 from loki_py.errors import NotReady, Unavailable, ValidationFailed
-from loki_py.ingester import own_holder
+from loki_py.ingester import disk_id, own_holder
 from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.own_holder import REFRESH_NS, OwnHolder
 from loki_py.ingester.repair import Repairer
@@ -286,6 +287,17 @@ async def test_loss_begins_with_the_oldest_unflushed_entry(world):
     await a.ring.forget("a")
 
     assert "between 2023-11-14T22:14:20Z" in (await a.warnings())[0]
+
+
+async def test_id_that_a_full_disk_refused_is_stored_later_also_without_pushes(world):
+    with patch.object(disk_id, "write_durably", side_effect=OSError("no space")):
+        [a] = await world.start("a", factor=1)
+    world.clock.advance(REFRESH_NS)
+    await a.update()
+
+    [again] = await world.start("a", factor=1)
+
+    assert (again.disk.id, list(await again.warnings())) == (a.disk.id, [])
 
 
 async def test_entries_of_a_lower_factor_are_flushed_before_the_new_one_counts(world):

@@ -39,3 +39,17 @@ def test_file_that_can_not_be_synced_is_not_there(tmp_path, what):
         write_durably(tmp_path / "1.blocks", [BUFFER] * 10, **{what: refuse})
 
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("what", "left"), [("sync", b"old"), ("sync_names", b"new")])
+def test_file_that_is_replaced_never_vanishes(tmp_path, what, left):
+    """Without its id, a disk would count as lost at the next start."""
+    (path := tmp_path / "disk-id").write_bytes(b"old")
+
+    def refuse(_):
+        raise OSError(errno.EIO, "no")
+
+    with pytest.raises(OSError, match="no"):
+        write_durably(path, [b"new", *[BUFFER] * 10], **{what: refuse})
+
+    assert [each.read_bytes()[:3] for each in tmp_path.iterdir()] == [left]
