@@ -151,14 +151,12 @@ class RemoteFragment(PeerFragment):
 
     def restrict(self, scope: Scope) -> "RemoteFragment | None":
         """Return the rows in the scope; the peer drops the duplicates among them."""
-        desc, runs = self.desc, scope.runs_of(self.runs)
+        # The runs of a head reach beyond the scan, and the peer has no rows there.
+        runs = scope.runs_of(self.runs).clipped(self.min_ns, self.max_ns)
         if not len(runs.stream):
             return None
-        min_ns = max(desc.min_ns, int(runs.min_ns.min()))
-        max_ns = min(desc.max_ns, int(runs.max_ns.max()))
-        if min_ns > max_ns:
-            return None
-        desc = msgspec.structs.replace(desc, min_ns=min_ns, max_ns=max_ns)
+        min_ns, max_ns = int(runs.min_ns.min()), int(runs.max_ns.max())
+        desc = msgspec.structs.replace(self.desc, min_ns=min_ns, max_ns=max_ns)
         return RemoteFragment(
             self.selection, self.number, desc, self.streams, runs, scope
         )

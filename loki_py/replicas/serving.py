@@ -29,7 +29,7 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Selection, ServedIngester
 from loki_py.model.digests import KIND, digests_of
 from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.fragments import Fragment, projected
+from loki_py.model.fragments import Fragment, no_rows, projected
 from loki_py.model.labels import LabelSet
 from loki_py.model.overlaps import Overlaps
 from loki_py.model.range_digests import DIGESTS_MAX, RangeDigests
@@ -112,9 +112,11 @@ class Session:
         self, scoped: Scoped, number: int, columns: Columns, stats: ReadStats
     ) -> EntryBatch:
         """Return a fragment's rows; of lines only those with the scan's literals."""
+        if not 0 <= number < len(self.fragments):
+            raise CorruptData(f"session has no fragment {number}")
         fragment, duplicates = scoped.fragments.get(number), scoped.duplicates
-        if fragment is None:
-            raise CorruptData(f"session has no fragment {number} in the scope")
+        if fragment is None:  # a reader's bounds may be wider than ours
+            return no_rows(self.streams, columns)
         if duplicates and duplicates.overlaps.touch(fragment):
             whole = fragment.read(columns.whole(), stats)
             batch = projected(duplicates.unique(whole, fragment.origin, stats), columns)

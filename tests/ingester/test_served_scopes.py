@@ -1,0 +1,50 @@
+"""A reader in another process may restrict a head to a scope without rows."""
+
+import asyncio
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from fakes.served import served
+from test_ingester_service import SECOND, Cell
+
+from loki_py.model.components import InstanceLost
+from loki_py.model.matchers import Matcher, MatchType
+from loki_py.model.scan import Columns, ReadStats, Scan
+from loki_py.model.scopes import Scope
+
+
+@pytest.fixture
+async def head(tmp_path):
+    """Yield a head's part in a scan, and a scope on both sides of that scan."""
+    cell = Cell(tmp_path)
+    now_ns = cell.clock.now_ns()
+    before, inside, after = (
+        (now_ns + s * SECOND, now_ns + (s + 5) * SECOND) for s in (0, 10, 20)
+    )
+    scan = Scan((Matcher("app", MatchType.REGEXP, ".+"),), *inside, Columns())
+    async with cell.ingester() as ingester, served(ingester) as (client, _):
+        await ingester.push("t", cell.batch((0, 1, "a"), (0, 11, "b"), (0, 21, "c")))
+        [fragment] = (await client.select("t", scan)).fragments
+        yield fragment, Scope(np.ones(1, np.bool_), (before, after))
+
+
+async def test_scope_around_the_scan_has_nothing_of_a_head(head):
+    fragment, scope = head
+
+    assert fragment.restrict(scope) is None
+
+
+async def test_reader_with_wider_bounds_gets_no_rows_and_no_error(head):
+    """Queriers of earlier releases make such calls."""
+    fragment = replace(head[0], scope=head[1])
+
+    batch = await asyncio.to_thread(fragment.read, Columns(), ReadStats())
+    digests = await asyncio.to_thread(fragment.digests)
+
+    assert (len(batch), len(digests)) == (0, 0)
+
+
+async def test_fragment_that_the_session_never_had_is_an_error(head):
+    with pytest.raises(InstanceLost, match="session has no fragment 1"):
+        await asyncio.to_thread(replace(head[0], number=1).read, Columns(), ReadStats())
