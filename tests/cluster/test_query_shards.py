@@ -132,6 +132,9 @@ def test_index_is_made_anew_when_nobody_writes(cluster, span):
     """Who writes is named until then."""
     querier = cluster.nodes["querier-0"]
     series, _ = asked(querier, span)
+    with cluster.nodes["writer"].api() as api:
+        for tenant in TENANTS[1:]:
+            push(api, tenant, {"app": "x"}, [(time.time_ns(), "x")])
     (cluster.folder / "data").mkdir()
     settings = {**cluster.settings, "common.path_prefix": cluster.folder / "data"}
     command = [Path(sys.executable).with_name("loki-py"), "index", "rebuild"]
