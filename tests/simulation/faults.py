@@ -66,7 +66,8 @@ def crash(world, rng, *, node, how, during, write, seconds=0):
         if during == "start":
             chosen.end(rng.choice(ENDINGS))
             chosen.start()
-        elif during == "clean" and not world.is_healing:  # which has a deadline
+        elif during == "clean" and not world.is_healing:
+            # During a recovery, the skipped hours would exceed its deadline.
             administration.skip(world, rng, hours=3)
         count = 1 + write % 4 if during in {"push", "clean"} else write
         is_selective = during == "clean" and world.setup.store == "bucket"
