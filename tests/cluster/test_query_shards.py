@@ -151,5 +151,6 @@ def test_index_is_made_anew_when_nobody_writes(cluster, span):
     assert refused.returncode != 0
     assert "ingester writer" in refused.stderr
     assert made.returncode == 0, made.stderr
-    assert sorted(made.stdout.split()[::4]) == sorted(TENANTS)
+    # A line for each tenant and day; after midnight the first tenant has two.
+    assert set(made.stdout.split()[::4]) == set(TENANTS)
     assert asked(querier, span)[0] == series
