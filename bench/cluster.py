@@ -14,9 +14,7 @@ import argparse
 import contextlib
 import dataclasses
 import shutil
-import socket
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
@@ -30,7 +28,7 @@ from generate import Body, Workload, bodies_of, labels_of, workload_until
 from server import Server, cpu_s_of, memory_of
 from uniform_queries import JSON, LOGFMT, Query, summary_of
 
-from bench.ports import free_port
+from bench.etcd import Etcd
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.desc import InstanceDesc, InstanceState
 from loki_py.ring.lookup import build_table
@@ -40,60 +38,12 @@ PARTS = ("ring", "push", "latency", "query")
 INGESTERS = ("ingester-0", "ingester-1", "ingester-2")
 CONNECTIONS = 4
 WARM_BODIES = 20
-ETCD_S_MAX = 20.0
 
 CPU_RATIO_MAX = 4.5
 QUERY_RATIO_MAX = 2.5
 LOOKUP_MS_MAX = 1.0
 P50_MS_MAX = 10.0
 P99_MS_MAX = 50.0
-
-
-class Etcd:
-    """One member below a folder; a context manager."""
-
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self.endpoint = f"127.0.0.1:{free_port()}"
-        self._process: subprocess.Popen | None = None
-
-    def __enter__(self) -> Self:
-        binary = shutil.which("etcd")
-        if binary is None:
-            raise SystemExit("etcd is not installed: apt-get install etcd-server")
-        client, peer = f"http://{self.endpoint}", f"http://127.0.0.1:{free_port()}"
-        command = [
-            binary,
-            "--name=m",
-            f"--data-dir={self._folder}",
-            f"--listen-client-urls={client}",
-            f"--advertise-client-urls={client}",
-            f"--listen-peer-urls={peer}",
-            f"--initial-advertise-peer-urls={peer}",
-            f"--initial-cluster=m={peer}",
-            "--log-level=error",
-        ]
-        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        self._process = subprocess.Popen(command, **quiet)
-        host, _, port = self.endpoint.partition(":")
-        deadline = time.perf_counter() + ETCD_S_MAX
-        while True:
-            try:
-                socket.create_connection((host, int(port)), 1).close()
-            except OSError:
-                if time.perf_counter() > deadline or self._process.poll() is not None:
-                    self._end()
-                    raise TimeoutError("etcd does not listen") from None
-                time.sleep(0.02)
-            else:
-                return self
-
-    def __exit__(self, *_: object) -> None:
-        self._end()
-
-    def _end(self) -> None:
-        self._process.kill()
-        self._process.wait()
 
 
 class Cluster:
@@ -124,12 +74,7 @@ class Cluster:
         folder.mkdir()
         settings = {
             "target": name.partition("-")[0],
-            "common.instance_id": name,
-            "common.replication_factor": str(len(INGESTERS)),
-            "common.ring.kvstore.store": "etcd",
-            "common.ring.kvstore.etcd.endpoints": f"[{etcd.endpoint}]",
-            "common.storage.filesystem.chunks_directory": str(self.folder / "chunks"),
-            "server.grpc_listen_port": str(free_port()),
+            **etcd.member_settings(name, len(INGESTERS), self.folder / "chunks"),
             **self._settings,
         }
         server = self._stack.enter_context(Server(settings, directory=folder))

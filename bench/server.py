@@ -219,6 +219,11 @@ def cpu_ms_of(pid: int) -> float:
     return time.clock_gettime_ns(clock) / 1e6
 
 
+def main_thread_cpu_s_of(pid: int) -> float:
+    """Return the CPU seconds of the thread that runs the event loop."""
+    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+
 def runnable_s_of(pid: int) -> dict[str, float]:
     """Return for each thread the seconds that it ran or waited for a core."""
     found = {}

@@ -1,0 +1,83 @@
+"""HTTP connections on an event loop, cheap enough to share cores with the server."""
+
+import asyncio
+import urllib.parse
+from typing import NamedTuple, Self
+
+import httptools
+
+RESPONSE_S_MAX = 300
+
+
+class Request(NamedTuple):
+    """The bytes of a request, and how many lines of which tenant it pushes."""
+
+    data: bytes
+    tenant: str
+    lines: int = 0
+
+    @classmethod
+    def get(cls, target: str, tenant: str) -> Self:
+        return cls(f"{_head('GET', target, tenant)}\r\n".encode(), tenant)
+
+    @classmethod
+    def post(
+        cls, path: str, tenant: str, body: bytes, content_type: str, *, lines: int
+    ) -> Self:
+        head = _head("POST", path, tenant)
+        head += f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n\r\n"
+        return cls(head.encode() + body, tenant, lines)
+
+
+def _head(method: str, target: str, tenant: str) -> str:
+    return (
+        f"{method} {target} HTTP/1.1\r\nHost: localhost\r\nX-Scope-OrgID: {tenant}\r\n"
+    )
+
+
+class Connection(asyncio.Protocol):
+    """Sends one request at a time; connects again if the server has closed."""
+
+    def __init__(self, url: str) -> None:
+        parts = urllib.parse.urlsplit(url)
+        self._address = parts.hostname, parts.port
+        self._transport: asyncio.Transport | None = None
+        self._response: asyncio.Future[int] | None = None
+
+    async def send(self, request: Request) -> bytes:
+        """Return the body of the response.
+
+        Raises: RuntimeError unless its status is 2xx; OSError.
+        """
+        loop = asyncio.get_running_loop()
+        if self._transport is None:
+            self._parser = httptools.HttpResponseParser(self)
+            await loop.create_connection(lambda: self, *self._address)
+        self._parts, self._response = [], loop.create_future()
+        self._transport.write(request.data)
+        async with asyncio.timeout(RESPONSE_S_MAX):
+            status, body = await self._response, b"".join(self._parts)
+        if status >= 300:
+            raise RuntimeError(f"{status}: {body[:300].decode(errors='replace')}")
+        return body
+
+    def close(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._transport = None
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(ConnectionError("closed without a response"))
+
+    def data_received(self, data: bytes) -> None:
+        self._parser.feed_data(data)
+
+    def on_body(self, body: bytes) -> None:
+        self._parts.append(body)
+
+    def on_message_complete(self) -> None:
+        self._response.set_result(self._parser.get_status_code())

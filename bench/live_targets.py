@@ -1,0 +1,51 @@
+"""Hold the records of `live.py` against the project's targets."""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+
+class Target(NamedTuple):
+    """A figure of one phase.
+
+    Attributes:
+        ratio: "of Loki's", "times as fast as Loki", or "" for the figure itself.
+        must, aim: it should reach `must`; `aim` says in which direction.
+    """
+
+    phase: str
+    figure: str
+    ratio: str
+    must: float
+    aim: float
+
+
+OF_LOKIS, AS_FAST = "of Loki's", "times as fast as Loki"
+TARGETS = (
+    Target("agents", "cores", OF_LOKIS, 1, 0.5),
+    Target("most_pushes", "pushes_per_s", OF_LOKIS, 1, 2),
+    Target("most_pushes", "event_loop_share", "", 0.5, 0.25),
+    Target("panels", "panel_ms", AS_FAST, 3, 10),
+    Target("most_panels", "panels_per_s", OF_LOKIS, 3, 10),
+    Target("half_load", "push_p99_ms", "", 50, 0),
+    Target("half_load", "memory_mib", "", 500e6 / 2**20, 0),
+)
+
+
+def targets_of(records: Sequence[dict]) -> Iterator[dict]:
+    """Yield a record for each target that was measured."""
+    found = {(record["store"], record["measured"]): record for record in records}
+    for phase, figure, ratio, must, aim in TARGETS:
+        ours, lokis = found.get(("this", phase)), found.get(("loki", phase))
+        if ours is None or (ratio and lokis is None):
+            continue
+        if figure == "event_loop_share" and ours["replicas"] > 1:
+            continue
+        value = ours[figure] / lokis[figure] if ratio else ours[figure]
+        value = 1 / value if ratio == AS_FAST else value
+        yield {
+            "measured": "target",
+            "name": f"{phase}: {figure} {ratio}".strip(),
+            "value": round(value, 2),
+            "must": round(must, 2),
+            "is_met": value >= must if aim > must else value <= must,
+        }
