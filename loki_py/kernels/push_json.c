@@ -97,15 +97,13 @@ static const u8 *read_stream(const u8 *at, struct push *push) {
     return labels.at ? at : NULL;
 }
 
-/* A truncated body is read on into the next one, and so does not end where it should. */
-static void read_request(struct push *push, struct span body) {
+KERNEL(decode_json, struct push)(struct push *push) {
+    begin_push(push);
     bool more;
-    const u8 *at = begin(expect_key(expect(body.at, '{'), "streams"), '[', &more);
+    const u8 *at = begin(expect_key(expect(push->body, '{'), "streams"), '[', &more);
     while (at && more)
         at = next(read_stream(at, push), ']', &more);
     at = expect(at, '}');
-    if (!at || at > body.end || past_space(at) < body.end)
-        *push->outcome = MALFORMED;
+    if (at && past_space(at) == push->body + push->body_bytes)
+        *push->outcome = DECODED;
 }
-
-KERNEL(decode_json, struct push)(struct push *push) { read_bodies(push, read_request); }

@@ -8,8 +8,10 @@ class Pushes:
         self.error = error
         self.taken = []
 
-    async def push(self, tenant, body, *, push_format):
-        batch = await body.decoded()
+    def check_rate(self, tenant, body, *, push_format):
+        pass
+
+    async def push(self, tenant, batch, *, push_format, **_):
         if self.error is not None:
             raise self.error
         self.taken.append((tenant, batch.line.to_pylist(), push_format))
