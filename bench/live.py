@@ -34,6 +34,7 @@ from bench.bodies import FORMATS
 from bench.connections import Connection, Request
 from bench.etcd import Etcd
 from bench.live_targets import targets_of
+from bench.options import add_server_options, some_of
 from bench.server import (
     Server,
     cpu_s_of,
@@ -296,19 +297,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--history", type=int, default=DASHBOARD_S, metavar="SECONDS")
     parser.add_argument("--settle", type=int, default=30, metavar="SECONDS")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument(
-        "--phases", default=PHASES, type=lambda text: text.split(","),
-        metavar=",".join(PHASES),
-    )  # fmt: skip
-    parser.add_argument("--program", type=Path)
-    parser.add_argument(
-        "--set", action="append", default=[], metavar="KEY=VALUE",
-        type=lambda setting: setting.split("=", 1),
-    )  # fmt: skip
+    parser.add_argument("--phases", **some_of(*PHASES))
+    add_server_options(parser)
     parser.add_argument("--loki", nargs=2, action="append", metavar=("URL", "PID"))
     args = parser.parse_args()
-    if unknown := set(args.phases) - set(PHASES):
-        parser.error(f"{unknown} is not among {PHASES}")
     if "half_load" in args.phases and "most_pushes" not in args.phases:
         parser.error("half_load needs most_pushes")
     if args.loki and len(args.loki) != args.replicas:

@@ -31,6 +31,7 @@ import polars as pl
 
 from bench import delay_proxy
 from bench.bodies import bodies_in
+from bench.options import add_server_options, some_of
 from bench.ports import free_port
 from bench.queries import Query, expected_of, queries_of
 from bench.server import Server, runnable_s_of, settled_cpu_s_of
@@ -241,14 +242,6 @@ def measure_peer(run: Run, peer: Store, state: str) -> None:
 
 
 def arguments() -> argparse.Namespace:
-    def some_of(*names: str) -> dict[str, object]:
-        def parsed(text: str) -> list[str]:
-            if unknown := set(text.split(",")) - set(names):
-                raise argparse.ArgumentTypeError(f"{unknown} is not among {names}")
-            return text.split(",")
-
-        return {"type": parsed, "default": names, "metavar": ",".join(names)}
-
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--megabytes", type=float, default=400)
     parser.add_argument("--days", type=int, default=1)
@@ -261,11 +254,7 @@ def arguments() -> argparse.Namespace:
         "--no-otlp", dest="formats", action="store_const", const=("json",),
         default=tuple(TENANTS), help="do not measure OTLP pushes",
     )  # fmt: skip
-    parser.add_argument("--program", type=Path)
-    parser.add_argument(
-        "--set", action="append", default=[], metavar="KEY=VALUE",
-        type=lambda setting: setting.split("=", 1),
-    )  # fmt: skip
+    add_server_options(parser)
     parser.add_argument("--loki", nargs=2, metavar=("URL", "PID"))
     parser.add_argument("--loki-s3", nargs=3, metavar=("URL", "PID", "PROXY_URL"))
     parser.add_argument("--victorialogs", nargs=2, metavar=("URL", "PID"))

@@ -1,0 +1,24 @@
+"""Command-line options that several benchmarks take."""
+
+import argparse
+from pathlib import Path
+
+
+def add_server_options(parser: argparse.ArgumentParser) -> None:
+    """Add `--program`, and `--set`, which becomes a list of (key, value)."""
+    parser.add_argument("--program", type=Path, help="the loki-py that is measured")
+    parser.add_argument(
+        "--set", action="append", default=[], metavar="KEY=VALUE",
+        type=lambda setting: setting.split("=", 1),
+    )  # fmt: skip
+
+
+def some_of(*names: str) -> dict[str, object]:
+    """Return the arguments of an option that lists some names; by default all."""
+
+    def parsed(text: str) -> list[str]:
+        if unknown := set(text.split(",")) - set(names):
+            raise argparse.ArgumentTypeError(f"{unknown} is not among {names}")
+        return text.split(",")
+
+    return {"type": parsed, "default": names, "metavar": ",".join(names)}
