@@ -35,7 +35,7 @@ class Agent:
     """The agent of one node; it has sent all entries before `sent_until_ns`."""
 
     tenant: str
-    pods: Sequence[Pod]
+    pods: list[Pod]
     sent_until_ns: int
 
 
@@ -61,6 +61,9 @@ class Agents:
             for n in range(count)
         ]
         self.tenants = list(dict.fromkeys(agent.tenant for agent in self.all))
+        # A small tenant may draw no pod with the JSON fields that two panels read.
+        self._watched = self._pod(self._workload.services_of("nested")[0].name)
+        self.all[0].pods[0] = self._watched
 
     def _entries_by_service(self) -> dict[str, list[tuple]]:
         frame = next(self._workload.frames()).select("service_name", "line", *METADATA)
@@ -71,9 +74,9 @@ class Agents:
             pools.setdefault(service, []).append(entry)
         return pools
 
-    def _pod(self) -> Pod:
+    def _pod(self, service: str = "") -> Pod:
         rng, pools = self._rng, self._pools
-        [service] = rng.choices([*pools], [*map(len, pools.values())])
+        service = service or rng.choices([*pools], [*map(len, pools.values())])[0]
         labels = {
             "cluster": "eu-1",
             "namespace": rng.choice(LIVE_NAMESPACES),
@@ -119,12 +122,10 @@ class Agents:
         is_otlp = self._form == "otlp"
         return RESOURCE_ATTRIBUTES[name].replace(".", "_") if is_otlp else name
 
-    def dashboard(self, tenant: str, now_ns: int) -> dict[str, Request]:
-        """Return the six panels over the last minutes of one namespace."""
-        agent = next(each for each in self.all if each.tenant == tenant)
-        selector = (
-            f'{{{self._label("namespace")}="{agent.pods[0].labels["namespace"]}"}}'
-        )
+    def dashboard(self, now_ns: int) -> dict[str, Request]:
+        """Return the panels, which read one namespace of the first tenant."""
+        tenant, namespace = self.tenants[0], self._watched.labels["namespace"]
+        selector = f'{{{self._label("namespace")}="{namespace}"}}'
         field, step = self._workload.schemas["nested"].label, f"[{STEP_S}s]"
         queries = {
             "volume": "sum by (level, detected_level) "

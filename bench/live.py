@@ -195,7 +195,7 @@ class Run:
                 raise RuntimeError(f"empty result: {query.data[:300]}")
             return (time.monotonic() - begin_s) * 1e3
 
-        panels = self._agents.dashboard(self._agents.tenants[0], time.time_ns())
+        panels = self._agents.dashboard(time.time_ns())
         times_ms = await asyncio.gather(*map(panel, connections, panels.values()))
         return dict(zip(panels, times_ms, strict=True))
 
