@@ -17,8 +17,9 @@ from bench.workload import METADATA, NAMESPACES, NS_PER_S, Workload
 PODS = 12
 LIVE_NAMESPACES = NAMESPACES[:7]
 POOL_MEGABYTES = 30
-"""Of distinct lines; pods go through those of their service again and again."""
+"""The size of all distinct lines; a pod repeats those of its service."""
 
+PANELS = 6
 DASHBOARD_S = 15 * 60
 STEP_S = 10
 PUSH_PATHS = {"otlp": "/otlp/v1/logs"}

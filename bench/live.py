@@ -29,7 +29,7 @@ from pathlib import Path
 import numpy as np
 import uvloop
 
-from bench.agents import DASHBOARD_S, Agents, count_query
+from bench.agents import DASHBOARD_S, PANELS, Agents, count_query
 from bench.bodies import FORMATS
 from bench.connections import Connection, Request
 from bench.etcd import Etcd
@@ -48,12 +48,13 @@ from bench.workload import NS_PER_S
 
 PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load")
 CLIENTS = 50
-"""That push as fast as they can."""
+"""Connections of the phase `most_pushes`."""
 REFRESH_S = 5
 """As in Grafana, a refresh is left out while the one before is running."""
 BURST_S = 8
-"""The length of the phases at a store's limit, and of that at half of it."""
-BURST_LINES_MAX = 1_000_000
+"""The length of `most_panels`, `most_pushes` and `half_load`."""
+BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
+"""Prepared for `most_pushes`, which ends early if they run out."""
 HOUSEKEEPING = {
     "cuts": "loki_ingester_cuts_total",
     "flushes": "loki_ingester_flush_seconds_count",
@@ -208,7 +209,7 @@ class Run:
                     times.append(await self._refresh(connections))
             return times
 
-        with self._connections(6) as connections:
+        with self._connections(PANELS) as connections:
             first = await self._refresh(connections)
             with self._measured() as figures:
                 latencies, times = await asyncio.gather(self._push_live(), refreshes())
@@ -221,7 +222,7 @@ class Run:
 
     async def _most_panels_phase(self) -> dict[str, float]:
         count = 0
-        with self._connections(6) as connections:
+        with self._connections(PANELS) as connections:
             await self._refresh(connections)
             end_s = time.monotonic() + BURST_S
             with self._measured() as figures:
@@ -230,7 +231,8 @@ class Run:
         return figures | {"panels_per_s": count / figures["seconds"]}
 
     async def _most_pushes_phase(self) -> dict[str, float]:
-        pushes = self._prepared_pushes(BURST_LINES_MAX // max(self._args.lines, 40))
+        most = min(BURST_PUSHES_MAX, BURST_LINES_MAX // self._args.lines)
+        pushes = self._prepared_pushes(most)
         end_s = time.monotonic() + BURST_S
         in_time = itertools.takewhile(lambda _: time.monotonic() < end_s, pushes)
         with self._measured() as figures:
@@ -276,10 +278,11 @@ def started(args: argparse.Namespace) -> Iterator[list[Store]]:
         etcd = stack.enter_context(Etcd(folder / "etcd")) if args.replicas > 1 else None
         nodes = []
         for number in range(args.replicas):
-            settings = {"auth_enabled": "true", **dict(args.set)}
+            settings = {"auth_enabled": "true"}
             if etcd is not None:
                 name, chunks = f"node-{number}", folder / "chunks"
                 settings |= etcd.member_settings(name, args.replicas, chunks)
+            settings |= dict(args.set)
             server = stack.enter_context(Server(settings, program=args.program))
             server.start()
             nodes.append(Store(server.url, server.pid))
@@ -301,6 +304,13 @@ def arguments() -> argparse.Namespace:
     add_server_options(parser)
     parser.add_argument("--loki", nargs=2, action="append", metavar=("URL", "PID"))
     args = parser.parse_args()
+    counts = args.replicas, args.agents, args.lines, args.tenants
+    if min(counts) < 1:
+        parser.error(f"replicas, agents, lines and tenants are {counts}; minimum is 1")
+    if args.tenants > args.agents:
+        parser.error(f"{args.tenants} tenants need as many agents, not {args.agents}")
+    if args.seconds < 2:
+        parser.error(f"--seconds is {args.seconds}; a refresh needs at least 2")
     if "half_load" in args.phases and "most_pushes" not in args.phases:
         parser.error("half_load needs most_pushes")
     if args.loki and len(args.loki) != args.replicas:
