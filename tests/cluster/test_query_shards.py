@@ -151,6 +151,10 @@ def test_index_is_made_anew_when_nobody_writes(cluster, span):
     assert refused.returncode != 0
     assert "ingester writer" in refused.stderr
     assert made.returncode == 0, made.stderr
-    # A line for each tenant and day; after midnight the first tenant has two.
-    assert set(made.stdout.split()[::4]) == set(TENANTS)
+    # One line for each tenant and day; after midnight the first tenant may have two.
+    folders = (cluster.folder / "chunks").glob("*/packs/*")
+    days = sorted((folder.parts[-3], folder.name) for folder in folders)
+    assert {tenant for tenant, _ in days} == set(TENANTS)
+    listed = [line.partition(":")[0].split() for line in made.stdout.splitlines()]
+    assert sorted(map(tuple, listed)) == days
     assert asked(querier, span)[0] == series
