@@ -41,7 +41,7 @@ MAY_DO_IO = {
     "deletion.in_force",
     "deletion.service", "deletion.store",
     "distributor.groups", "distributor.hidden", "distributor.replicated",
-    "distributor.service",
+    "distributor.service", "distributor.writes",
     "ingester.blockstore", "ingester.block_fragments",
     "ingester.cutter", "ingester.range_digests",
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",

@@ -15,7 +15,7 @@ results. `openapi` and `docs` describe it all. `web_page` serves the web UI, who
 are in `ui/`; `cookies` stores its user's token.
 
 Pushes do not go through FastAPI: `push`, `backfill`, `otlp` and `otlp_grpc` (served by
-`otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies` and
+`otlp_grpc_listener` and `otlp_grpc_server`) take them, with `bodies`, `push_bodies` and
 `large_bodies`. `context` is what the API needs of the process.
 
 For the lake, `iceberg` is the catalog, and `flight` listens for Arrow Flight.

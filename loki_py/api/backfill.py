@@ -8,11 +8,10 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from loki_py.api.access import Access, Gate
 from loki_py.api.context import ApiContext
 from loki_py.api.errors import failure_of
-from loki_py.api.push import Acceptor, Dialect, PushCaps, PushRoute, text_of
+from loki_py.api.push import Acceptor, Dialect, PushRoute, text_of
+from loki_py.api.push_bodies import PushBody, PushCaps
 from loki_py.distributor.backfill import FORMAT, Backfill
-from loki_py.distributor.rate_limits import BodyKey
 from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
-from loki_py.model.batch import EntryBatch
 from loki_py.wire.push import PushDecoder
 
 BACKFILL_ROUTES = {BACKFILL_PATH: "loki_api_v1_backfill"}
@@ -27,10 +26,8 @@ class _Destination:
     backfill: Backfill
     is_verbatim: bool
 
-    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None:
-        """Accept any rate."""
-
-    async def push(self, tenant: str, batch: EntryBatch, **_: object) -> bytes:
+    async def push(self, tenant: str, source: PushBody, **_: object) -> bytes:
+        batch = await source.decoded()
         result = await self.backfill.push(tenant, batch, is_verbatim=self.is_verbatim)
         return msgspec.json.encode(result)
 

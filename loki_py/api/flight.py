@@ -23,10 +23,12 @@ from loki_py.api.bodies import Holding
 from loki_py.api.context import ApiContext, StandingRight
 from loki_py.api.errors import CLIENT_GONE_STATUS, failure_of
 from loki_py.api.otlp_grpc import cut_for_trailers
-from loki_py.api.push import Destination, PushCaps, note_failure
+from loki_py.api.push import note_failure
+from loki_py.api.push_bodies import PushCaps
 from loki_py.config.grpc_schema import ServerTlsConfig
 from loki_py.config.schema import ServerConfig
 from loki_py.config.units import NS_PER_S
+from loki_py.distributor.service import Distributor
 from loki_py.errors import ClientGone, NotReady, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.exec.export_leaf import schema_of
@@ -37,8 +39,8 @@ from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.runtime.scheduler import Job
+from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.label_text import check_count
-from loki_py.wire.push import DecodedPush
 from loki_py.wire.push_arrow import FORMAT, decode_batch
 
 T = TypeVar("T")
@@ -128,7 +130,7 @@ class FlightService:
     settings: ServerConfig
     port: int
     querier: Querier | None
-    pushes: tuple[Destination, PushCaps] | None
+    pushes: tuple[Distributor, PushCaps] | None
     _throttle: Throttle = field(default_factory=Throttle)
     _is_stopping: bool = False
     _loop: asyncio.AbstractEventLoop = field(init=False)

@@ -1,8 +1,8 @@
 """Decode large bodies in a separate process, so that other requests do not wait.
 
-Decoding holds the GIL, up to a second for 100 MB, so a thread would not help. A body of
-more than SMALL_BYTES_MAX goes to `app/body_process.py`, which starts on demand and ends
-when it is idle. It decodes one body at a time, scheduled fairly among tenants.
+Some formats hold the GIL while they are decoded, up to a second for 100 MB, so a thread
+would not help. `app/body_process.py` starts on demand and ends when it is idle. It
+decodes one body at a time, scheduled fairly among tenants.
 """
 
 import asyncio
@@ -10,17 +10,13 @@ import pickle
 import struct
 import subprocess
 import sys
-from collections.abc import Callable
-from typing import IO, Any, Protocol
+from typing import IO, Any
 
 import numpy as np
 
-from loki_py.errors import BodyTooLarge, Overloaded
+from loki_py.errors import Overloaded
 from loki_py.runtime.scheduler import FairThreadPool
-from loki_py.wire.push import DecodedPush
-
-SMALL_BYTES_MAX = 2 << 20
-"""Bodies up to this size, decompressed, are decoded at once."""
+from loki_py.wire.bodies import DecodedPush, Decoder
 
 IDLE_S = 60.0
 """How long the process waits for the next large body."""
@@ -29,17 +25,8 @@ COMMAND = (sys.executable, "-P", "-m", "loki_py.app.body_process")
 _SIZE = struct.Struct("<Q")
 
 
-class Decoder(Protocol):
-    """Turns bodies into columns; made without arguments wherever it is needed."""
-
-    @property
-    def decode(self) -> Callable[..., DecodedPush]:
-        """Take a body and, by name, `decoded_bytes_max` and what else it needs."""
-        ...
-
-
 class LargeBodies:
-    """Decodes bodies here or, if they are large, in the other process."""
+    """Has bodies decoded in the other process."""
 
     def __init__(self) -> None:
         self._threads = FairThreadPool(1, each_max=1, name="large-bodies")
@@ -51,23 +38,13 @@ class LargeBodies:
         decoder: Decoder,
         tenant: str,
         body: bytes,
-        *,
-        decoded_bytes_max: int,
         **how: Any,
     ) -> DecodedPush:
         """Return what the decoder makes of a body.
 
         Raises: what the decoder raises; Overloaded if the process was lost.
         """
-        if len(body) <= SMALL_BYTES_MAX:
-            least = min(decoded_bytes_max, SMALL_BYTES_MAX)
-            try:
-                return decoder.decode(body, decoded_bytes_max=least, **how)
-            except BodyTooLarge:
-                if least == decoded_bytes_max:
-                    raise
         loop = asyncio.get_running_loop()
-        how["decoded_bytes_max"] = decoded_bytes_max
         request = pickle.dumps((type(decoder), how))
         if self._ending is not None:
             self._ending.cancel()

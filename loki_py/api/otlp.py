@@ -10,7 +10,8 @@ from typing import Any
 
 from loki_py.api.context import ApiContext
 from loki_py.api.errors import Failure, failure_of
-from loki_py.api.push import Acceptor, Dialect, PushCaps, text_of
+from loki_py.api.push import Acceptor, Dialect, text_of
+from loki_py.api.push_bodies import PushCaps
 from loki_py.config.limits import Overrides
 from loki_py.config.otlp import DefaultOtlpRules
 from loki_py.distributor.service import Distributor

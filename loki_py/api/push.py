@@ -15,16 +15,15 @@ from starlette.types import Receive, Scope, Send
 
 from loki_py.api.access import Access, Gate
 from loki_py.api.audit import AdminCall
-from loki_py.api.bodies import BytesInFlight, Holding, read_body
+from loki_py.api.bodies import Holding, read_body
 from loki_py.api.context import REFUSED, ApiContext
 from loki_py.api.errors import Failure, failure_of
-from loki_py.api.large_bodies import Decoder, LargeBodies
+from loki_py.api.push_bodies import PushBody, PushCaps
 from loki_py.distributor.metrics import FORMAT
-from loki_py.distributor.rate_limits import BodyKey
 from loki_py.distributor.service import Distributor
 from loki_py.errors import IngestionRateExceeded
-from loki_py.model.batch import EntryBatch
 from loki_py.runtime.logs import Throttle, logger_of
+from loki_py.wire.bodies import Decoder
 from loki_py.wire.push import PushDecoder
 
 PUSH_ROUTES = {
@@ -47,16 +46,6 @@ _WRITERS = Gate(Access.WRITE)
 _log = logger_of("push")
 
 
-@dataclass(frozen=True, slots=True)
-class PushCaps:
-    """The largest body, the bytes of all bodies together, and the decoder process."""
-
-    body_bytes_max: int
-    decoded_bytes_max: int
-    inflight: BytesInFlight
-    large: LargeBodies = field(default_factory=LargeBodies)
-
-
 class PushedBody(NamedTuple):
     """A body as it was received, and the headers that say how to decode it."""
 
@@ -70,17 +59,10 @@ ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
 
 
 class Destination(Protocol):
-    """What stores decoded pushes; see `Distributor`."""
-
-    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None: ...
+    """What decodes and stores pushes; see `Distributor`."""
 
     async def push(
-        self,
-        tenant: str,
-        batch: EntryBatch,
-        *,
-        push_format: str,
-        body: BodyKey | None = None,
+        self, tenant: str, source: PushBody, /, *, push_format: str
     ) -> bytes | None:
         """Return the JSON of the response, if it has a body."""
         ...
@@ -91,7 +73,7 @@ class Acceptor:
     """Stores pushes of one format.
 
     Attributes:
-        format: its name in metrics if a body is refused before it is decoded.
+        format: its name in metrics.
         how: returns further arguments of the decoder, for a tenant and a path.
     """
 
@@ -110,7 +92,7 @@ class Acceptor:
         A refusal for the rate is delayed, longer for a larger push. The client may send
         again at once, and reading and decoding that would delay other tenants.
 
-        Raises: as `read`, `Distributor.check_rate`, the decoder and `Distributor.push`.
+        Raises: as `read` and `Distributor.push`.
         """
         try:
             return await self._stored(tenant, read, path)
@@ -124,23 +106,15 @@ class Acceptor:
 
     async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
         with Holding(self.caps.inflight, tenant) as holding:
-            pushed = await read(holding)
-            key = BodyKey.of(pushed.body)
-            self.distributor.check_rate(tenant, key, push_format=self.format)
-            decoded = await self.caps.large.decode(
-                self.decoder,
-                tenant,
-                pushed.body,
-                content_type=pushed.content_type,
-                content_encoding=pushed.content_encoding,
-                decoded_bytes_max=self.caps.decoded_bytes_max,
+            data, content_type, content_encoding = await read(holding)
+            arguments = {
+                "content_type": content_type,
+                "content_encoding": content_encoding,
                 **self.how(tenant, path),
-            )
-            del pushed  # so that its memory is free while the entries are stored
-            holding.add(decoded.body_bytes)
-            return await self.distributor.push(
-                tenant, decoded.batch, push_format=decoded.format, body=key
-            )
+            }
+            body = PushBody(data, self.decoder, arguments, self.caps, holding)
+            del data  # only the body refers to it, and lets go of it early
+            return await self.distributor.push(tenant, body, push_format=self.format)
 
 
 @dataclass(frozen=True, slots=True)

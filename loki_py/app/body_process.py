@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from loki_py.app.memory import keep_freed_memory
 
 if TYPE_CHECKING:
-    from loki_py.api.large_bodies import Decoder
+    from loki_py.wire.bodies import Decoder
 
 
 def main() -> None:

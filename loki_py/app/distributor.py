@@ -11,7 +11,8 @@ from loki_py.api.context import ApiContext
 from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
 from loki_py.api.otlp_grpc import OtlpCalls
 from loki_py.api.otlp_grpc_listener import OtlpGrpc
-from loki_py.api.push import PUSH_ROUTES, PushCaps, PushRoute, loki_route
+from loki_py.api.push import PUSH_ROUTES, PushRoute, loki_route
+from loki_py.api.push_bodies import PushCaps
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters

@@ -62,10 +62,22 @@ def sort_and_deduplicate(
     return batch.take(np.delete(rows, repeated)), len(repeated)
 
 
-def has_equal_times(batch: EntryBatch) -> bool:
-    """Return whether two rows have the same stream and time; needs one row or more."""
-    keys = np.sort(_packed([batch.stream, batch.timestamp_ns]))
-    return bool((keys[1:] == keys[:-1]).any())
+def rows_of_equal_times(stream: StreamIndex, timestamp_ns: Timestamps) -> Rows:
+    """Return the rows whose stream and time another row has too, ascending."""
+    if not len(stream):
+        return _NO_ROWS
+    keys = _packed([stream, timestamp_ns])
+    ordered = np.sort(keys)
+    shared = ordered[1:][ordered[1:] == ordered[:-1]]
+    return np.flatnonzero(np.isin(keys, shared)) if len(shared) else _NO_ROWS
+
+
+def repeated_rows(batch: EntryBatch) -> Rows:
+    """Return the rows that equal an earlier one, ascending; needs one row or more."""
+    order = np.lexsort((batch.timestamp_ns, batch.stream))
+    stream, timestamp_ns = batch.stream[order], batch.timestamp_ns[order]
+    same = (stream[1:] == stream[:-1]) & (timestamp_ns[1:] == timestamp_ns[:-1])
+    return np.sort(order[_later_equals(batch, order, same)]) if same.any() else _NO_ROWS
 
 
 def duplicate_rows(batches: Sequence[EntryBatch]) -> list[Rows]:

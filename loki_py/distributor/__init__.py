@@ -1,7 +1,7 @@
 """Process pushes before an ingester stores them.
 
-Reading order: `service`, `groups`, `preparation`, `validation`, `streams`, `refusals`,
-`rate_limits`, `discovery`, `generic_fields`, `levels`, `level_words`, `metrics`,
-`hidden`, `backfill`; with several ingesters `busy_streams`, `replication` and
-`replicated`.
+Reading order: `service`, `groups`, `group_work`, `preparation`, `validation`,
+`streams`, `refusals`, `rate_limits`, `writes`, `discovery`, `generic_fields`, `levels`,
+`level_words`, `metrics`, `hidden`, `backfill`; with several ingesters `busy_streams`,
+`replication` and `replicated`.
 """

@@ -16,13 +16,19 @@ from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.distributor.hidden import hidden_counts
-from loki_py.distributor.metrics import TENANTS_MAX, DistributorMetrics, Sender
+from loki_py.distributor.metrics import (
+    TENANTS_MAX,
+    DistributorMetrics,
+    Received,
+    Sender,
+)
 from loki_py.distributor.preparation import Preparation, parts_of
 from loki_py.distributor.refusals import Refusals
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.removals import NO_REMOVALS, Removals
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.scheduler import FairSemaphore, FairThreadPool
@@ -105,7 +111,8 @@ class Backfill:
                 status=403,
             )
         sender = Sender(tenant, FORMAT, limits.retention_period_ns)
-        self._metrics.received(sender, batch)
+        sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
+        self._metrics.received(sender, Received(len(batch), *sizes))
         removals, result = NO_REMOVALS, BackfillResult(tenant=tenant)
         if self._removals is not None:
             await self._removals.prepare(tenant)
@@ -145,16 +152,16 @@ class Backfill:
         self, tenant: str, part: EntryBatch, limits: Limits, removals: Removals
     ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
         """Return the entries to store, the refusals, and what is hidden. Blocking."""
-        verdict, cut_count = self._preparation.decide(
-            tenant, part, limits, self._clock.now_ns()
+        [prepared] = self._preparation.prepare(
+            JoinedBatch.of(part), [tenant], limits, self._clock.now_ns()
         )
-        self._metrics.truncated(tenant, cut_count)
-        batch = self._preparation.enriched(verdict, limits)
+        self._metrics.truncated(tenant, prepared.truncated_count)
+        batch = prepared.joined.batch
         hidden = {
             request.id if request else RETENTION: count
             for request, count in hidden_counts(batch, removals)
         }
-        return batch, verdict.refusals, hidden
+        return batch, prepared.refusals or Refusals(), hidden
 
     async def _give_way(self, took_ns: int) -> None:
         """Pause if live pushes have arrived since the last part."""

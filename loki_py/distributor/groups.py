@@ -1,142 +1,151 @@
-"""Store small pushes together: a group costs little more than a single push.
+"""Collect the pushes of all tenants into groups, and prepare each group on a thread.
 
-While a group is being written, further pushes are collected for the next one. If the
-last group had several pushes, the next one waits briefly for as many, because clients
-that were acknowledged together send again together.
+Most of the cost of a small push is that of its calls, which a group makes only once.
+A group waits briefly if more pushes are likely to come. The evidence is how many were
+recently in progress at once, so a single client never waits
+(docs/decisions/0006-small-pushes-go-together.md).
 
-Owns the tasks that store groups. Used on one event loop.
+Owns a thread. Used on one event loop.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Hashable, Sequence
-from dataclasses import dataclass, field
-from typing import Generic, TypeAlias, TypeVar
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from itertools import chain, islice, zip_longest
+from typing import Generic, NamedTuple, TypeVar
 
-from loki_py.model.batch import EntryBatch
+GROUP_PUSHES_MAX = 256
 
-ROWS_MAX = 2_000
-"""The most entries of a push that may join a group; larger ones are stored at once."""
-BYTES_MAX = 512 << 10
-"""The same for the bytes of its lines and metadata."""
-GROUP_ROWS_MAX = 8_000
-"""A group with this many entries does not wait for more."""
-GROUP_BYTES_MAX = 4 << 20
-"""Nor does one with this many bytes of lines and metadata."""
-LINGER_SECONDS = 0.001
-"""How long a group waits until it has as many pushes as the last one."""
-LANES_MAX = 1_000
-"""Keys whose last group is remembered."""
+WAIT_S_MAX = 0.02
+"""How long a push waits for others at most, if the thread is free."""
 
-Key = TypeVar("Key", bound=Hashable)
-Outcome: TypeAlias = Exception | None
-Run: TypeAlias = Callable[[Key, Sequence[EntryBatch]], Awaitable[Sequence[Outcome]]]
+ENOUGH_PUSHES, ENOUGH_BYTES = 12, 256 << 10
+"""A group of this size does not wait: its pushes cost more than its calls."""
 
+PEAK_S = 1.0
+"""The highest number of pushes in progress is remembered for one to two such times."""
 
-@dataclass(slots=True)
-class _Lane:
-    """The pushes that wait under one key.
-
-    Attributes:
-        batches, done: the waiting pushes, and the futures of their results.
-        rows, bytes: their total size, counting lines and metadata.
-        running: groups that are being stored.
-        expected_count: how many pushes the next group waits for: those of the last
-            group, whose clients may send again, and those that came meanwhile.
-        timer: ends that wait.
-    """
-
-    batches: list[EntryBatch] = field(default_factory=list)
-    done: list["asyncio.Future[None]"] = field(default_factory=list)
-    rows: int = 0
-    bytes: int = 0
-    running: int = 0
-    expected_count: int = 1
-    timer: asyncio.TimerHandle | None = None
+Push = TypeVar("Push")
+Outcome = TypeVar("Outcome")
 
 
-def is_small(batch: EntryBatch) -> bool:
-    """Return whether a push may join a group."""
-    return len(batch) <= ROWS_MAX and _bytes_of(batch) <= BYTES_MAX
+class _Waiting(NamedTuple, Generic[Push, Outcome]):
+    tenant: str
+    push: Push
+    size_bytes: int
+    arrived_s: float
+    done: "asyncio.Future[Outcome]"
 
 
-def _bytes_of(batch: EntryBatch) -> int:
-    return batch.total_line_bytes() + batch.total_metadata_bytes()
+class _Concurrency:
+    """How many pushes are in progress, and how many were recently."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._period = self._peak = self._previous_peak = 0
+
+    def peak(self, now_s: float) -> int:
+        period = int(now_s // PEAK_S)
+        if period != self._period:
+            self._previous_peak = self._peak if period == self._period + 1 else 0
+            self._period, self._peak = period, 0
+        self._peak = max(self._peak, self.count)
+        return max(self._peak, self._previous_peak)
 
 
-class PushGroups(Generic[Key]):
-    """Gathers pushes of one key and hands each group to `run`.
+class PushGroups(Generic[Push, Outcome]):
+    """Queues pushes by tenant, and hands them to `run` in round-robin order.
+
+    The bytes in flight bound the queues; callers reserve them.
 
     Args:
-        run: stores a group; returns the error of each push, or None. If it raises, all
-            pushes fail with that error.
+        run: returns the outcomes of the first one or more pushes of a group. The
+            others stay queued.
     """
 
-    def __init__(self, run: Run[Key]) -> None:
+    def __init__(self, run: Callable[[Sequence[Push]], Sequence[Outcome]]) -> None:
         self._run = run
-        self._lanes: dict[Key, _Lane] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._thread = ThreadPoolExecutor(1, "pushes")
+        self._queues: dict[str, deque[_Waiting[Push, Outcome]]] = {}
+        self._count = self._bytes = 0
+        self._concurrency = _Concurrency()
+        self._is_running = False
+        self._timer: asyncio.TimerHandle | None = None
 
-    async def push(self, key: Key, batch: EntryBatch) -> None:
-        """Return once the push is stored, or raise its error."""
-        lane = self._lanes.get(key)
-        if lane is None:
-            lane = self._new_lane(key)
-        done = asyncio.get_running_loop().create_future()
-        lane.batches.append(batch)
-        lane.done.append(done)
-        lane.rows += len(batch)
-        lane.bytes += _bytes_of(batch)
-        self._advance(key, lane)
-        await done
-
-    def _new_lane(self, key: Key) -> _Lane:
-        if len(self._lanes) >= LANES_MAX:
-            lanes = self._lanes.items()
-            self._lanes = {k: lane for k, lane in lanes if lane.batches or lane.running}
-        lane = self._lanes[key] = _Lane()
-        return lane
-
-    def _advance(self, key: Key, lane: _Lane) -> None:
-        """Start the waiting group now, or make sure that it starts later."""
-        is_full = lane.rows >= GROUP_ROWS_MAX or lane.bytes >= GROUP_BYTES_MAX
-        if lane.running and not is_full:
-            return
-        if is_full or len(lane.batches) >= lane.expected_count:
-            self._start(key, lane)
-        elif lane.timer is None:
-            loop = asyncio.get_running_loop()
-            lane.timer = loop.call_later(LINGER_SECONDS, self._start, key, lane)
-
-    def _start(self, key: Key, lane: _Lane) -> None:
-        if lane.timer is not None:
-            lane.timer.cancel()
-            lane.timer = None
-        batches, done = lane.batches, lane.done
-        lane.batches, lane.done, lane.rows, lane.bytes = [], [], 0, 0
-        lane.running += 1
-        task = asyncio.create_task(self._go(key, lane, batches, done))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _go(
-        self,
-        key: Key,
-        lane: _Lane,
-        batches: Sequence[EntryBatch],
-        done: Sequence["asyncio.Future[None]"],
-    ) -> None:
+    @contextmanager
+    def in_progress(self) -> Iterator[None]:
+        """Count a push from its arrival to its response."""
+        self._concurrency.count += 1
         try:
-            outcomes = await self._run(key, batches)
-        except Exception as error:  # noqa: BLE001  # raised where the pushes wait
-            outcomes = [error] * len(done)
-        lane.running -= 1
-        lane.expected_count = len(batches) + len(lane.batches)
-        for future, outcome in zip(done, outcomes, strict=True):
-            if future.done():
-                continue  # its client went away
-            if outcome is None:
-                future.set_result(None)
+            yield
+        finally:
+            self._concurrency.count -= 1
+
+    def submit(
+        self, tenant: str, push: Push, size_bytes: int
+    ) -> "asyncio.Future[Outcome]":
+        loop = asyncio.get_running_loop()
+        waiting = _Waiting(tenant, push, size_bytes, loop.time(), loop.create_future())
+        self._queues.setdefault(tenant, deque()).append(waiting)
+        self._count += 1
+        self._bytes += size_bytes
+        self._advance(loop)
+        return waiting.done
+
+    def _advance(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Start the next group now, or make sure that it starts later."""
+        peak = self._concurrency.peak(loop.time())
+        if self._is_running or not self._count:
+            return
+        # With half of the clients in each, one group is stored while the next arrives.
+        is_enough = self._count >= min(peak / 2, ENOUGH_PUSHES)
+        if is_enough or self._bytes >= ENOUGH_BYTES:
+            self._start(loop)
+        elif self._timer is None:
+            oldest_s = min(queue[0].arrived_s for queue in self._queues.values())
+            self._timer = loop.call_at(oldest_s + WAIT_S_MAX, self._start, loop)
+
+    def _start(self, loop: asyncio.AbstractEventLoop) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        rounds = zip_longest(*islice(self._queues.values(), GROUP_PUSHES_MAX))
+        group = [*islice(filter(None, chain.from_iterable(rounds)), GROUP_PUSHES_MAX)]
+        pushes = [waiting.push for waiting in group]
+        try:
+            work = loop.run_in_executor(self._thread, self._run, pushes)
+        except RuntimeError as error:  # no thread can be started
+            work = loop.create_future()
+            work.set_exception(error)
+        self._is_running = True
+        work.add_done_callback(partial(self._finish, group))
+
+    def _finish(
+        self,
+        group: Sequence[_Waiting[Push, Outcome]],
+        work: "asyncio.Future[Sequence[Outcome]]",
+    ) -> None:
+        error = work.exception()
+        for position, waiting in enumerate(
+            group[: None if error else len(work.result())]
+        ):
+            self._remove_first(waiting.tenant)
+            if waiting.done.cancelled():
+                continue
+            if error:
+                waiting.done.set_exception(error)
             else:
-                future.set_exception(outcome)
-        if lane.batches:
-            self._advance(key, lane)
+                waiting.done.set_result(work.result()[position])
+        self._is_running = False
+        self._advance(work.get_loop())
+
+    def _remove_first(self, tenant: str) -> None:
+        """Remove a tenant's oldest push; its next one comes after those of others."""
+        queue = self._queues.pop(tenant)
+        self._count -= 1
+        self._bytes -= queue.popleft().size_bytes
+        if queue:
+            self._queues[tenant] = queue

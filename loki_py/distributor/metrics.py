@@ -6,15 +6,11 @@ from typing import NamedTuple
 from prometheus_client import CollectorRegistry, Counter
 
 from loki_py.distributor.refusals import LINE_TOO_LONG
-from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard
 from loki_py.runtime.lru import Lru
 
 FORMAT = "loki"
 """The default push protocol."""
-
-_FORMATS_SHOWN = {"json": FORMAT, "protobuf": FORMAT}
-"""Loki's own protocol is one format, however its bodies are encoded."""
 
 TENANTS_MAX = 10_000
 """Only this many tenants, the last to push, have series; others restart at 0."""
@@ -34,8 +30,15 @@ class Sender(NamedTuple):
 
     def labels(self) -> tuple[str, str, str]:
         """Return the labels `tenant`, `retention_hours` and `format`."""
-        shown = _FORMATS_SHOWN.get(self.push_format, self.push_format)
-        return self.tenant, str(self.retention_ns // _NS_PER_HOUR), shown
+        return self.tenant, str(self.retention_ns // _NS_PER_HOUR), self.push_format
+
+
+class Received(NamedTuple):
+    """The size of a push before it is validated."""
+
+    entries_count: int
+    line_bytes: int
+    metadata_bytes: int
 
 
 class DistributorMetrics:
@@ -80,13 +83,12 @@ class DistributorMetrics:
         # The series of each tenant, so that they can be removed together.
         self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
 
-    def received(self, sender: Sender, batch: EntryBatch) -> None:
+    def received(self, sender: Sender, received: Received) -> None:
         tenant, labels = sender.tenant, sender.labels()
-        line_bytes = batch.total_line_bytes()
-        metadata_bytes = batch.total_metadata_bytes()
+        entries_count, line_bytes, metadata_bytes = received
         self._of(self._bytes, tenant, labels).inc(line_bytes + metadata_bytes)
         self._of(self._metadata_bytes, tenant, labels).inc(metadata_bytes)
-        self._of(self._lines, tenant, labels).inc(len(batch))
+        self._of(self._lines, tenant, labels).inc(entries_count)
 
     def discarded(self, sender: Sender, discard: Discard, policy: str = "") -> None:
         tenant, hours, push_format = sender.labels()

@@ -2,7 +2,10 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from itertools import pairwise
+from operator import add
 
 import numpy as np
 import pyarrow as pa
@@ -13,6 +16,7 @@ from loki_py.config.units import print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.discovery import LevelDiscovery
 from loki_py.distributor.generic_fields import GenericFields
+from loki_py.distributor.metrics import Received
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import StreamResolver
 from loki_py.distributor.validation import (
@@ -29,34 +33,98 @@ from loki_py.model.batch import (
     with_pairs,
     within_columns_max,
 )
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import normalized_name
+from loki_py.model.results import Mask
 from loki_py.model.words import Bytes
 from loki_py.wire.text import texts_of_spans
 
 PART_ROWS_MAX = 20_000
-"""Entries that are processed at a time; larger pushes are prepared on a thread."""
+"""Entries that are processed at a time."""
 PART_BYTES_MAX = 2 << 20
 """The same for the bytes of their lines."""
 
 
-def parts_count(batch: EntryBatch) -> int:
-    """Return into how many parts a push is split, each some milliseconds of work."""
-    by_rows = -(-len(batch) // PART_ROWS_MAX)
-    return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX), 1)
+RULES_CACHED_MAX = 10_000
+
+_RULES = (
+    "allow_structured_metadata", "block_ingestion_policy_until_ns",
+    "block_ingestion_status_code", "block_ingestion_until_ns", "creation_grace_ns",
+    "discover_generic_fields", "discover_log_levels", "discover_service_name",
+    "enforced_labels", "increment_duplicate_timestamp", "label_name_bytes_max",
+    "label_names_max", "label_value_bytes_max", "line_bytes_max", "log_level_fields",
+    "log_level_json_depth_max", "metadata_bytes_max", "metadata_names_max",
+    "policy_enforced_labels", "policy_stream_mapping", "reject_old_samples",
+    "sample_age_ns_max", "truncate_identifier", "truncate_lines",
+)  # fmt: skip
+"""The limits that a preparation reads."""
+
+_rules_by_values: dict[str, Limits] = {}
+
+
+@lru_cache(RULES_CACHED_MAX)
+def rules_of(limits: Limits) -> Limits:
+    """Return the limits without those that a preparation does not read.
+
+    Tenants that differ only in the others, such as rates, get the same object.
+    """
+    values = {name: getattr(limits, name) for name in _RULES}
+    if len(_rules_by_values) >= RULES_CACHED_MAX:
+        _rules_by_values.clear()
+    return _rules_by_values.setdefault(repr(values), Limits.model_construct(**values))
 
 
 def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
-    count = parts_count(batch)
-    if count == 1 or limits.increment_duplicate_timestamp:
+    """Split a push into parts that are each some milliseconds of work."""
+    by_rows = -(-len(batch) // PART_ROWS_MAX)
+    count = max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX))
+    if count <= 1 or limits.increment_duplicate_timestamp:
         return [batch]  # equal timestamps are separated among all rows of a push
     rows = -(-len(batch) // count)
-    return [batch.slice(at, at + rows) for at in range(0, len(batch), rows)]
+    parts = (batch.slice(at, at + rows) for at in range(0, len(batch), rows))
+    return [*map(_with_own_streams, parts)]
+
+
+def _with_own_streams(part: EntryBatch) -> EntryBatch:
+    first, last = part.stream.min(), part.stream.max()
+    streams = part.streams[int(first) : int(last) + 1]
+    return replace(part, streams=streams, stream=part.stream - first)
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """One push after its preparation.
+
+    Attributes:
+        joined, position: the accepted entries of several pushes, and which is this one.
+        size_bytes: lines and metadata of its accepted entries, as they were pushed.
+        truncated_count: its lines that were cut.
+        refusals: None if all its entries were accepted.
+    """
+
+    joined: JoinedBatch
+    position: int
+    received: Received
+    size_bytes: int
+    truncated_count: int
+    refusals: Refusals | None
+
+    @property
+    def entries_count(self) -> int:
+        edges = self.joined.row_edges
+        return edges[self.position + 1] - edges[self.position]
+
+    def follows(self, other: "Prepared") -> bool:
+        """Return whether its entries begin where those of the other end."""
+        edges = self.joined.row_edges
+        is_joined = self.joined is other.joined
+        return is_joined and edges[self.position] == edges[other.position + 1]
 
 
 class Preparation:
     """Validates entries, and adds the levels and fields that their tenant wants.
 
-    Caches label sets and reuses buffers. Not thread-safe.
+    Caches label sets. Not thread-safe.
     """
 
     def __init__(self) -> None:
@@ -64,22 +132,66 @@ class Preparation:
         self._levels = LevelDiscovery()
         self._fields = GenericFields()
 
-    def decide(
-        self, tenant: str, batch: EntryBatch, limits: Limits, now_ns: int
-    ) -> tuple[Verdict, int]:
-        """Return what is accepted, and how many of its lines were cut."""
-        if now_ns < limits.block_ingestion_until_ns:
-            return _all_blocked(tenant, batch, limits), 0
-        streams = self._resolver.resolve(batch.streams, limits)
-        batch, cut_count = with_lines_cut(batch, limits)
-        verdict = validated(tenant, batch, streams, limits=limits, now_ns=now_ns)
-        return verdict, cut_count
-
-    def enriched(self, verdict: Verdict, limits: Limits) -> EntryBatch:
-        """Return the accepted entries as they are stored.
+    def prepare(
+        self, pushes: JoinedBatch, tenants: Sequence[str], limits: Limits, now_ns: int
+    ) -> list[Prepared]:
+        """Return what is to be stored of each push.
 
         Raises: ValidationFailed if structured metadata has no name.
         """
+        batch, none = pushes.batch, [0] * len(pushes)
+        line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
+        counts = [end - start for start, end in pairwise(pushes.row_edges)]
+        sizes = pushes.sums_of(line_bytes), pushes.sums_of(metadata_bytes)
+        batch, is_cut = with_lines_cut(batch, line_bytes, limits)
+        verdict = self._verdict(tenants[0], batch, metadata_bytes, limits, now_ns)
+        accepted = replace(pushes, batch=self._enriched(verdict, limits))
+        accepted_bytes = [*map(add, *sizes)]
+        refused: list[Refusals | None] = [None] * len(pushes)
+        if is_cut is not None or verdict.refused is not None:
+            by_row = batch.line_bytes() + metadata_bytes
+            is_kept = True if verdict.refused is None else ~verdict.refused
+            accepted_bytes = pushes.sums_of(by_row * is_kept)
+        if verdict.refused is not None or len(verdict.streams) < len(batch.streams):
+            accepted = _with_edges_after(accepted, batch, verdict.refused)
+        if verdict.refused is not None:
+            # A push without entries is refused too if its tenant is blocked.
+            for at, count in enumerate(pushes.sums_of(verdict.refused)):
+                if len(pushes) == 1:
+                    refused[at] = verdict.refusals
+                elif count or not counts[at]:
+                    own = replace(pushes, batch=batch).batch_of(at, at + 1)
+                    refused[at] = self._verdict(
+                        tenants[at], own, own.metadata_bytes(), limits, now_ns
+                    ).refusals
+        columns = (
+            map(Received, counts, *sizes),
+            accepted_bytes,
+            none if is_cut is None else pushes.sums_of(is_cut),
+            refused,
+        )
+        rows = enumerate(zip(*columns, strict=True))
+        return [Prepared(accepted, position, *row) for position, row in rows]
+
+    def _verdict(
+        self,
+        tenant: str,
+        batch: EntryBatch,
+        metadata_bytes: Rows,
+        limits: Limits,
+        now_ns: int,
+    ) -> Verdict:
+        if now_ns < limits.block_ingestion_until_ns:
+            return _all_blocked(tenant, batch, limits)
+        streams = self._resolver.resolve(batch.streams, limits)
+        return validated(
+            tenant, batch, streams, metadata_bytes, limits=limits, now_ns=now_ns
+        )
+
+    def _enriched(self, verdict: Verdict, limits: Limits) -> EntryBatch:
+        """Return the accepted entries as they are stored."""
+        if not len(verdict.batch):
+            return verdict.batch
         batch = with_plain_names(verdict.batch)
         if limits.increment_duplicate_timestamp:
             batch = with_times_apart(batch)
@@ -90,6 +202,19 @@ class Preparation:
         return within_columns_max(batch)
 
 
+def _with_edges_after(
+    pushes: JoinedBatch, pushed: EntryBatch, refused: Mask | None
+) -> JoinedBatch:
+    """Return the pushes without refused rows, and without label sets that have none."""
+    is_kept = np.ones(len(pushed), np.bool_) if refused is None else ~refused
+    has_rows = np.bincount(pushed.stream[is_kept], minlength=len(pushed.streams)) > 0
+    return JoinedBatch(
+        pushes.batch,
+        np.append(0, is_kept.cumsum()).take(pushes.row_edges).tolist(),
+        np.append(0, has_rows.cumsum()).take(pushes.stream_edges).tolist(),
+    )
+
+
 def _all_blocked(tenant: str, batch: EntryBatch, limits: Limits) -> Verdict:
     found = Refusals()
     status = limits.block_ingestion_status_code
@@ -98,7 +223,7 @@ def _all_blocked(tenant: str, batch: EntryBatch, limits: Limits) -> Verdict:
         refusals.blocked(tenant, policy="", until=until, status=status), status=status
     )
     found.discards.append((refusals.all_discarded(refusals.BLOCKED, batch), ""))
-    return Verdict(batch.slice(0, 0), (), found)
+    return Verdict(batch.slice(0, 0), (), found, np.ones(len(batch), np.bool_))
 
 
 _NORMAL_NAME = "^_?[a-zA-Z][a-zA-Z0-9]*(_[a-zA-Z0-9]+)*_?$"
@@ -114,18 +239,22 @@ def _character_starts(data: Bytes, at: Rows) -> Rows:
     return at
 
 
-def with_lines_cut(batch: EntryBatch, limits: Limits) -> tuple[EntryBatch, int]:
-    """Return the batch with over-long lines cut to the limit, and their number.
+def with_lines_cut(
+    batch: EntryBatch, sizes: Rows, limits: Limits
+) -> tuple[EntryBatch, Mask | None]:
+    """Return the batch with over-long lines cut to the limit, and which they are.
 
     A cut line ends with the tenant's identifier, and fits the limit with it.
+
+    Args:
+        sizes: the bytes of each line.
     """
     bytes_max = limits.line_bytes_max
     if not (limits.truncate_lines and bytes_max and len(batch)):
-        return batch, 0
-    sizes = batch.line_bytes()
+        return batch, None
     long = sizes > bytes_max
     if not long.any():
-        return batch, 0
+        return batch, None
     identifier = limits.truncate_identifier
     kept_bytes = max(bytes_max - len(identifier.encode()), 0)
     assert batch.line is not None
@@ -137,7 +266,7 @@ def with_lines_cut(batch: EntryBatch, limits: Limits) -> tuple[EntryBatch, int]:
         cut, pa.scalar(identifier, pa.large_string()), pa.scalar("", pa.large_string())
     )
     line = pc.if_else(pa.array(long), marked, cut)
-    return replace(batch, line=line), int(long.sum())
+    return replace(batch, line=line), long
 
 
 def with_times_apart(batch: EntryBatch) -> EntryBatch:

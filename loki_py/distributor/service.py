@@ -1,46 +1,37 @@
-"""Accept pushes: validate, discover, limit, send to the ingester.
+"""Accept pushes: decode, validate, discover, limit, send to the ingester.
 
-Pushes of one tenant that arrive together are validated and stored as one batch if all
-their entries are valid. Nothing to start or stop.
+Every push takes the same steps. It is decoded and prepared with the others of its group
+(`groups`, `group_work`), passes the rate limit by itself, and is stored with those of
+its tenant (`writes`). A large push is prepared and stored in parts. Nothing to start or
+stop.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
-from typing import ParamSpec, TypeVar
-
-import numpy as np
+from collections.abc import Awaitable, Collection, Sequence
 
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
-from loki_py.distributor.groups import PushGroups, is_small
+from loki_py.distributor.group_work import Body, GroupWork, Outcome, QueuedPush
+from loki_py.distributor.groups import PushGroups
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
-from loki_py.distributor.preparation import Preparation, parts_count, parts_of
+from loki_py.distributor.preparation import Prepared, parts_of
 from loki_py.distributor.rate_limits import BodyKey, RateLimiter
 from loki_py.distributor.refusals import Refusals
-from loki_py.distributor.validation import Verdict
+from loki_py.distributor.writes import GroupedWrites
 from loki_py.errors import (
     IngestionRateExceeded,
     LokiError,
     RequestRejected,
     Unavailable,
 )
-from loki_py.model.batch import EntryBatch, joined
-from loki_py.model.components import Discard, EntrySink, PushAnswer
+from loki_py.model.batch import EntryBatch
+from loki_py.model.components import Discard, EntrySink
 from loki_py.runtime.clock import Clock
-from loki_py.runtime.scheduler import FairThreadPool
-
-P = ParamSpec("P")
-
-T = TypeVar("T")
 
 
 class Distributor:
     """The single entry point for pushes of all protocols.
-
-    `push` returns once every entry of the push is durable. If it raises a
-    RequestRejected, entries that broke no rule may be durable anyway: that is Loki's
-    partial success, and sending them again is harmless.
 
     Not thread-safe: pushes run on one event loop.
     """
@@ -53,234 +44,144 @@ class Distributor:
         metrics: DistributorMetrics,
         clock: Clock,
     ) -> None:
-        self._ingester = ingester
         self._overrides = overrides
         self._metrics = metrics
         self._clock = clock
-        self._small = Preparation()
-        self._large = Preparation()  # for the thread
-        self._threads = FairThreadPool(1, each_max=1, name="large-pushes")
-        self._groups: PushGroups[Sender] = PushGroups(self._push_group)
+        self._groups = PushGroups(GroupWork().run)
+        self._writes = GroupedWrites(ingester)
         self.rate_limiter = RateLimiter()
         self.pushes_count = 0
 
-    def check_rate(self, tenant: str, body: BodyKey, *, push_format: str) -> None:
-        """Refuse a body before it is decoded, if it is known to exceed the rate limit.
-
-        Raises: IngestionRateExceeded.
-        """
-        limits = self._overrides.limits_of(tenant)
-        now_ns = self._clock.monotonic_ns()
-        try:
-            self.rate_limiter.check_body(tenant, limits, body, now_ns=now_ns)
-        except IngestionRateExceeded as error:
-            sender = Sender(tenant, push_format, limits.retention_period_ns)
-            known = Discard(
-                refusals.RATE_LIMITED, error.entries_count, error.size_bytes
-            )
-            self._metrics.discarded(sender, known)
-            raise
-
     async def push(
-        self,
-        tenant: str,
-        batch: EntryBatch,
-        *,
-        push_format: str = FORMAT,
-        body: BodyKey | None = None,
+        self, tenant: str, source: Body | EntryBatch, *, push_format: str = FORMAT
     ) -> None:
-        """Store the entries of one request.
+        """Store the entries of one request; return once all of them are durable.
 
         Args:
             tenant: a valid tenant id.
-            batch: the entries as decoded, not yet validated.
+            source: its body, or its entries if they are decoded already.
             push_format: the protocol, as metrics name it.
-            body: the request as received, for `check_rate`.
 
         Raises:
-            RequestRejected: some or all entries were refused.
+            RequestRejected: some or all entries were refused. Those that broke no rule
+                may be durable anyway: that is Loki's partial success, and sending them
+                again is harmless.
             Unavailable: the outcome is unknown; the client should try again.
         """
         self.pushes_count += 1
         began_ns = self._clock.monotonic_ns()
         limits = self._overrides.limits_of(tenant)
         sender = Sender(tenant, push_format, limits.retention_period_ns)
-        if is_small(batch):
-            await self._groups.push(sender, batch)
-        else:
-            await self._push_large(sender, batch, body)
+        key = None if isinstance(source, EntryBatch) else source.key
+        if key is not None:
+            self._check_retry(sender, limits, key)
+        with self._groups.in_progress():
+            parts = await self._prepared(tenant, source, limits)
+            refused = self._counted(sender, parts)
+            accepted = [part for part in parts if part.entries_count]
+            if accepted:
+                self._take_from_rate(sender, limits, accepted, key)
+            await self._store(sender, accepted, refused)
         latency_ns = limits.simulated_push_latency_ns
         if latency_ns:  # stored at once, acknowledged late to test clients
             took_ns = self._clock.monotonic_ns() - began_ns
             await asyncio.sleep(max(latency_ns - took_ns, 0) / NS_PER_S)
 
-    async def _push_large(
-        self, sender: Sender, batch: EntryBatch, body: BodyKey | None
-    ) -> None:
-        self._metrics.received(sender, batch)
+    def _check_retry(self, sender: Sender, limits: Limits, key: BodyKey) -> None:
+        """Refuse a body before it is decoded, if it is known to exceed the rate."""
+        now_ns = self._clock.monotonic_ns()
         try:
-            await self._push_alone(sender, batch)
+            self.rate_limiter.check_body(sender.tenant, limits, key, now_ns=now_ns)
         except IngestionRateExceeded as error:
-            if body is not None:
-                now_ns = self._clock.monotonic_ns()
-                self.rate_limiter.note_refused(
-                    sender.tenant, body, error, now_ns=now_ns
-                )
+            self._count_limited(sender, error)
             raise
 
-    async def _push_group(
-        self, sender: Sender, batches: Sequence[EntryBatch]
-    ) -> Sequence[Exception | None]:
-        """Store pushes that came together; return the outcome of each."""
-        together = joined(batches)
-        self._metrics.received(sender, together)
-        if len(batches) == 1:
-            return [await self._outcome(sender, together)]
-        valid = self._valid_batch(sender, together)
-        if valid is None:
-            alone = [self._outcome(sender, batch) for batch in batches]
-            return await asyncio.gather(*alone)
-        response = await self._ingester.push(sender.tenant, valid)
-        for discard in response.discards:
-            self._metrics.discarded(sender, discard)
-        return _outcomes_of(response, valid, batches)
+    async def _prepared(
+        self, tenant: str, source: Body | EntryBatch, limits: Limits
+    ) -> list[Prepared]:
+        """Return the parts of a push; only a large one has several."""
 
-    async def _outcome(self, sender: Sender, batch: EntryBatch) -> Exception | None:
-        try:
-            await self._push_alone(sender, batch)
-        except Exception as error:  # noqa: BLE001  # raised where the push waits
-            return error
-        return None
+        def in_group(part: Body | EntryBatch, size_bytes: int) -> Awaitable[Outcome]:
+            push = QueuedPush(tenant, part, limits, self._clock.now_ns())
+            return self._groups.submit(tenant, push, size_bytes)
 
-    async def _push_alone(self, sender: Sender, batch: EntryBatch) -> None:
-        """Store one push, a large one in parts."""
-        tenant = sender.tenant
-        limits = self._overrides.limits_of(tenant)
-        work = self._small if parts_count(batch) == 1 else self._large
-        verdicts, refused = [], Refusals()
-        for part in parts_of(batch, limits):
-            verdict, cut_count = await self._prepared(
-                tenant, work, work.decide, tenant, part, limits, self._clock.now_ns()
-            )
-            self._metrics.truncated(sender.tenant, cut_count)
-            refused.add(verdict.refusals)
-            verdicts.append(verdict)
+        if not isinstance(source, EntryBatch):
+            result, body_bytes = await in_group(source, source.key.length)
+            if isinstance(result, Exception):
+                raise result
+            source.reserve(body_bytes)
+            if isinstance(result, Prepared):
+                return [result]
+            source = await source.decoded_apart() if result is None else result
+        parts = []
+        for part in parts_of(source, limits):
+            result, _ = await in_group(part, part.held_bytes)
+            if isinstance(result, Exception):
+                raise result
+            assert isinstance(result, Prepared)
+            parts.append(result)
+        return parts
+
+    def _counted(self, sender: Sender, parts: Sequence[Prepared]) -> Refusals:
+        """Count what was received, cut and refused; return the refusals."""
+        refused = Refusals()
+        for part in parts:
+            self._metrics.received(sender, part.received)
+            self._metrics.truncated(sender.tenant, part.truncated_count)
+            if part.refusals is not None:
+                refused.add(part.refusals)
         for discard, policy in refused.discards:
             self._metrics.discarded(sender, discard, policy)
-        accepted = [verdict.batch for verdict in verdicts if len(verdict.batch)]
-        if accepted:
-            try:
-                self._take_from_rate(sender, accepted, limits)
-            except IngestionRateExceeded:
-                for each in accepted:
-                    limited = refusals.all_discarded(refusals.RATE_LIMITED, each)
-                    self._metrics.discarded(sender, limited)
-                raise
-        await self._store(sender, work, verdicts, refused)
+        return refused
 
-    async def _prepared(
-        self,
-        tenant: str,
-        work: Preparation,
-        call: Callable[P, T],
-        *given: P.args,
-        **named: P.kwargs,
-    ) -> T:
-        """Make the call: at once for a small push, on the thread for a large one."""
-        if work is self._small:
-            return call(*given, **named)
-        done = self._threads.of(tenant).submit(call, *given, **named)
-        return await asyncio.wrap_future(done)
-
-    async def _store(
+    def _take_from_rate(
         self,
         sender: Sender,
-        work: Preparation,
-        verdicts: Sequence[Verdict],
-        refused: Refusals,
+        limits: Limits,
+        parts: Sequence[Prepared],
+        key: BodyKey | None,
+    ) -> None:
+        now_ns = self._clock.monotonic_ns()
+        try:
+            self.rate_limiter.take(
+                sender.tenant,
+                limits,
+                entries_count=sum(part.entries_count for part in parts),
+                size_bytes=sum(part.size_bytes for part in parts),
+                now_ns=now_ns,
+            )
+        except IngestionRateExceeded as error:
+            self._count_limited(sender, error)
+            if key is not None:
+                self.rate_limiter.note_refused(sender.tenant, key, error, now_ns=now_ns)
+            raise
+
+    def _count_limited(self, sender: Sender, error: IngestionRateExceeded) -> None:
+        limited = Discard(refusals.RATE_LIMITED, error.entries_count, error.size_bytes)
+        self._metrics.discarded(sender, limited)
+
+    async def _store(
+        self, sender: Sender, parts: Sequence[Prepared], refused: Refusals
     ) -> None:
         """Send the accepted entries to the ingester.
 
         Raises: RequestRejected if we or the ingester refused any entry; Unavailable.
         """
-        tenant = sender.tenant
-        limits = self._overrides.limits_of(tenant)
         stored = refused_there = 0
         rejected: list[LokiError] = []
-        for verdict in verdicts:
-            if not len(verdict.batch):
-                continue
-            enriched = await self._prepared(
-                tenant, work, work.enriched, verdict, limits
-            )
-            response = await self._ingester.push(tenant, enriched)
-            stored += len(verdict.batch)
-            for discard in response.discards:
+        for part in parts:
+            errors, discards = await self._writes.store(sender.tenant, part)
+            stored += part.entries_count
+            for discard in discards:
                 self._metrics.discarded(sender, discard)
                 refused_there += discard.entries_count
-            rejected += response.rejected.values()
+            rejected += errors
         error = _aggregated(rejected) if rejected else refused.error()
         if isinstance(error, RequestRejected):
             error.entries_refused = refused.entries_count + refused_there
             error.entries_stored = max(stored - refused_there, 0)
         if error is not None:
             raise error
-
-    def _valid_batch(self, sender: Sender, batch: EntryBatch) -> EntryBatch | None:
-        """Return the entries to store if all of them are valid, else None.
-
-        If it returns None, nothing was counted or taken.
-        """
-        limits = self._overrides.limits_of(sender.tenant)
-        verdict, cut_count = self._small.decide(
-            sender.tenant, batch, limits, self._clock.now_ns()
-        )
-        if verdict.refusals.entries_count or not len(verdict.batch):
-            return None
-        try:
-            enriched = self._small.enriched(verdict, limits)
-            self._take_from_rate(sender, [verdict.batch], limits)
-        except RequestRejected:
-            return None
-        self._metrics.truncated(sender.tenant, cut_count)
-        return enriched
-
-    def _take_from_rate(
-        self, sender: Sender, batches: Sequence[EntryBatch], limits: Limits
-    ) -> None:
-        self.rate_limiter.take(
-            sender.tenant,
-            limits,
-            entries_count=sum(map(len, batches)),
-            size_bytes=sum(
-                b.total_line_bytes() + b.total_metadata_bytes() for b in batches
-            ),
-            now_ns=self._clock.monotonic_ns(),
-        )
-
-
-def _outcomes_of(
-    response: PushAnswer, stored: EntryBatch, batches: Sequence[EntryBatch]
-) -> list[Exception | None]:
-    """Return the outcome of each push of a batch that was joined from `batches`."""
-    if not response.rejected:
-        return [None] * len(batches)
-    push_of_row = np.repeat(np.arange(len(batches)), list(map(len, batches)))
-    push_of = dict(zip(stored.stream.tolist(), push_of_row.tolist(), strict=True))
-    outcomes: list[Exception | None] = [None] * len(batches)
-    rejected: dict[int, dict[int, LokiError]] = {}
-    for position, error in response.rejected.items():
-        rejected.setdefault(push_of[position], {})[position] = error
-    for push, errors in rejected.items():
-        outcomes[push] = error = _aggregated(errors.values())
-        if isinstance(error, RequestRejected):
-            error.entries_refused = sum(
-                discard.entries_count
-                for discard in response.discards
-                if discard.stream in errors
-            )
-            error.entries_stored = len(batches[push]) - error.entries_refused
-    return outcomes
 
 
 def _aggregated(rejected: Collection[LokiError]) -> LokiError:

@@ -32,29 +32,35 @@ class Verdict:
         batch: the accepted entries, under the label sets as they are stored; one
             that the push has in several places has them here too.
         streams: what is known of each of the batch's label sets.
-        refusals: what was refused.
+        refusals, refused: what was refused, and which rows; None for no row.
     """
 
     batch: EntryBatch
     streams: Sequence[ResolvedStream]
     refusals: Refusals
+    refused: Mask | None
 
 
 def validated(
     tenant: str,
     batch: EntryBatch,
     streams: Sequence[ResolvedStream],
+    metadata_bytes: Rows,
     *,
     limits: Limits,
     now_ns: int,
 ) -> Verdict:
-    """Return the entries of a push that pass every rule, and the refusals."""
+    """Return the entries of a push that pass every rule, and the refusals.
+
+    Args:
+        metadata_bytes: `batch.metadata_bytes()`.
+    """
     check = _Check(batch, streams, limits)
     if len(batch):
         check.streams(tenant, now_ns=now_ns)
         check.timestamps(now_ns=now_ns)
         check.lines()
-        check.metadata()
+        check.metadata(metadata_bytes)
     accepted = EntryBatch(
         [s.labels for s in streams],
         batch.stream,
@@ -65,7 +71,7 @@ def validated(
     )
     if check.refused is not None:
         accepted = accepted.filter(~check.refused)
-    return Verdict(*_covered(accepted, streams), check.refusals)
+    return Verdict(*_covered(accepted, streams), check.refusals, check.refused)
 
 
 def _covered(
@@ -157,23 +163,24 @@ class _Check:
                 refusals.LINE_TOO_LONG, sizes > bytes_max, sizes, bytes_max
             )
 
-    def metadata(self) -> None:
+    def metadata(self, sizes: Rows) -> None:
         """Refuse structured metadata that is disallowed, too large or too much."""
         batch, limits = self._batch, self._limits
         if not batch.metadata and batch.metadata_rest is None:
             return
-        counts = _pair_counts(batch)
         if not limits.allow_structured_metadata:
+            counts = _pair_counts(batch)
             self._refuse_entries(
                 refusals.METADATA_DISALLOWED, counts > 0, np.zeros_like(counts)
             )
-        sizes = _without_level(batch).metadata_bytes()
         bytes_max, count_max = limits.metadata_bytes_max, limits.metadata_names_max
         if bytes_max and sizes.max() > bytes_max:
+            sizes = _without_level(batch).metadata_bytes()
             self._refuse_entries(
                 refusals.METADATA_TOO_LARGE, sizes > bytes_max, sizes, bytes_max
             )
-        if count_max and counts.max() > count_max:
+        if count_max and (len(batch.metadata) > count_max or batch.metadata_rest):
+            counts = _pair_counts(batch)
             self._refuse_entries(
                 refusals.METADATA_TOO_MANY, counts > count_max, counts, count_max
             )

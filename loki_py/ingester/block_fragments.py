@@ -96,7 +96,7 @@ class BlockFragment(Fragment):
         part = self.part.of_streams(scope.streams.take(self.scan.numbers, mode="clip"))
         if part is None:
             return None
-        span = max(self.span[0], scope.hull[0]), min(self.span[1], scope.hull[1])
+        span = scope.span_within(self.span, part.min_ns, part.max_ns)
         min_ns, max_ns = max(part.min_ns, span[0]), min(part.max_ns, span[1] - 1)
         if (min_ns, max_ns) != (part.min_ns, part.max_ns):
             part = replace(part, min_ns=min_ns, max_ns=max_ns, is_cut=True)

@@ -1,180 +1,129 @@
-"""A snapshot of a head's rows, and how to find those of some streams in it.
+"""Snapshots of a head's rows, and how to find those of some streams in them.
 
-The oldest rows may be sorted by stream, so that a stream's rows are a slice. The newest
-ones are scanned by each query. Pure.
+A head is a sequence of *sections* in order of arrival. All but the last are closed and
+never change, so the results of queries over them can be cached. Pure; for any thread.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import pairwise
+from itertools import accumulate, pairwise
 
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.chunks.sorting import repeated_rows, rows_of_equal_times
 from loki_py.ingester.stream_table import Refs
-from loki_py.model.batch import EntryBatch, Rows, StreamIndex, concat, joined_arrays
+from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
 from loki_py.model.fragments import projected
-from loki_py.model.runs import run_starts
 from loki_py.model.scan import Columns
-
-FEW_STREAMS_MAX = 16
-"""Up to this many streams are looked up one by one; for more, rows are scanned."""
-
-_SHORT_REFS = 1 << 16
-"""Numbers of streams below this are sorted several times faster."""
 
 LocalOfRef = npt.NDArray[np.int32]
 """By ref, the number that a scan gives the stream; -1 if it does not want it."""
 
-
-def order_of(stream: StreamIndex) -> Rows:
-    """Return the stable order of rows by stream."""
-    if int(stream.max()) < _SHORT_REFS:
-        stream = stream.astype(np.uint16)
-    return np.argsort(stream, kind="stable")
+_NO_ROWS = np.zeros(0, np.int64)
 
 
-@dataclass(frozen=True, slots=True)
-class OrderedRows:
-    """Consecutive rows of a head, sorted by stream.
+class Section:
+    """Consecutive rows of a head, one or more; `stream` holds refs.
 
-    Attributes:
-        batch: rows of a stream are contiguous, in order of arrival.
-        arrival: uint32[n], the position that each row had before.
-        refs: the streams, ascending.
-        first: int64[k + 1], where the rows of each stream begin, and the end.
-        min_ns, max_ns: bounds of all timestamps.
+    Args:
+        unordered: the streams that have a row here which is not newer than all their
+            rows before. Only such a row can be a duplicate.
+        earlier: the sections before it.
     """
 
-    batch: EntryBatch
-    arrival: npt.NDArray[np.uint32]
-    refs: Refs
-    first: Rows
-    min_ns: int
-    max_ns: int
-
-    @classmethod
-    def of(cls, batches: Sequence[EntryBatch]) -> "OrderedRows":
-        """Return a sorted copy of the rows of adjacent batches."""
-        whole = concat(batches)
-        order = order_of(whole.stream)
-        batch = whole.take(order)
-        starts = run_starts(batch.stream)
-        times = batch.timestamp_ns
-        return cls(
-            batch,
-            order.astype(np.uint32),
-            batch.stream[starts],
-            np.append(starts, len(batch)),
-            int(times.min()),
-            int(times.max()),
-        )
+    def __init__(
+        self,
+        batches: Sequence[EntryBatch],
+        unordered: Refs,
+        earlier: "Sequence[Section]",
+        *,
+        is_closed: bool,
+    ) -> None:
+        self.batches, self.is_closed = batches, is_closed
+        self._unordered, self._earlier = unordered, earlier
+        self._repeats: Rows | None = None
+        self.min_ns = min(int(batch.timestamp_ns.min()) for batch in batches)
+        self.max_ns = max(int(batch.timestamp_ns.max()) for batch in batches)
+        self._count = sum(map(len, batches))
 
     def __len__(self) -> int:
-        return len(self.batch)
+        return self._count
 
-    def rows_of(self, refs: Refs, columns: Columns) -> list[EntryBatch]:
-        """Return the rows of each of some streams that has any."""
-        at = np.minimum(self.refs.searchsorted(refs), len(self.refs) - 1)
-        held = at[self.refs[at] == refs].tolist()
-        if not held:
-            return []
-        batch, first = projected(self.batch, columns), self.first
-        return [batch.slice(int(first[n]), int(first[n + 1])) for n in held]
+    def find(
+        self, local_of_ref: LocalOfRef, *, start_ns: int, end_ns: int
+    ) -> tuple[Rows, int]:
+        """Return the rows of some streams in [start, end), ascending.
+
+        Rows that repeat an earlier entry of the head are left out, and counted.
+        """
+        refs = joined_arrays([batch.stream for batch in self.batches])
+        rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
+        if start_ns > self.min_ns or end_ns <= self.max_ns:
+            times = self.times_of(rows)
+            rows = rows[(times >= start_ns) & (times < end_ns)]
+        if not (local_of_ref.take(self._unordered) >= 0).any():
+            return rows, 0
+        if self._repeats is None:  # two threads may compute it, with the same result
+            self._repeats = self._find_repeats()
+        unique = np.setdiff1d(rows, self._repeats, assume_unique=True)
+        return unique, len(rows) - len(unique)
+
+    def times_of(self, rows: Rows) -> Rows:
+        return joined_arrays([batch.timestamp_ns for batch in self.batches]).take(rows)
+
+    def take(self, rows: Rows, columns: Columns) -> list[EntryBatch]:
+        """Return ascending rows, from each batch that has any."""
+        return _taken(self.batches, rows, columns)
+
+    def _find_repeats(self) -> Rows:
+        """Return the rows that equal an earlier one, here or in another section."""
+        batches = [
+            batch
+            for section in (*self._earlier, self)
+            if section.max_ns >= self.min_ns and section.min_ns <= self.max_ns
+            for batch in section.batches
+        ]
+        refs = joined_arrays([batch.stream for batch in batches])
+        times = joined_arrays([batch.timestamp_ns for batch in batches])
+        is_near = (times >= self.min_ns) & (times <= self.max_ns)
+        rows = (is_near & np.isin(refs, self._unordered)).nonzero()[0]
+        rows = rows[rows_of_equal_times(refs[rows], times[rows])]
+        first = len(refs) - len(self)
+        if not len(rows) or rows[-1] < first:
+            return _NO_ROWS
+        repeats = rows[repeated_rows(concat(_taken(batches, rows, Columns())))]
+        own: Rows = repeats[repeats >= first] - first
+        return own
 
 
 @dataclass(frozen=True, slots=True)
 class HeadRows:
-    """The rows of a head, or some of them, as they were at one time.
+    """The rows of a head as they were at one time."""
 
-    Attributes:
-        ordered: the oldest, in parts.
-        batches: the others, in order of arrival.
-    """
-
-    ordered: Sequence[OrderedRows]
-    batches: Sequence[EntryBatch]
+    sections: Sequence[Section]
 
     def __len__(self) -> int:
-        return sum(map(len, self.ordered)) + sum(map(len, self.batches))
+        return sum(map(len, self.sections))
 
     def after(self, rows: int) -> Iterator[EntryBatch]:
-        """Yield all rows except the first `rows` that arrived."""
-        for part in self.ordered:
-            if rows < len(part):
-                yield part.batch.filter(part.arrival >= rows)
-            rows = max(rows - len(part), 0)
-        for batch in self.batches:
-            if rows < len(batch):
-                yield batch.slice(rows, len(batch))
-            rows = max(rows - len(batch), 0)
-
-    def groups(self, rows_max: int) -> "Iterator[HeadRows]":
-        """Yield the rows in groups of at most `rows_max`, or of one batch."""
-        ordered: list[OrderedRows] = []
-        batches: list[EntryBatch] = []
-        rows = 0
-        parts: list[OrderedRows | EntryBatch] = [*self.ordered, *self.batches]
-        for part in parts:
-            if rows and rows + len(part) > rows_max:
-                yield HeadRows(ordered, batches)
-                ordered, batches, rows = [], [], 0
-            if isinstance(part, OrderedRows):
-                ordered.append(part)
-            else:
-                batches.append(part)
-            rows += len(part)
-        if rows:
-            yield HeadRows(ordered, batches)
-
-    def selected(
-        self,
-        refs: Refs,
-        local_of_ref: LocalOfRef,
-        columns: Columns,
-        *,
-        start_ns: int,
-        end_ns: int,
-    ) -> list[EntryBatch]:
-        """Return the rows of some streams in [start, end), `stream` holding refs.
-
-        Those of a stream come in order of arrival.
-
-        `refs` and `local_of_ref` name the same streams, as a list and as a table.
-        """
-        found: list[EntryBatch] = []
-        is_few = len(refs) <= FEW_STREAMS_MAX
-        for part in self.ordered:
-            if part.max_ns < start_ns or part.min_ns >= end_ns:
-                continue
-            rows = part.rows_of(refs, columns) if is_few else [part.batch]
-            if is_few and start_ns <= part.min_ns and part.max_ns < end_ns:
-                found += rows
-            else:
-                found += _sought(rows, local_of_ref, columns, start_ns, end_ns)
-        return found + _sought(self.batches, local_of_ref, columns, start_ns, end_ns)
+        """Yield all rows except the first `rows` that arrived, duplicates too."""
+        for section in self.sections:
+            for batch in section.batches:
+                if rows < len(batch):
+                    yield batch.slice(rows, len(batch))
+                rows = max(rows - len(batch), 0)
 
 
-def _sought(
-    batches: Sequence[EntryBatch],
-    local_of_ref: LocalOfRef,
-    columns: Columns,
-    start_ns: int,
-    end_ns: int,
+def _taken(
+    batches: Sequence[EntryBatch], rows: Rows, columns: Columns
 ) -> list[EntryBatch]:
-    """Return the wanted rows of each batch that has any."""
-    if not batches:
-        return []
-    # Batches may be many and short, so they are searched together.
-    refs = joined_arrays([batch.stream for batch in batches])
-    rows = (local_of_ref.take(refs) >= 0).nonzero()[0]
-    times = joined_arrays([batch.timestamp_ns for batch in batches]).take(rows)
-    rows = rows[(times >= start_ns) & (times < end_ns)]
-    starts = np.cumsum([0, *map(len, batches)])
+    """Return ascending rows that are counted through all batches."""
+    starts = [*accumulate(map(len, batches), initial=0)]
     spans = pairwise(rows.searchsorted(starts).tolist())
     return [
         _rows_of(projected(batch, columns), rows[a:b] - start)
-        for batch, start, (a, b) in zip(batches, starts.tolist(), spans, strict=False)
+        for batch, start, (a, b) in zip(batches, starts, spans, strict=False)
         if a < b
     ]
 
@@ -182,6 +131,4 @@ def _sought(
 def _rows_of(batch: EntryBatch, rows: Rows) -> EntryBatch:
     """Return ascending rows of a batch, without a copy if they are contiguous."""
     start, end = int(rows[0]), int(rows[-1]) + 1
-    if end - start > len(rows):
-        return batch.take(rows)
-    return batch if len(rows) == len(batch) else batch.slice(start, end)
+    return batch.take(rows) if end - start > len(rows) else batch.slice(start, end)

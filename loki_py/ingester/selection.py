@@ -2,28 +2,29 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.sorting import has_equal_times, sort_and_deduplicate
 from loki_py.ingester.head import Head
-from loki_py.ingester.head_rows import FEW_STREAMS_MAX, HeadRows
+from loki_py.ingester.head_rows import Section
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
-from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.fragments import BatchFragment, Fragment, ScopedFragment, no_rows
+from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
+from loki_py.model.fragments import (
+    BatchFragment,
+    Fragment,
+    ScopedFragment,
+    no_rows,
+    projected,
+)
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan, Skipped
-from loki_py.model.scopes import Scope
-
-EVERYTHING = Columns()
+from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
+from loki_py.model.scopes import ALWAYS, Scope
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max
-
-FRAGMENT_ROWS_MAX = 40_000
-"""Rows of a head that one fragment holds, so that worker threads share a head."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,108 +53,111 @@ def wanted_of(table: StreamTable, scan: Scan) -> Wanted:
 
 @dataclass(frozen=True, slots=True)
 class HeadFragment(Fragment):
-    """Some rows of one head, as they were when the query arrived.
+    """The wanted rows of one section of a head, as they were when the query arrived.
 
     Attributes:
-        is_in_order: whether there are no duplicates among them, and those of a stream
-            are in order of time; else the fragment holds all of its head.
+        runs: those of the whole head.
+        min_ns, max_ns: the wanted times, as far as the section reaches.
+        name: identifies the section among all of this process.
+        span: the time range that it was restricted to, beyond that of the scan.
     """
 
     wanted: Wanted
-    held: HeadRows
+    section: Section
     runs: StreamRuns = field()
     origin: str = field()
-    rows_max: int = field()
-    is_in_order: bool = field()
+    min_ns: int = field()
+    max_ns: int = field()
+    name: str
+    span: tuple[int, int] = ALWAYS[0]
 
     @property
     def streams(self) -> Sequence[LabelSet]:
         return self.wanted.streams
 
     @property
-    def min_ns(self) -> int:
-        return max(int(self.runs.min_ns.min()), self.wanted.start_ns)
+    def rows_max(self) -> int:
+        return len(self.section)
 
     @property
-    def max_ns(self) -> int:
-        return min(int(self.runs.max_ns.max()), self.wanted.end_ns - 1)
+    def cache_key(self) -> str:
+        return f"{self.name} {self.span}" if self.section.is_closed else ""
 
     def read_timestamps(
         self, columns: Columns, stats: ReadStats
     ) -> Sequence[TimeRuns] | None:
         """Return each wanted row as a run; to sort them would cost more."""
-        if self._may_repeat():
+        batches = (projected(batch, columns) for batch in self.section.batches)
+        if any(batch.metadata or batch.metadata_rest is not None for batch in batches):
             return None
-        found = _batches_of(self.held, self.wanted, columns)
+        found = self.section.take(self._rows(stats), columns)
         if not found:
             return ()
-        if any(batch.metadata or batch.metadata_rest is not None for batch in found):
-            return None
-        refs = np.concatenate([batch.stream for batch in found])
+        refs = joined_arrays([batch.stream for batch in found])
         stats.head_rows += len(refs)
         numbers = self.wanted.local_of_ref.view(np.uint32)
-        times = [np.concatenate([batch.timestamp_ns for batch in found])]
+        times = [joined_arrays([batch.timestamp_ns for batch in found])]
         return [TimeRuns(self.streams, numbers, refs, np.ones(len(refs), int), times)]
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
-        """Return the wanted rows, each once."""
-        may_repeat = self._may_repeat()
-        needed = EVERYTHING if may_repeat else columns
-        batch = selected_of(self.held, self.wanted, needed)
-        if batch is None:
-            return no_rows(self.wanted.streams, EVERYTHING)
-        if may_repeat:
-            batch, dropped = sort_and_deduplicate(batch)
-            stats.duplicates += dropped
+        """Return the wanted rows, each once; those of a stream in order of arrival."""
+        rows = self._rows(stats)
+        if 0 < columns.limit < len(rows):
+            times = self.section.times_of(rows)
+            at = -columns.limit if columns.newest_first else columns.limit - 1
+            edge_ns = np.partition(times, at)[at]
+            rows = rows[times >= edge_ns if columns.newest_first else times <= edge_ns]
+        if not len(rows):
+            return no_rows(self.streams, columns)
+        batch = concat(self.section.take(rows, columns))
+        local = self.wanted.local_of_ref.view(np.uint32).take(batch.stream)
+        batch = replace(batch, streams=self.streams, stream=local)
         return BatchFragment(batch).read(columns, stats)
 
     def restrict(self, scope: Scope) -> Fragment | None:
-        start_ns = max(self.wanted.start_ns, scope.hull[0])
-        end_ns = min(self.wanted.end_ns, scope.hull[1])
-        wanted = replace(self.wanted, start_ns=start_ns, end_ns=end_ns)
-        runs = self.runs.clipped(start_ns, end_ns - 1)
-        return ScopedFragment.of(replace(self, wanted=wanted, runs=runs), scope)
+        span = scope.span_within(self.span, self.min_ns, self.max_ns)
+        min_ns, max_ns = max(self.min_ns, span[0]), min(self.max_ns, span[1] - 1)
+        runs = self.runs.clipped(min_ns, max_ns)
+        cut = replace(self, runs=runs, min_ns=min_ns, max_ns=max_ns, span=span)
+        return ScopedFragment.of(cut, scope)
 
-    def _may_repeat(self) -> bool:
-        """Return whether two rows may be equal; mostly they just came out of order."""
-        if self.is_in_order:
-            return False
-        times = selected_of(self.held, self.wanted, TIMES_ONLY)
-        return times is not None and has_equal_times(times)
+    def _rows(self, stats: ReadStats) -> Rows:
+        rows, duplicates = self.section.find(
+            self.wanted.local_of_ref, start_ns=self.min_ns, end_ns=self.max_ns + 1
+        )
+        stats.duplicates += duplicates
+        return rows
 
 
-def fragments_of_head(head: Head, wanted: Wanted, origin: str) -> list[Fragment]:
-    """Return the head's fragments for a scan; none if it has no wanted stream."""
+class HeadSelection(NamedTuple):
+    """The fragments of a head for a scan, its matching streams, and its others."""
+
+    fragments: list[Fragment]
+    chunks_count: int
+    skipped: Skipped
+
+
+def select_head(head: Head, wanted: Wanted, tenant: str, number: int) -> HeadSelection:
+    """Return what a tenant's head of one generation has for a scan."""
+    times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
     oldest_ns, newest_ns = head.bounds(wanted.refs)
     present = (newest_ns >= wanted.start_ns) & (oldest_ns < wanted.end_ns)
-    present &= newest_ns != NEVER_NS
-    local = np.flatnonzero(present)
+    local = np.flatnonzero(present & (newest_ns != NEVER_NS))
+    inside, outside = head.streams_counts(**times)
+    skipped = Skipped(outside_time=outside, other_streams=inside - len(local))
     if not len(local):
-        return []
+        return HeadSelection([], 0, skipped)
     runs = StreamRuns(local.astype(np.uint32), oldest_ns[local], newest_ns[local])
-    refs = wanted.refs[local]
-    if len(refs) <= FEW_STREAMS_MAX:
-        head.put_in_order()
-    may_repeat = head.may_repeat(refs)
-    held, rows_max = head.held(), head.rows_max(refs)
-
-    def fragment(rows: HeadRows, rows_max: int) -> Fragment:
-        return HeadFragment(wanted, rows, runs, origin, rows_max, not may_repeat)
-
-    if may_repeat or rows_max <= FRAGMENT_ROWS_MAX:
-        return [fragment(held, rows_max)]
-    return [fragment(rows, len(rows)) for rows in held.groups(FRAGMENT_ROWS_MAX)]
-
-
-def skipped_of_head(
-    head: Head, wanted: Wanted, fragments: Sequence[Fragment]
-) -> Skipped:
-    """Return which streams of the head are in none of its fragments for a scan."""
-    inside, outside = head.streams_counts(
-        start_ns=wanted.start_ns, end_ns=wanted.end_ns
-    )
-    matched = len(fragments[0].runs.stream) if fragments else 0
-    return Skipped(outside_time=outside, other_streams=inside - matched)
+    first_ns = max(int(runs.min_ns.min()), wanted.start_ns)
+    last_ns = min(int(runs.max_ns.max()), wanted.end_ns - 1)
+    fragments: list[Fragment] = []
+    for position, section in enumerate(head.held().sections):
+        bounds = max(section.min_ns, first_ns), min(section.max_ns, last_ns)
+        if bounds[0] <= bounds[1]:
+            origin = f"head/{number}"
+            name = f"{tenant}/{origin}/{position}"
+            fragments.append(HeadFragment(wanted, section, runs, origin, *bounds, name))
+    return HeadSelection(fragments, len(local), skipped)
 
 
 def all_of(refs: Refs, table: StreamTable) -> Wanted:
@@ -161,20 +165,3 @@ def all_of(refs: Refs, table: StreamTable) -> Wanted:
     local_of_ref = np.full(table.capacity, -1, np.int32)
     local_of_ref[refs.astype(np.intp)] = np.arange(len(refs), dtype=np.int32)
     return Wanted(table.labels_of(refs), refs, local_of_ref, FIRST_NS, LAST_NS)
-
-
-def selected_of(
-    held: HeadRows, wanted: Wanted, columns: Columns = EVERYTHING
-) -> EntryBatch | None:
-    """Return the wanted rows, those of a stream in order of arrival; None for none."""
-    found = _batches_of(held, wanted, columns)
-    if not found:
-        return None
-    batch = concat(found)
-    local = wanted.local_of_ref.view(np.uint32).take(batch.stream)
-    return replace(batch, streams=wanted.streams, stream=local)
-
-
-def _batches_of(held: HeadRows, wanted: Wanted, columns: Columns) -> list[EntryBatch]:
-    times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
-    return held.selected(wanted.refs, wanted.local_of_ref, columns, **times)

@@ -40,7 +40,7 @@ from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache, Snapshot
 from loki_py.ingester.recovery import Replay, delete_cut_segments
-from loki_py.ingester.selection import fragments_of_head, skipped_of_head, wanted_of
+from loki_py.ingester.selection import select_head, wanted_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.ingester.tails import Tails
 from loki_py.model.batch import EntryBatch
@@ -601,10 +601,10 @@ def select(
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
-        mine = fragments_of_head(head, wanted, f"head/{number}")
-        skipped.append(skipped_of_head(head, wanted, mine))
-        fragments += mine
-        chunks += len(mine[0].runs.stream) if mine else 0  # they share their runs
+        mine = select_head(head, wanted, tenant, number)
+        fragments += mine.fragments
+        chunks += mine.chunks_count
+        skipped.append(mine.skipped)
     held = Snapshot(tenant, wanted, [(n, head.held()) for n, head in heads], files)
     if scan.newest_first:
         fragments.reverse()

@@ -28,18 +28,26 @@ struct counts { u32 streams, rows, pairs; };
 
 struct push {
     const u8 *body;
-    u32 body_bytes, metadata_bytes_max; /* the latter of one entry in JSON */
-    struct counts room, *count;
+    const u32 *body_end; /* `body` has several bodies, one behind the other */
+    u32 bodies, metadata_bytes_max; /* the latter of one entry in JSON */
+    struct counts room, *count, *count_after; /* the last for each body */
     enum outcome *outcome;
     struct stream { u32 labels_start, labels_end, rows; } *stream;
     i64 *time, *pair_row;
     struct texts line, name, value;
 };
 
-static inline void begin_push(struct push *push) {
+/* Read each body within its own bounds, up to the first that is not DECODED. */
+static inline void read_bodies(struct push *push, void read(struct push *, struct span)) {
     *push->count = (struct counts){0};
-    *push->outcome = MALFORMED;
+    *push->outcome = DECODED;
     *push->line.offset = *push->name.offset = *push->value.offset = 0;
+    struct span body = {.end = push->body};
+    for (u32 i = 0; i < push->bodies && *push->outcome == DECODED; i++) {
+        body = (struct span){body.end, push->body + push->body_end[i]};
+        read(push, body);
+        push->count_after[i] = *push->count;
+    }
 }
 
 /* Note that a text was written from `texts->to` up to `end`. */

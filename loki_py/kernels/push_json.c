@@ -97,13 +97,15 @@ static const u8 *read_stream(const u8 *at, struct push *push) {
     return labels.at ? at : NULL;
 }
 
-KERNEL(decode_json, struct push)(struct push *push) {
-    begin_push(push);
+/* A truncated body is read on into the next one, and so does not end where it should. */
+static void read_request(struct push *push, struct span body) {
     bool more;
-    const u8 *at = begin(expect_key(expect(push->body, '{'), "streams"), '[', &more);
+    const u8 *at = begin(expect_key(expect(body.at, '{'), "streams"), '[', &more);
     while (at && more)
         at = next(read_stream(at, push), ']', &more);
     at = expect(at, '}');
-    if (at && past_space(at) == push->body + push->body_bytes)
-        *push->outcome = DECODED;
+    if (!at || at > body.end || past_space(at) < body.end)
+        *push->outcome = MALFORMED;
 }
+
+KERNEL(decode_json, struct push)(struct push *push) { read_bodies(push, read_request); }

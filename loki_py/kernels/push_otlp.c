@@ -31,8 +31,9 @@ struct items { u32 resources, scopes, rows, pairs; };
 
 struct otlp {
     const u8 *body;
-    u32 body_bytes, record_fields_max;
-    struct items room;
+    const u32 *body_end; /* `body` has several requests, one behind the other */
+    u32 bodies, record_fields_max;
+    struct items room, *count_after; /* the latter for each request */
     struct {
         enum outcome outcome;
         u32 tag, wire_type; /* of an error in a record: its field, and the right type */
@@ -213,8 +214,11 @@ static void read_group(struct otlp *otlp, struct span group) {
 KERNEL(decode_otlp, struct otlp)(struct otlp *otlp) {
     __builtin_memset(otlp->state, 0, sizeof *otlp->state);
     *otlp->line.offset = *otlp->strings.offset = *otlp->name.offset = *otlp->value.offset = 0;
-    struct span request = {otlp->body, otlp->body + otlp->body_bytes};
-    for (struct field field; next_field(&otlp->state->outcome, &request, &field);)
-        if (field.tag == TAG(1, BYTES))
-            read_group(otlp, field.bytes);
+    for (u32 i = 0, start = 0; i < otlp->bodies; start = otlp->body_end[i++]) {
+        struct span request = {otlp->body + start, otlp->body + otlp->body_end[i]};
+        for (struct field field; next_field(&otlp->state->outcome, &request, &field);)
+            if (field.tag == TAG(1, BYTES))
+                read_group(otlp, field.bytes);
+        otlp->count_after[i] = otlp->state->count;
+    }
 }

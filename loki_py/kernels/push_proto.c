@@ -50,11 +50,10 @@ static void read_stream(struct push *push, struct span stream) {
     add_stream(push, labels, first_row);
 }
 
-KERNEL(decode_proto, struct push)(struct push *push) {
-    begin_push(push);
-    *push->outcome = DECODED;
-    struct span request = {push->body, push->body + push->body_bytes};
+static void read_request(struct push *push, struct span request) {
     for (struct field field; next_field(push->outcome, &request, &field);)
         if (field.tag == TAG(1, BYTES))
             read_stream(push, field.bytes);
 }
+
+KERNEL(decode_proto, struct push)(struct push *push) { read_bodies(push, read_request); }

@@ -1,5 +1,6 @@
 """Entry batches: log entries as columns, from the request to the result."""
 
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeAlias
@@ -26,6 +27,10 @@ VIEW_BYTES = 16
 """What says where a line lies in place."""
 
 REST_TYPE = pa.map_(pa.large_string(), pa.large_string())
+
+_OFFSET = struct.Struct("=q")
+_CELLS_MAX = 1 << 13
+"""Short columns are measured as one, up to this many values: each call is costly."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,10 +88,12 @@ class EntryBatch:
 
     def metadata_bytes(self) -> npt.NDArray[np.int64]:
         """Return per entry the bytes of metadata names and values, int64[n]."""
-        total = np.zeros(len(self), dtype=np.int64)
-        for name, values in self.metadata.items():
-            sizes = np.diff(offsets_of(values)) + len(name.encode())
-            total += sizes * ~null_mask_of(values) if values.null_count else sizes
+        columns, count = self.metadata, len(self)
+        total = np.zeros(count, dtype=np.int64)
+        step = max(_CELLS_MAX // max(count, 1), 1)
+        for first in range(0, len(columns) if count else 0, step):
+            names = [*columns][first : first + step]
+            total += _pair_bytes(names, [columns[name] for name in names])
         if self.metadata_rest is not None:
             total += _map_bytes(self.metadata_rest)
         return total
@@ -100,7 +107,7 @@ class EntryBatch:
         total = 0
         for name, values in self.metadata.items():
             present = len(values) - values.null_count
-            total += present * len(name.encode()) + total_bytes_of(values)
+            total += present * len(name.encode()) + _span_bytes(values)
         if self.metadata_rest is not None:
             total += int(_map_bytes(self.metadata_rest).sum())
         return total
@@ -154,10 +161,33 @@ class EntryBatch:
         )
 
 
+def _span_bytes(values: "pa.LargeStringArray") -> int:
+    """Return the bytes from the first value to the last; nulls rarely have any."""
+    if not len(values):
+        return 0
+    offsets, first = values.buffers()[1], _OFFSET.size * values.offset
+    [start] = _OFFSET.unpack_from(offsets, first)
+    [end] = _OFFSET.unpack_from(offsets, first + _OFFSET.size * len(values))
+    return int(end - start)
+
+
 def _held_bytes_of(values: "pa.LargeStringArray") -> int:
     """Return about `values.nbytes`, which takes several times as long."""
-    offsets = offsets_of(values)
-    return int(offsets[-1] - offsets[0]) + offsets.itemsize * len(values)
+    return _span_bytes(values) + _OFFSET.size * len(values)
+
+
+def _pair_bytes(
+    names: Sequence[str], columns: "Sequence[pa.LargeStringArray]"
+) -> npt.NDArray[np.int64]:
+    """Return per row the bytes of the names and values that are not null."""
+    joined = columns[0] if len(columns) == 1 else pa.concat_arrays(columns)
+    offsets, shape = offsets_of(joined), (len(columns), -1)
+    sizes = (offsets[1:] - offsets[:-1]).reshape(shape)
+    sizes += np.array([[len(name.encode())] for name in names])
+    if joined.null_count:
+        sizes[null_mask_of(joined).reshape(shape)] = 0
+    total: npt.NDArray[np.int64] = sizes.sum(axis=0)
+    return total
 
 
 def value_bytes_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:
@@ -175,8 +205,7 @@ def total_bytes_of(values: "pa.LargeStringArray") -> int:
     """Return the bytes of all values of a text array, at once."""
     if values.null_count or views.is_viewed(values):
         return int(value_bytes_of(values).sum())
-    offsets = offsets_of(values)
-    return int(offsets[-1] - offsets[0])
+    return _span_bytes(values)
 
 
 def offsets_of(values: "pa.LargeStringArray") -> npt.NDArray[np.int64]:

@@ -42,6 +42,20 @@ class Scope:
         """The start of the first span and the end of the last."""
         return self.spans[0][0], self.spans[-1][1]
 
+    def span_within(
+        self, span: tuple[int, int], min_ns: int, max_ns: int
+    ) -> tuple[int, int]:
+        """Return the span, narrowed by the ends of the hull that cut off some time.
+
+        The span is part of a cache key. An end that moves with each query, far from
+        these timestamps, must not change it.
+        """
+        start_ns, end_ns = self.hull
+        return (
+            start_ns if start_ns > min_ns else span[0],
+            end_ns if end_ns <= max_ns else span[1],
+        )
+
     def covers(self, min_ns: int, max_ns: int) -> bool:
         """Return whether one span contains both timestamps."""
         return any(start <= min_ns and max_ns < end for start, end in self.spans)

@@ -317,15 +317,21 @@ class Log:
             elif self._stopping:
                 done.set_exception(NotReady("the write-ahead log is stopping"))
             else:
+                if not self._queue:
+                    # Appends that are ready now, of other tenants, share the sync.
+                    self._loop.call_soon(self._wake)
                 self._queue.append(item)
                 self._queued_bytes += item.bytes
-                self._changed.notify()
                 ref = self._appended.get(segment)
                 size_bytes = item.bytes + (
                     ref.size_bytes if ref else SEGMENT_HEADER_BYTES
                 )
                 self._appended[segment] = SegmentRef(segment, header.seed, size_bytes)
         return done
+
+    def _wake(self) -> None:
+        with self._changed:
+            self._changed.notify()
 
     def rotate(self) -> list[SegmentRef]:
         """Begin a new segment; return those with the appends since the last call.

@@ -4,8 +4,12 @@ from collections.abc import Mapping
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from loki_py.model.batch import METADATA_COLUMNS_MAX, REST_TYPE, Rows
+
+_CELLS_MAX = 1 << 16
+"""Short columns are taken together, up to this many values: each call is costly."""
 
 
 def metadata_columns(
@@ -29,14 +33,15 @@ def metadata_columns(
     )
     order = np.argsort(codes, kind="stable")
     edges = np.searchsorted(codes[order], np.arange(METADATA_COLUMNS_MAX + 1))
-    columns = {}
-    for code, name in enumerate(encoded.dictionary[:METADATA_COLUMNS_MAX].to_pylist()):
-        pairs = order[edges[code] : edges[code + 1]]
-        pair_of = np.full(count, -1, np.int64)
-        pair_of[rows[pairs]] = pairs
-        validity = pa.py_buffer(np.packbits(pair_of >= 0, bitorder="little"))
-        buffers = [validity, pa.py_buffer(pair_of)]
-        columns[name] = values.take(pa.Array.from_buffers(pa.int64(), count, buffers))
+    distinct = encoded.dictionary[:METADATA_COLUMNS_MAX].to_pylist()
+    columns: dict[str, pa.LargeStringArray] = {}
+    step = max(_CELLS_MAX // count, 1)
+    for first in range(0, len(distinct), step):
+        some = distinct[first : first + step]
+        pairs = order[edges[first] : edges[first + len(some)]]
+        pair_of = np.full((len(some), count), -1, np.int64)
+        pair_of[codes[pairs] - first, rows[pairs]] = pairs
+        columns |= zip(some, _taken(values, pair_of), strict=True)
     if len(encoded.dictionary) <= METADATA_COLUMNS_MAX:
         return columns, None
     beyond = order[edges[-1] :]
@@ -49,3 +54,16 @@ def metadata_columns(
         pa.array(offsets, pa.int32()), names.take(index), values.take(index)
     )
     return columns, rest.cast(REST_TYPE)
+
+
+def _taken(values: "pa.LargeStringArray", pair_of: Rows) -> "list[pa.LargeStringArray]":
+    """Return a column for each row of positions in `values`; -1 becomes null."""
+    validity = pa.py_buffer(np.packbits(pair_of >= 0, bitorder="little"))
+    buffers = [validity, pa.py_buffer(pair_of)]
+    index = pa.Array.from_buffers(pa.int64(), pair_of.size, buffers)
+    taken, count = pc.call_function("array_take", [values, index]), pair_of.shape[1]
+    if len(pair_of) == 1:
+        return [taken]
+    # Each gets buffers of its own, or it would carry all others when it is pickled.
+    starts = range(0, pair_of.size, count)
+    return [pa.concat_arrays([taken.slice(start, count)]) for start in starts]

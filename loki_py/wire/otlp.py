@@ -1,14 +1,17 @@
-"""Decode an OTLP log body, whatever its encoding and content type, into columns."""
+"""Decode OTLP log bodies, whatever their encoding and content type, into columns."""
 
+from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from loki_py.config.otlp import OtlpRules
 from loki_py.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
-from loki_py.wire.otlp_batch import batch_of
+from loki_py.model.joined_batch import JoinedBatch
+from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody
+from loki_py.wire.otlp_batch import Records, pushes_of
 from loki_py.wire.otlp_json import decode_records
-from loki_py.wire.push import NO_STREAMS, DecodedPush
 
 if TYPE_CHECKING:
     from loki_py.wire.otlp_proto import OtlpProtoDecoder
@@ -20,8 +23,13 @@ ENCODINGS = ("", "gzip", "zstd", "lz4", "deflate")
 JSON_TYPE, PROTO_TYPE = "application/json", "application/x-protobuf"
 
 
-class OtlpDecoder:
-    """Decodes OTLP bodies, and caches their resources. Not thread-safe."""
+class _Form(NamedTuple):
+    is_json: bool
+    rules: OtlpRules
+
+
+class OtlpDecoder(Decoder):
+    """Decodes OTLP bodies, and caches their resources."""
 
     @cached_property
     def _proto(self) -> "OtlpProtoDecoder":
@@ -30,24 +38,20 @@ class OtlpDecoder:
 
         return OtlpProtoDecoder()
 
-    def decode(
+    def plain(
         self,
         body: bytes,
         *,
         content_type: str,
-        content_encoding: str,
+        content_encoding: str = "",
         decoded_bytes_max: int,
-        rules: OtlpRules,
-        now_ns: int,
-    ) -> DecodedPush:
-        """Return the entries of one request.
+        **options: Any,
+    ) -> PlainBody:
+        """Return the body.
 
         Args:
-            decoded_bytes_max: how large the body may be after decompression.
-            rules: what becomes of attributes.
-            now_ns: the time of records that have none.
-
-        Raises: ValidationFailed, BodyTooLarge.
+            options: `rules`, what becomes of attributes; `now_ns`, the time of records
+                that have none.
         """
         media_type = content_type.partition(";")[0].strip().lower()
         if media_type not in {JSON_TYPE, PROTO_TYPE}:
@@ -58,9 +62,23 @@ class OtlpDecoder:
                 f"unsupported content encoding {encoding}: only gzip, lz4 and zstd"
                 " are supported"
             )
-        plain = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
-        decode = decode_records if media_type == JSON_TYPE else self._proto.decode
-        records = decode(plain, rules)
-        if not len(records.time_ns):
-            raise ValidationFailed(NO_STREAMS, status=422)
-        return DecodedPush(batch_of(records, rules, now_ns=now_ns), len(plain), FORMAT)
+        data = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
+        form = _Form(media_type == JSON_TYPE, options["rules"])
+        return PlainBody(data, form, options["now_ns"])
+
+    def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
+        is_json, rules = cast("_Form", bodies[0].form)
+        if not is_json:
+            records = self._proto.decode_all([body.data for body in bodies], rules)
+            return _pushes_of(records, rules, bodies)
+        return JoinedBatch.concat(
+            [_pushes_of(decode_records(b.data, rules), rules, [b]) for b in bodies]
+        )
+
+
+def _pushes_of(
+    records: Records, rules: OtlpRules, bodies: Sequence[PlainBody]
+) -> JoinedBatch:
+    if any(start == end for start, end in pairwise(records.row_edges)):
+        raise ValidationFailed(NO_STREAMS, status=422)
+    return pushes_of(records, rules, now_ns=[body.now_ns for body in bodies])

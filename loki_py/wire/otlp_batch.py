@@ -16,9 +16,11 @@ from loki_py.config.otlp import OtlpAction, OtlpRules
 from loki_py.model.batch import (
     EntryBatch,
     Rows,
+    StreamIndex,
     Timestamps,
     within_columns_max,
 )
+from loki_py.model.joined_batch import JoinedBatch, check_distinct_names
 from loki_py.model.labels import LabelSet, normalized_name
 from loki_py.model.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
@@ -92,12 +94,13 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """The n log records of a request, scope after scope.
+    """The n log records of one or more requests, scope after scope.
 
     Attributes:
         time_ns, observed_ns: int64[n]; 0 if not set.
         numbers: numeric fields by the name they are stored under; 0 if not set.
         texts: the other fields; null if not set, None if no record has the field.
+        row_edges, resource_edges: where each request begins, and the last one ends.
     """
 
     resources: Sequence[Resource]
@@ -108,6 +111,8 @@ class Records:
     numbers: Mapping[str, Rows]
     texts: Mapping[str, Texts | None]
     attributes: Attributes
+    row_edges: Sequence[int]
+    resource_edges: Sequence[int]
 
 
 def resource_of(attributes: Iterable[tuple[str, Any]], rules: OtlpRules) -> Resource:
@@ -134,10 +139,17 @@ def scope_metadata_of(
     return tuple(flat for pair in given for flat in flattened(*pair))
 
 
-def batch_of(records: Records, rules: OtlpRules, *, now_ns: int) -> EntryBatch:
-    """Return the entries; a record without any time gets `now_ns`."""
+def pushes_of(
+    records: Records, rules: OtlpRules, *, now_ns: Sequence[int]
+) -> JoinedBatch:
+    """Return the entries; a record without any time gets its request's `now_ns`.
+
+    Raises: NotJoinable.
+    """
     timestamp_ns = np.where(records.time_ns, records.time_ns, records.observed_ns)
-    timestamp_ns[timestamp_ns == 0] = now_ns
+    if not timestamp_ns.all():
+        received_ns = np.repeat(now_ns, np.diff(records.row_edges))
+        timestamp_ns = np.where(timestamp_ns, timestamp_ns, received_ns)
     labels, attributes, rest = _by_rules(records.attributes, rules, len(timestamp_ns))
     # The observed time is metadata only if it is not the entry's timestamp.
     observed_ns = np.where(records.time_ns, records.observed_ns, 0)
@@ -146,6 +158,8 @@ def batch_of(records: Records, rules: OtlpRules, *, now_ns: int) -> EntryBatch:
     own = {name: values for name, values in fields.items() if values is not None}
     if rules.severity_text_as_label and SEVERITY_TEXT in own:
         labels = {**labels, SEVERITY_TEXT: own.pop(SEVERITY_TEXT)}
+    if len(now_ns) > 1:
+        check_distinct_names(labels)
     scopes = records.scopes
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
     resource = np.array([each.resource for each in scopes])[scope]
@@ -158,9 +172,9 @@ def batch_of(records: Records, rules: OtlpRules, *, now_ns: int) -> EntryBatch:
         columns[name] = (
             pc.coalesce(values, columns[name]) if name in columns else values
         )
-    streams, stream = _streams(records, resource, labels)
+    streams, stream, stream_edges = _streams(records, resource, labels)
     batch = EntryBatch(streams, stream, timestamp_ns, records.body, columns, rest)
-    return within_columns_max(batch)
+    return JoinedBatch(within_columns_max(batch), records.row_edges, stream_edges)
 
 
 def _by_rules(
@@ -199,11 +213,14 @@ def _shared_columns(
 
 def _streams(
     records: Records, resource: Rows, labels: Mapping[str, Texts]
-) -> tuple[Sequence[LabelSet], "np.typing.NDArray[np.uint32]"]:
-    """Return the label sets, of resource and record together, and that of each row."""
+) -> tuple[Sequence[LabelSet], StreamIndex, Sequence[int]]:
+    """Return the label sets, of resource and record together, and that of each row.
+
+    Also returns where the label sets of each request begin, and their end.
+    """
     if not labels:
         given = [each.labels for each in records.resources]
-        return given, resource.astype(np.uint32)
+        return given, resource.astype(np.uint32), records.resource_edges
     encoded = {name: values.dictionary_encode() for name, values in labels.items()}
     codes = [e.indices.fill_null(-1).to_numpy() for e in encoded.values()]
     groups, stream = np.unique(
@@ -222,4 +239,5 @@ def _streams(
         )
         for of_resource, *chosen in groups.T.tolist()
     ]
-    return streams, stream.ravel().astype(np.uint32)
+    edges = groups[0].searchsorted(records.resource_edges).tolist()
+    return streams, stream.ravel().astype(np.uint32), edges

@@ -107,6 +107,8 @@ def _records_of(request: Request, rules: OtlpRules) -> Records:
         {name: np.array(each, np.int64) for name, each in numbers.items() if any(each)},
         {name: pa.array(each, _TEXT) for name, each in texts.items() if any(each)},
         _attributes_of(records),
+        row_edges=(0, len(records)),
+        resource_edges=(0, len(resources)),
     )
 
 

@@ -34,7 +34,7 @@ from loki_py.wire.otlp_batch import (
     scope_metadata_of,
 )
 from loki_py.wire.otlp_values import text_of
-from loki_py.wire.push_columns import copied_texts
+from loki_py.wire.push_columns import copied_texts, ends_of
 
 COUNTS_MAX = {
     "resources": 2_000_000,
@@ -94,12 +94,14 @@ class OtlpProtoDecoder:
         self._rules = OtlpRules()
         self._resources: dict[bytes, Resource] = {}
 
-    def decode(self, body: bytes, rules: OtlpRules) -> Records:
-        """Return the records of an uncompressed body; they may be none.
+    def decode_all(self, bodies: Sequence[bytes], rules: OtlpRules) -> Records:
+        """Return the records of uncompressed bodies, which may have none.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        columns = _columns_of(body)
+        body = b"".join(bodies)
+        check_count(len(body), what="bytes", count_max=BODY_BYTES_MAX)
+        columns = _columns_of(body, bodies)
         if body and not columns.resources:
             raise ValidationFailed("proto: no field of the body is one of OTLP logs")
         try:
@@ -108,6 +110,8 @@ class OtlpProtoDecoder:
             raise ValidationFailed(f"proto: {error}") from None
 
     def _records(self, body: bytes, columns: "_Columns", rules: OtlpRules) -> Records:
+        if rules != self._rules or len(self._resources) >= RESOURCES_CACHED_MAX:
+            self._rules, self._resources = rules, {}
         resources = [self._resource(body[a:b], rules) for a, b in columns.resources]
         messages = [body[start:end] for start, end, _, _ in columns.scopes]
         metadata = {each: _scope_metadata(each, rules) for each in set(messages)}
@@ -126,15 +130,16 @@ class OtlpProtoDecoder:
             dict(zip(_NUMBERS, numbers, strict=True)),
             dict(zip(_STRINGS, _split(columns.strings), strict=True)),
             Attributes(columns.pair_row, columns.names, *values),
+            *(columns.row_edges, columns.resource_edges),
         )
 
     def _resource(self, message: bytes, rules: OtlpRules) -> Resource:
-        if rules is not self._rules or len(self._resources) >= RESOURCES_CACHED_MAX:
-            self._rules, self._resources = rules, {}
         known = self._resources.get(message)
         if known is None:
             pairs = _pairs_of(_ResourceMessage.FromString(message).attributes)
-            known = self._resources[message] = resource_of(pairs, rules)
+            known = resource_of(pairs, rules)
+            if len(self._resources) < RESOURCES_CACHED_MAX:
+                self._resources[message] = known
         return known
 
 
@@ -179,23 +184,27 @@ class _Columns(NamedTuple):
     pair_row: Rows
     other_bodies: _Spans
     other_values: _Spans
+    row_edges: Sequence[int]
+    resource_edges: Sequence[int]
     bodies: Texts
     strings: Texts
     names: Texts
     values: Texts
 
 
-def _columns_of(body: bytes, room: Sequence[int] = ()) -> _Columns:
-    """Run the kernel; `room` has the numbers of COUNTS_MAX if they are known."""
+def _columns_of(
+    body: bytes, bodies: Sequence[bytes], room: Sequence[int] = ()
+) -> _Columns:
+    """Decode the joined bodies; `room` has the numbers of COUNTS_MAX if known."""
     size = len(body)
-    check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
     limits = zip(_ITEM_BYTES, COUNTS_MAX.values(), strict=True)
     room = room or [min(size // item + 1, most) for item, most in limits]
     resources, scopes, rows, pairs = room
     strings = len(_STRINGS) * rows
-    state, *found = run(
+    after, state, *found = run(
         "decode_otlp",
-        *(body, size, RECORD_FIELDS_MAX, *room, Output(np.uint32, 9)),
+        *(body, ends_of(bodies), len(bodies), RECORD_FIELDS_MAX, *room),
+        *(Output(np.uint32, 4 * len(bodies)), Output(np.uint32, 9)),
         *(Output(np.uint32, 2 * resources), Output(np.uint32, 4 * scopes)),
         *(Output(np.int64, 5 * rows), Output(np.int64, pairs)),
         *(Output(np.uint32, 3 * rows), Output(np.uint32, 3 * pairs)),
@@ -209,7 +218,7 @@ def _columns_of(body: bytes, room: Sequence[int] = ()) -> _Columns:
     if any(count > most for count, most in zip(counts, room, strict=True)):
         for count, (what, most) in zip(counts, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=most)
-        return _columns_of(body, counts)
+        return _columns_of(body, bodies, counts)
     resources, scopes, rows, pairs = counts
     lengths = rows, len(_STRINGS) * rows, pairs, pairs
     return _Columns(
@@ -219,6 +228,8 @@ def _columns_of(body: bytes, room: Sequence[int] = ()) -> _Columns:
         found[3][:pairs].copy(),
         found[4].reshape(-1, 3)[:other_bodies].copy(),
         found[5].reshape(-1, 3)[:other_values].copy(),
+        [0, *after[2::4].tolist()],
+        [0, *after[::4].tolist()],
         *map(copied_texts, found[6::2], found[7::2], lengths),
     )
 

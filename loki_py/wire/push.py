@@ -1,78 +1,66 @@
-"""Decode a push body, whatever its encoding and content type, into columns."""
+"""Decode push bodies, whatever their encoding and content type, into columns."""
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from enum import Enum
+from itertools import pairwise
+from typing import Any
 
 from loki_py.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
-from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch
+from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.push_json import JsonDecoder
 from loki_py.wire.push_proto import ProtoDecoder
 
-NO_STREAMS = "error at least one valid stream is required for ingestion"
+_Form = Enum("_Form", ("PROTOBUF", "JSON", "LEGACY_JSON"))
 
 
-@dataclass(frozen=True, slots=True)
-class DecodedPush:
-    """A push as columns, not yet validated.
-
-    Attributes:
-        batch: the entries; label sets may repeat, and may repeat a name.
-        body_bytes: size of the body after decompression.
-        format: "json" or "protobuf", as metrics name it.
-    """
-
-    batch: EntryBatch
-    body_bytes: int
-    format: str
-
-
-class PushDecoder:
-    """Decodes push bodies; holds the cache of label strings seen before.
-
-    Not thread-safe.
-    """
+class PushDecoder(Decoder):
+    """Decodes the bodies of Loki's API; caches the label strings seen before."""
 
     def __init__(self) -> None:
         cache = LabelCache()
         self._json = JsonDecoder(cache)
         self._proto = ProtoDecoder(cache)
 
-    def decode(
+    def plain(
         self,
         body: bytes,
         *,
         content_type: str | None,
         content_encoding: str = "",
         decoded_bytes_max: int,
-        legacy: bool = False,
-    ) -> DecodedPush:
-        """Return the entries of one request.
+        **options: Any,
+    ) -> PlainBody:
+        """Return the body; anything but JSON is snappy protobuf, as in Loki.
 
         Args:
-            content_type: of the request; anything but JSON is snappy protobuf,
-                as in Loki.
-            content_encoding: of the request; replaces snappy for protobuf.
-            decoded_bytes_max: how large the body may be after decompression.
-            legacy: the request is for `/api/prom/push`.
-
-        Raises: ValidationFailed, BodyTooLarge.
+            content_encoding: replaces snappy for protobuf.
+            options: `legacy` if the request is for `/api/prom/push`.
         """
         media_type = (content_type or "").partition(";")[0].strip().lower()
         if not media_type:
             raise ValidationFailed("mime: no media type")
-        is_json = media_type == "application/json"
+        form = _Form.PROTOBUF
+        if media_type == "application/json":
+            form = _Form.LEGACY_JSON if options.get("legacy") else _Form.JSON
         encoding = content_encoding.strip()
         if encoding in ("", "snappy"):
             # Clients put "snappy" on JSON that is not; Loki ignores it too.
-            encoding = "" if is_json else "snappy"
-        plain = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
-        if not is_json:
-            batch = self._proto.decode(plain)
-        elif legacy:
-            batch = self._json.decode_legacy(plain)
+            encoding = "snappy" if form is _Form.PROTOBUF else ""
+        data = decompress(body, encoding=encoding, decoded_bytes_max=decoded_bytes_max)
+        return PlainBody(data, form)
+
+    def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
+        datas, form = [body.data for body in bodies], bodies[0].form
+        if form is _Form.PROTOBUF:
+            pushes = self._proto.decode_all(datas)
+        elif form is _Form.JSON:
+            pushes = self._json.decode_all(datas)
         else:
-            batch = self._json.decode(plain)
-        if not batch.streams:
+            batches = map(self._json.decode_legacy, datas)
+            pushes = JoinedBatch.concat([*map(JoinedBatch.of, batches)])
+        if any(start == end for start, end in pairwise(pushes.stream_edges)):
             raise ValidationFailed(NO_STREAMS, status=422)
-        return DecodedPush(batch, len(plain), "json" if is_json else "protobuf")
+        return pushes

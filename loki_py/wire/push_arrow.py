@@ -10,9 +10,9 @@ from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch, StreamIndex
 from loki_py.model.label_maps import joined_pairs, pairs_of_columns
 from loki_py.model.labels import LabelSet
+from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.label_text import check_count, check_labels_bytes, labels_of_json
 from loki_py.wire.metadata import metadata_columns
-from loki_py.wire.push import DecodedPush
 from loki_py.wire.push_columns import COUNTS_MAX
 
 FORMAT = "arrow"
@@ -55,7 +55,7 @@ def decode_batch(
     line = columns.pop(_LINE)
     metadata = metadata_columns(*joined_pairs(pairs_of_columns(columns)), count=rows)
     entries = EntryBatch(streams, stream, times.to_numpy().copy(), line, *metadata)
-    return DecodedPush(entries, size_bytes, FORMAT)
+    return DecodedPush(entries, size_bytes)
 
 
 def _times_of(column: "pa.Array") -> "pa.Int64Array":

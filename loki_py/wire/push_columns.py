@@ -1,6 +1,8 @@
 """Decode push bodies into columns with the kernels `push_json.c` and `push_proto.c`."""
 
+import struct
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -9,6 +11,7 @@ import pyarrow as pa
 from loki_py.errors import ValidationFailed
 from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.words import Bytes
 from loki_py.wire.label_text import LABELS_BYTES_MAX, check_count
@@ -30,10 +33,11 @@ _NO_TEXTS = pa.array([], pa.large_string())
 
 
 class Columns(NamedTuple):
-    """The entries of a body, and the bytes of each stream's labels.
+    """The entries of some bodies, and the bytes of each stream's labels.
 
     Attributes:
         pairs: row, name and value of structured metadata.
+        row_edges, stream_edges: see `JoinedBatch`.
     """
 
     labels: Sequence[bytes]
@@ -41,32 +45,44 @@ class Columns(NamedTuple):
     timestamp_ns: Timestamps
     line: "pa.LargeStringArray"
     pairs: "tuple[Rows, pa.LargeStringArray, pa.LargeStringArray]"
+    row_edges: Sequence[int]
+    stream_edges: Sequence[int]
 
-    def batch(self, streams: Sequence[LabelSet]) -> EntryBatch:
+    def pushes(self, streams: Sequence[LabelSet]) -> JoinedBatch:
         metadata = metadata_columns(*self.pairs, count=len(self.line))
-        return EntryBatch(streams, self.stream, self.timestamp_ns, self.line, *metadata)
+        batch = EntryBatch(
+            streams, self.stream, self.timestamp_ns, self.line, *metadata
+        )
+        return JoinedBatch(batch, self.row_edges, self.stream_edges)
+
+
+def ends_of(bodies: Sequence[bytes]) -> bytes:
+    """Return where each body ends once they are joined, as kernels read that."""
+    return struct.pack(f"<{len(bodies)}I", *accumulate(map(len, bodies)))
 
 
 def columns_of(
-    body: bytes, form: Literal["json", "proto"], room: Sequence[int] = ()
+    bodies: Sequence[bytes], form: Literal["json", "proto"], room: Sequence[int] = ()
 ) -> Columns | None:
-    """Return the entries of a body; None if it is malformed, or unusual JSON.
+    """Return the entries of all bodies; None if one is malformed, or unusual JSON.
 
     Args:
-        room: how many streams, entries and fields it has, if that is known.
+        room: how many streams, entries and fields they have, if that is known.
 
     Raises: BodyTooLarge, ValidationFailed.
     """
+    body = b"".join(bodies)
     size = len(body)
     check_count(size, what="bytes", count_max=BODY_BYTES_MAX)
     room = room or [min(size // _ITEM_BYTES, most) for most in COUNTS_MAX.values()]
     streams, rows, pairs = room
     text = Output(np.uint8, size)
     by_row, by_pair = Output(np.int64, rows + 2), Output(np.int64, pairs + 2)
-    counts, outcome, stream, time, pair_row, *texts = run(
+    lengths = 3, 3 * len(bodies), 1, 3 * (streams + 1)
+    counts, after, outcome, stream, time, pair_row, *texts = run(
         f"decode_{form}",
-        *(body, size, LABELS_BYTES_MAX, *room),
-        *(Output(np.uint32, length) for length in (3, 1, 3 * (streams + 1))),
+        *(body, ends_of(bodies), len(bodies), LABELS_BYTES_MAX, *room),
+        *(Output(np.uint32, length) for length in lengths),
         *(by_row, by_pair, text, by_row, text, by_pair, text, by_pair),
     )
     if outcome[0] == _MALFORMED:
@@ -77,7 +93,7 @@ def columns_of(
     if streams > room[0] or rows > room[1] or pairs > room[2]:
         for count, (what, most) in zip(found, COUNTS_MAX.items(), strict=True):
             check_count(count, what=what, count_max=most)
-        return columns_of(body, form, found)
+        return columns_of(bodies, form, found)
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
     line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
     return Columns(
@@ -86,6 +102,8 @@ def columns_of(
         time[:rows].copy(),
         line,
         (pair_row[:pairs].copy(), name, value),
+        [0, *after[1::3].tolist()],
+        [0, *after[::3].tolist()],
     )
 
 

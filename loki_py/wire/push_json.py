@@ -19,6 +19,7 @@ import pyarrow as pa
 
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.json_types import decoder_of
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_cache import LabelCache
@@ -98,6 +99,19 @@ class JsonDecoder:
         """
         return _guarded(self._decode, body)
 
+    def decode_all(self, bodies: Sequence[bytes]) -> JoinedBatch:
+        """Return `decode` of each body; only unusual ones are decoded alone.
+
+        Raises: ValidationFailed, BodyTooLarge, NotJoinable.
+        """
+        if len(bodies) == 1:
+            return JoinedBatch.of(self.decode(bodies[0]))
+        with suppress(UnicodeDecodeError):
+            if (pushes := self._by_kernel(bodies)) is not None:
+                return pushes
+        halves = bodies[: len(bodies) // 2], bodies[len(bodies) // 2 :]
+        return JoinedBatch.concat([*map(self.decode_all, halves)])
+
     def decode_legacy(self, body: bytes) -> EntryBatch:
         """Return the entries of a body of `/api/prom/push`.
 
@@ -105,15 +119,21 @@ class JsonDecoder:
         """
         return _guarded(self._decode_legacy, body)
 
-    def _decode(self, body: bytes) -> EntryBatch:
-        columns = columns_of(body, "json")
+    def _by_kernel(self, bodies: Sequence[bytes]) -> JoinedBatch | None:
+        """Return the entries if all bodies have the documented form."""
+        columns = columns_of(bodies, "json")
         if columns is not None:
             # Labels that are not an object of strings are read with the rest of the
             # body.
             with suppress(msgspec.DecodeError):
-                return columns.batch(
+                return columns.pushes(
                     self._cache.get_all(columns.labels, self._parsed_labels)
                 )
+        return None
+
+    def _decode(self, body: bytes) -> EntryBatch:
+        if (pushes := self._by_kernel([body])) is not None:
+            return pushes.batch
         streams = list(filter(None, self._tolerant.decode(body).streams or ()))
         values = [list(filter(None, stream.values or ())) for stream in streams]
         entries = list(chain.from_iterable(values))

@@ -7,8 +7,10 @@ Timestamp   := seconds=1: varint  nanos=2: varint
 LabelPair   := name=1: text  value=2: text
 """
 
+from collections.abc import Sequence
+
 from loki_py.errors import ValidationFailed
-from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import check_labels_bytes, parse_labels
@@ -22,15 +24,15 @@ class ProtoDecoder:
     def __init__(self, cache: LabelCache) -> None:
         self._cache = cache
 
-    def decode(self, body: bytes) -> EntryBatch:
-        """Return the entries of an uncompressed body; its streams may be none.
+    def decode_all(self, bodies: Sequence[bytes]) -> JoinedBatch:
+        """Return the entries of uncompressed bodies, which may have no streams.
 
         Raises: ValidationFailed, BodyTooLarge.
         """
-        columns = columns_of(body, "proto")
+        columns = columns_of(bodies, "proto")
         if columns is None:
             raise ValidationFailed("proto: illegal or truncated field")
-        return columns.batch(self._cache.get_all(columns.labels, _parsed_labels))
+        return columns.pushes(self._cache.get_all(columns.labels, _parsed_labels))
 
 
 def _parsed_labels(key: bytes) -> LabelSet:

@@ -4,10 +4,14 @@ import gzip
 import json
 
 import pytest
+from fakes.push_bodies import push_body_of
 
 from loki_py.api import large_bodies
-from loki_py.api.large_bodies import SMALL_BYTES_MAX, LargeBodies
+from loki_py.api.bodies import BytesInFlight
+from loki_py.api.large_bodies import LargeBodies
+from loki_py.api.push_bodies import SMALL_BYTES_MAX, PushCaps
 from loki_py.errors import BodyTooLarge, Overloaded, ValidationFailed
+from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.push import PushDecoder
 
 HOW = {"content_type": "application/json", "content_encoding": "gzip"}
@@ -28,9 +32,11 @@ def bodies():
     made._end()
 
 
-async def decoded(bodies, body, **how):
-    how = {**HOW, "decoded_bytes_max": DECODED_MAX, **how}
-    return await bodies.decode(PushDecoder(), "t", body, **how)
+async def decoded(bodies, data, *, decoded_bytes_max=DECODED_MAX, **how):
+    """Return the entries of a body, and the bytes that it has reserved."""
+    caps = PushCaps(DECODED_MAX, decoded_bytes_max, BytesInFlight(DECODED_MAX), bodies)
+    body = push_body_of(data, PushDecoder(), caps=caps, **{**HOW, **how})
+    return DecodedPush(await body.decoded(), body.holding.bytes_reserved)
 
 
 async def test_a_small_body_needs_no_process(bodies):
@@ -51,7 +57,7 @@ async def test_a_large_body_is_decoded_by_a_process(bodies):
     assert found.batch.line.equals(here.batch.line)
     assert found.batch.streams == here.batch.streams
     assert found.batch.timestamp_ns.tolist() == here.batch.timestamp_ns.tolist()
-    assert (found.body_bytes, found.format) == (here.body_bytes, here.format)
+    assert found.body_bytes == here.body_bytes
     with pytest.raises(BodyTooLarge, match=f"limit: {SMALL_BYTES_MAX + 1} bytes"):
         await decoded(bodies, body, decoded_bytes_max=SMALL_BYTES_MAX + 1)
     whole = gzip.decompress(body)

@@ -27,7 +27,7 @@ from loki_py.api.context import ApiContext, Tenancy
 from loki_py.api.otlp import otlp_acceptor
 from loki_py.api.otlp_grpc import ROUTE, OtlpCalls, cut_for_trailers
 from loki_py.api.otlp_grpc_listener import OtlpGrpc
-from loki_py.api.push import PushCaps
+from loki_py.api.push_bodies import PushCaps
 from loki_py.api.tokens import TokenBook
 from loki_py.config.grpc_schema import ServerTlsConfig
 from loki_py.config.limits import StaticOverrides

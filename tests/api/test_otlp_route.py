@@ -9,7 +9,8 @@ from fakes.pushes import Pushes
 from loki_py.api.bodies import BytesInFlight
 from loki_py.api.context import ApiContext, Tenancy
 from loki_py.api.otlp import OTLP, otlp_acceptor
-from loki_py.api.push import PushCaps, PushRoute
+from loki_py.api.push import PushRoute
+from loki_py.api.push_bodies import PushCaps
 from loki_py.config.limits import StaticOverrides
 from loki_py.errors import DurabilityFailed, LimitExceeded, ValidationFailed
 from loki_py.runtime.clock import SystemClock

@@ -14,7 +14,8 @@ from fakes.rings import instance, ring_of
 from loki_py.api import admin, labels, query, requests, ring, route
 from loki_py.api.bodies import BytesInFlight
 from loki_py.api.context import ApiContext, Process, Tenancy
-from loki_py.api.push import PUSH_ROUTES, PushCaps, loki_route
+from loki_py.api.push import PUSH_ROUTES, loki_route
+from loki_py.api.push_bodies import PushCaps
 from loki_py.api.ring_pages import Rings
 from loki_py.api.server import clean_path
 from loki_py.config.limits import Limits, StaticOverrides
@@ -44,11 +45,9 @@ class FakePushes:
         self.pushed = []
         self.error = None
 
-    def check_rate(self, tenant, body, *, push_format):
-        pass
-
-    async def push(self, tenant, batch, *, push_format, **_):
-        assert push_format == "json"
+    async def push(self, tenant, body, *, push_format):
+        assert push_format == "loki"
+        batch = await body.decoded()
         self.pushed.append((tenant, batch.line.to_pylist()))
         if self.error is not None:
             raise self.error

@@ -1,16 +1,17 @@
 """Pushes through a distributor: what is stored, and what the client is told."""
 
 import asyncio
+import json
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.push_bodies import push_body_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
-from loki_py.distributor.rate_limits import BodyKey
 from loki_py.distributor.service import Distributor
 from loki_py.errors import (
     IngestionRateExceeded,
@@ -24,6 +25,7 @@ from loki_py.model.components import Discard, PushAnswer
 from loki_py.model.labels import LabelSet
 from loki_py.runtime.clock import ManualClock
 from loki_py.wire.metadata import metadata_columns
+from loki_py.wire.push import PushDecoder
 
 NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 HOUR_NS = 3_600_000_000_000
@@ -584,25 +586,36 @@ def test_a_large_push_over_the_rate_is_refused_whole():
 
 def test_retry_of_a_refused_body_is_refused_undecoded_until_it_would_pass():
     store = Store(ingestion_rate_mb=1, ingestion_burst_size_mb=2, max_line_size=0)
-    pushed = batch_of(({"app": "a"}, [(NOW_NS, "x" * (3 << 19))]))
-    distributor, key = store.distributor, BodyKey.of(b"small")
+    decoded = []
 
-    def check(body, tenant="t"):
-        distributor.check_rate(tenant, BodyKey.of(body), push_format="loki")
+    class Counting(PushDecoder):
+        def decode_all(self, bodies):
+            decoded.extend(bodies)
+            return super().decode_all(bodies)
 
-    asyncio.run(distributor.push("t", pushed, body=key))
-    check(b"small")
-    with pytest.raises(IngestionRateExceeded) as decoded:
-        asyncio.run(distributor.push("t", pushed, body=key))
-    for other in (b"equal", b"much larger" * 1000):
-        check(other)
-    check(b"small", tenant="other")
-    with pytest.raises(IngestionRateExceeded) as undecoded:
-        check(b"small")
-    assert vars(undecoded.value) == vars(decoded.value)
-    assert str(undecoded.value) == str(decoded.value)
-    store.clock.advance(decoded.value.retry_after_ns)
-    check(b"small")
+    def push(line, tenant="t"):
+        streams = [{"stream": {"app": "a"}, "values": [[str(NOW_NS), line]]}]
+        body = push_body_of(json.dumps({"streams": streams}).encode(), Counting())
+        asyncio.run(store.distributor.push(tenant, body))
+
+    long = "x" * (3 << 19)
+    push(long)
+    with pytest.raises(IngestionRateExceeded) as first:
+        push(long)
+    push("another body")
+    push(long, tenant="other")
+    assert len(decoded) == 4
+    store.clock.advance(len("another body") * 10**9 // 2**20)
+    with pytest.raises(IngestionRateExceeded) as again:
+        push(long)
+    assert len(decoded) == 4
+    assert str(again.value) == str(first.value)
+    assert again.value.retry_after_ns == pytest.approx(
+        first.value.retry_after_ns, abs=2
+    )
+    store.clock.advance(again.value.retry_after_ns)
+    push(long)
+    assert len(store.ingester.batches) == 4
 
 
 def test_a_push_without_entries_is_fine_and_stores_nothing():
@@ -629,8 +642,10 @@ async def test_simulated_latency_delays_the_answer_and_not_the_entries():
     store = Store(simulated_push_latency="30d")
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))
     pushing = asyncio.create_task(store.distributor.push("t", batch))
-    for _ in range(20):
-        await asyncio.sleep(0)
+    async with asyncio.timeout(10):
+        while not store.ingester.batches:  # noqa: ASYNC110  # it has no event
+            await asyncio.sleep(0.001)
+    await asyncio.sleep(0.01)
 
     assert len(store.ingester.rows()) == 1
     assert not pushing.done()
@@ -661,11 +676,8 @@ def test_what_is_received_is_counted_before_validation():
     assert received == {"lines_received": 2, "bytes_received": 9}
 
 
-@pytest.mark.parametrize(
-    ("push_format", "shown"),
-    [("json", "loki"), ("protobuf", "loki"), ("otlp", "otlp")],
-)
-def test_what_the_ingester_refused_is_counted(push_format, shown):
+@pytest.mark.parametrize("push_format", ["loki", "otlp"])
+def test_what_the_ingester_refused_is_counted(push_format):
     store = Store()
     store.ingester.discards = (Discard("stream_limit", 3, 70),)
     batch = batch_of(({"app": "a"}, [(NOW_NS, "x")]))
@@ -677,7 +689,7 @@ def test_what_the_ingester_refused_is_counted(push_format, shown):
         "tenant": "t",
         "retention_hours": "0",
         "policy": "",
-        "format": shown,
+        "format": push_format,
     }
     counted = [
         store.registry.get_sample_value(f"loki_discarded_{unit}_total", labels)

@@ -1,6 +1,8 @@
-"""Pushes that wait together: one batch for the ingester, one answer for each."""
+"""Groups of pushes: when they start, who is in them, and what each push gets."""
 
 import asyncio
+import threading
+from contextlib import ExitStack
 
 import numpy as np
 import pyarrow as pa
@@ -9,9 +11,15 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import groups
+from loki_py.distributor.groups import ENOUGH_BYTES, ENOUGH_PUSHES, PushGroups
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
-from loki_py.errors import DurabilityFailed, LimitExceeded, ValidationFailed
+from loki_py.errors import (
+    DurabilityFailed,
+    IngestionRateExceeded,
+    LimitExceeded,
+    ValidationFailed,
+)
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import Discard, PushAnswer
 from loki_py.model.labels import LabelSet
@@ -21,61 +29,123 @@ NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})
 
 
-class SlowIngester:
-    """Answers a push when it is told to."""
+class Recorder:
+    """Groups whose work returns its pushes, at most `taken_max` of each group."""
 
-    def __init__(self):
-        self.waiting = []
-        self.came = asyncio.Condition()
+    def __init__(self, taken_max=None):
+        self.seen, self.may_run = [], threading.Event()
+        self.may_run.set()
+        self.groups = PushGroups(self._run)
+        self._taken_max = taken_max
 
-    async def push(self, tenant, batch):
-        answered = asyncio.get_running_loop().create_future()
-        async with self.came:
-            self.waiting.append((tenant, batch, answered))
-            self.came.notify_all()
-        return await answered
+    def _run(self, pushes):
+        assert self.may_run.wait(10)
+        self.seen.append(list(pushes[: self._taken_max]))
+        return self.seen[-1]
 
-    def batches(self):
-        return [batch for _, batch, _ in self.waiting]
+    def submit(self, *pushes, size_bytes=1):
+        """Submit pushes; the first letter of each is its tenant."""
+        waiting = (self.groups.submit(push[0], push, size_bytes) for push in pushes)
+        return asyncio.wait_for(asyncio.gather(*waiting), 10)
 
-    def answer(self, number, answer=None):
-        self.waiting[number][2].set_result(answer or PushAnswer())
+    def among(self, clients):
+        stack = ExitStack()
+        for _ in range(clients):
+            stack.enter_context(self.groups.in_progress())
+        return stack
 
-    def fail(self, number, error):
-        self.waiting[number][2].set_exception(error)
+
+@pytest.fixture
+def long_wait(monkeypatch):
+    monkeypatch.setattr(groups, "WAIT_S_MAX", 3_600)
+
+
+@pytest.mark.usefixtures("long_wait")
+@pytest.mark.parametrize(
+    ("clients", "count", "size_bytes"),
+    [(1, 1, 1), (2, 1, 1), (6, 3, 1), (500, ENOUGH_PUSHES, 1), (500, 1, ENOUGH_BYTES)],
+)
+async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
+    """That is half of the pushes in progress; a single client never waits."""
+    recorder, pushes = Recorder(), [f"t{n}" for n in range(count)]
+
+    with recorder.among(clients):
+        assert await recorder.submit(*pushes, size_bytes=size_bytes) == pushes
+
+    assert recorder.seen == [pushes]
+
+
+async def test_group_does_not_wait_for_ever():
+    recorder = Recorder()
+
+    with recorder.among(10):
+        await recorder.submit("t1", "u1")
+
+    assert recorder.seen == [["t1", "u1"]]
+
+
+@pytest.mark.usefixtures("long_wait")
+async def test_clients_that_have_left_are_not_waited_for(monkeypatch):
+    monkeypatch.setattr(groups, "PEAK_S", 0.01)
+    recorder = Recorder()
+    with recorder.among(4):
+        await recorder.submit("t1", "t2")
+    await asyncio.sleep(0.03)
+
+    assert await recorder.submit("t3") == ["t3"]
+
+
+async def test_tenants_take_turns_also_if_a_group_ends_early():
+    recorder = Recorder(taken_max=2)
+    recorder.may_run.clear()
+    pushes = "t0", "t1", "t2", "t3", "u1", "u2", "v1"
+    waiting = recorder.submit(*pushes)
+    recorder.may_run.set()
+
+    assert await waiting == list(pushes)
+    assert recorder.seen == [["t0"], ["u1", "v1"], ["t1", "u2"], ["t2", "t3"]]
+
+
+async def test_failure_of_the_work_reaches_its_pushes_and_no_later_ones():
+    queue = PushGroups(lambda pushes: [1 / push for push in pushes])
+
+    with pytest.raises(ZeroDivisionError):
+        await queue.submit("t", 0, 1)
+    assert await queue.submit("t", 2, 1) == 0.5
 
 
 class Store:
-    """A distributor over an ingester whose answers are given by hand."""
+    """A distributor whose ingester records its batches and responds as it is told."""
 
-    def __init__(self, **limits):
-        self.ingester = SlowIngester()
+    def __init__(self, response=None, **limits):
+        self.batches, self.response = [], response or PushAnswer()
         self.registry = CollectorRegistry()
         self.distributor = Distributor(
-            self.ingester,
+            self,
             overrides=StaticOverrides(Limits.from_mapping(limits)),
             metrics=DistributorMetrics(self.registry),
             clock=ManualClock(NOW_NS),
         )
 
-    def push(self, *rows, tenant="t", **metadata):
-        """Start a push of (labels, line) rows; return its task."""
-        return asyncio.ensure_future(
-            self.distributor.push(tenant, batch_of(*rows, **metadata))
-        )
+    async def push(self, tenant, batch):
+        self.batches.append((tenant, batch))
+        if isinstance(self.response, Exception):
+            raise self.response
+        return self.response
 
-    async def sent(self, count):
-        """Return once the ingester was given so many batches."""
-        async with asyncio.timeout(10), self.ingester.came:
-            await self.ingester.came.wait_for(
-                lambda: len(self.ingester.waiting) >= count
-            )
+    async def together(self, *pushes, cancelled=None):
+        """Send (tenant, batch) pairs as one group; return their errors or None."""
+        with ExitStack() as stack:
+            for _ in range(2 * ENOUGH_PUSHES):
+                stack.enter_context(self.distributor._groups.in_progress())
+            tasks = [asyncio.create_task(self.distributor.push(*p)) for p in pushes]
+            await asyncio.sleep(0)
+            if cancelled is not None:
+                tasks[cancelled].cancel()
+            return await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def occupied(self):
-        """Return the task of a push that keeps the ingester busy."""
-        task = self.push((A, "1st"))
-        await self.sent(1)
-        return task
+    def lines(self):
+        return [(tenant, batch.line.to_pylist()) for tenant, batch in self.batches]
 
     def received(self):
         return self.registry.get_sample_value(
@@ -84,10 +154,10 @@ class Store:
         )
 
 
-def batch_of(*rows, **metadata):
-    streams = [labels for labels, _ in rows]
-    return EntryBatch(
-        streams,
+def push_of(*rows, tenant="t", **metadata):
+    """Return a push of (labels, line) rows."""
+    return tenant, EntryBatch(
+        [labels for labels, _ in rows],
         np.arange(len(rows), dtype=np.uint32),
         np.full(len(rows), NOW_NS),
         pa.array([line for _, line in rows], pa.large_string()),
@@ -98,179 +168,69 @@ def batch_of(*rows, **metadata):
     )
 
 
-def test_pushes_that_come_meanwhile_go_together():
-    """One batch holds what waited, and each push is answered."""
+async def test_ingester_gets_one_batch_for_each_tenant_of_a_group():
+    store = Store()
 
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        second = store.push((A, "x"), (B, "y"))
-        third = store.push((A, "z"), trace_id="1")
-        other = store.push((A, "w"), tenant="u")
-        await store.sent(2)
-        assert len(store.ingester.waiting) == 2
-        store.ingester.answer(0)
-        await store.sent(3)
-        store.ingester.answer(1)
-        store.ingester.answer(2)
-        await asyncio.gather(first, second, third, other)
-        return store
+    errors = await store.together(
+        push_of((A, "x"), (B, "y")),
+        push_of((A, "w"), tenant="u"),
+        push_of((A, "z"), trace_id="1"),
+    )
 
-    store = asyncio.run(run())
-
-    together = store.ingester.batches()[2]
-    assert together.line.to_pylist() == ["x", "y", "z"]
-    assert [together.streams[s] for s in together.stream] == [A, B, A]
-    assert together.metadata["trace_id"].to_pylist() == [None, None, "1"]
-    assert store.received() == 4
-
-
-def test_push_at_fault_is_refused_alone():
-    """The others of its group are stored, and counted once."""
-
-    async def run():
-        store = Store(max_line_size=3)
-        first = await store.occupied()
-        good, bad = store.push((A, "x")), store.push((A, "long"))
-        await asyncio.sleep(0)
-        store.ingester.answer(0)
-        await store.sent(2)
-        store.ingester.answer(1)
-        await asyncio.gather(first, good)
-        with pytest.raises(ValidationFailed) as caught:
-            await bad
-        return store, str(caught.value)
-
-    store, text = asyncio.run(run())
-
-    assert "max entry size '3' bytes exceeded" in text
-    assert [b.line.to_pylist() for b in store.ingester.batches()] == [["1st"], ["x"]]
+    assert errors == [None] * 3
+    assert store.lines() == [("t", ["x", "y", "z"]), ("u", ["w"])]
+    (_, own), (_, other) = store.batches
+    assert [own.streams[s] for s in own.stream] == [A, B, A]
+    assert own.metadata["trace_id"].to_pylist() == [None, None, "1"]
+    assert "trace_id" not in other.metadata
     assert store.received() == 3
 
 
-def test_refusals_of_the_ingester_reach_the_push_they_concern():
-    """Who shares a group with a refused stream is not refused."""
+async def test_invalid_push_is_refused_alone_and_does_not_split_the_batch():
+    store = Store(max_line_size=3)
 
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        good, bad = store.push((A, "x")), store.push((B, "y"), (A, "z"))
-        await asyncio.sleep(0)
-        store.ingester.answer(0)
-        await store.sent(2)
-        refused = PushAnswer({1: LimitExceeded("too fast")}, [Discard("r", 1, 1, 1)])
-        store.ingester.answer(1, refused)
-        await asyncio.gather(first, good)
-        with pytest.raises(ValidationFailed, match="too fast") as caught:
-            await bad
-        return caught.value
+    before, error, after = await store.together(
+        push_of((A, "x")), push_of((B, "long")), push_of((A, "y"))
+    )
 
-    error = asyncio.run(run())
+    assert (before, after) == (None, None)
+    assert "max entry size '3' bytes exceeded" in str(error)
+    assert store.lines() == [("t", ["x", "y"])]
+    assert store.received() == 3
 
+
+async def test_push_over_the_rate_is_refused_alone():
+    store = Store(ingestion_burst_size_mb=1, max_line_size=0)
+
+    errors = await store.together(
+        push_of((A, "x")), push_of((A, "l" * 2**20)), push_of((A, "y"))
+    )
+
+    assert [type(e) for e in errors] == [type(None), IngestionRateExceeded, type(None)]
+    assert store.lines() == [("t", ["x"]), ("t", ["y"])]
+
+
+async def test_refusals_of_the_ingester_reach_the_push_they_concern():
+    store = Store(PushAnswer({1: LimitExceeded("too fast")}, [Discard("r", 1, 1, 1)]))
+
+    good, error = await store.together(push_of((A, "x")), push_of((B, "y"), (A, "z")))
+
+    assert good is None
+    assert (type(error), str(error)) == (ValidationFailed, "too fast")
     assert (error.entries_refused, error.entries_stored) == (1, 1)
 
 
-def test_group_that_was_not_stored_is_stored_for_nobody():
-    """A disk that fails is told to every push of the group."""
+async def test_failure_of_the_disk_reaches_every_push():
+    store = Store(DurabilityFailed("no"))
 
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        both = [store.push((A, "x")), store.push((B, "y"))]
-        await asyncio.sleep(0)
-        store.ingester.answer(0)
-        await store.sent(2)
-        store.ingester.fail(1, DurabilityFailed("no"))
-        await first
-        return await asyncio.gather(*both, return_exceptions=True)
+    errors = await store.together(push_of((A, "x")), push_of((B, "y")))
 
-    assert [type(error) for error in asyncio.run(run())] == [DurabilityFailed] * 2
+    assert [type(error) for error in errors] == [DurabilityFailed] * 2
 
 
-def test_push_whose_client_left_stops_nobody():
-    """It is stored with its group, and the others are answered."""
+async def test_push_whose_client_left_stops_no_other():
+    store = Store()
 
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        gone, stays = store.push((A, "x")), store.push((B, "y"))
-        await asyncio.sleep(0)
-        gone.cancel()
-        store.ingester.answer(0)
-        await store.sent(2)
-        store.ingester.answer(1)
-        await asyncio.gather(first, stays)
-        return store
+    _, error = await store.together(push_of((A, "x")), push_of((B, "y")), cancelled=0)
 
-    assert asyncio.run(run()).ingester.batches()[1].line.to_pylist() == ["x", "y"]
-
-
-def test_large_push_waits_for_nobody():
-    """A push of many entries, or as many small ones, go while others are at work."""
-
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        large = store.push(*[(A, "x")] * (groups.ROWS_MAX + 1))
-        await store.sent(2)
-        fair = groups.ROWS_MAX
-        many = [store.push(*[(A, "y")] * fair) for _ in range(4)]
-        await store.sent(3)
-        for number in range(3):
-            store.ingester.answer(number)
-        await asyncio.gather(first, large, *many)
-        return store
-
-    _, alone, together = asyncio.run(run()).ingester.batches()
-    assert len(alone) == groups.ROWS_MAX + 1
-    assert len(together) == groups.GROUP_ROWS_MAX
-
-
-def test_groups_are_bounded_in_bytes():
-    """Few entries of long lines, or of much metadata, go as soon as many."""
-
-    async def run():
-        unlimited = {"max_line_size": 0, "max_structured_metadata_size": 0}
-        store = Store(**unlimited, ingestion_burst_size_mb=100)
-        first = await store.occupied()
-        half = "x" * (groups.BYTES_MAX // 2)
-        long = [store.push((A, half)) for _ in range(16)]
-        await store.sent(2)
-        marked = [store.push((A, ""), mark=half) for _ in range(16)]
-        await store.sent(3)
-        alone = store.push((A, "y"), mark="x" * groups.BYTES_MAX)
-        await store.sent(4)
-        for number in range(4):
-            store.ingester.answer(number)
-        await asyncio.gather(first, *long, *marked, alone)
-        return store
-
-    sizes = [len(batch) for batch in asyncio.run(run()).ingester.batches()]
-    assert sizes == [1, 16, 16, 1]
-
-
-def test_next_group_waits_for_the_company_of_the_last():
-    """Clients that were answered together send again together."""
-
-    async def run():
-        store = Store()
-        first = await store.occupied()
-        pushes = [store.push((A, "x")) for _ in range(3)]
-        await asyncio.sleep(0)
-        store.ingester.answer(0)
-        await store.sent(2)
-        store.ingester.answer(1)
-        await asyncio.gather(first, *pushes)
-        again = [store.push((A, line)) for line in "abc"]
-        await store.sent(3)
-        store.ingester.answer(2)
-        await asyncio.gather(*again)
-        alone = store.push((A, "alone"))
-        await store.sent(4)
-        store.ingester.answer(3)
-        await alone
-        return store
-
-    *_, together, last = asyncio.run(run()).ingester.batches()
-    assert together.line.to_pylist() == ["a", "b", "c"]
-    assert last.line.to_pylist() == ["alone"]
+    assert (error, store.lines()) == (None, [("t", ["y"])])

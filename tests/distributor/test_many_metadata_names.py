@@ -11,6 +11,7 @@ from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.config.limits import Limits
 from loki_py.distributor.preparation import Preparation
 from loki_py.model.batch import METADATA_COLUMNS_MAX, concat
+from loki_py.model.joined_batch import JoinedBatch
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.payloads import decode_batch, encode_batch
 
@@ -37,8 +38,8 @@ def pushed(count, pairs):
 
 def stored(batch, **limits):
     limits, preparation = Limits.from_mapping(limits), Preparation()
-    verdict, _ = preparation.decide("t", batch, limits, NOW)
-    return preparation.enriched(verdict, limits)
+    [prepared] = preparation.prepare(JoinedBatch.of(batch), ["t"], limits, NOW)
+    return prepared.joined.batch
 
 
 def pairs_of(batch, row):

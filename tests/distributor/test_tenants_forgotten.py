@@ -1,6 +1,5 @@
 """Who has not pushed for long leaves nothing behind."""
 
-from fakes.ingesters import batch_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits
@@ -15,9 +14,7 @@ def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
 
     for tenant in ("a", "b", "a", "c", "a"):
         counted.truncated(tenant, 1)
-        counted.received(
-            metrics.Sender(tenant, "json", 0), batch_of([({"a": "b"}, 1, "lines")])
-        )
+        counted.received(metrics.Sender(tenant, "loki", 0), metrics.Received(1, 5, 0))
 
     found = {
         (sample.labels["tenant"], sample.value)

@@ -8,10 +8,8 @@ class Pushes:
         self.error = error
         self.taken = []
 
-    def check_rate(self, tenant, body, *, push_format):
-        pass
-
-    async def push(self, tenant, batch, *, push_format, **_):
+    async def push(self, tenant, body, *, push_format):
+        batch = await body.decoded()
         if self.error is not None:
             raise self.error
         self.taken.append((tenant, batch.line.to_pylist(), push_format))

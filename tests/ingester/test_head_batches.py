@@ -2,16 +2,8 @@
 
 import numpy as np
 import pyarrow as pa
-import pytest
 
-from loki_py.ingester.head import (
-    LONG_BYTES,
-    LONG_ROWS,
-    MERGE_BYTES,
-    MERGE_FAN_IN,
-    Head,
-    runs_of,
-)
+from loki_py.ingester.head import LONG_BYTES, SECTION_BYTES, UNMERGED_MAX, Head, runs_of
 from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
@@ -30,38 +22,37 @@ def head_of(*lines_of_pushes):
     return head
 
 
-@pytest.mark.parametrize(
-    "lines", [["x"] * LONG_ROWS, ["x" * LONG_BYTES]], ids=["rows", "bytes"]
-)
-def test_long_batches_are_not_copied(lines):
+def rows_by_batch(head):
+    return [[*map(len, section.batches)] for section in head.held().sections]
+
+
+def test_long_batches_are_not_copied():
     """They lie where they came from: in a body, or in the log that is replayed."""
-    head = head_of(lines, *[["a", "b"]] * (MERGE_FAN_IN - 2), lines)
+    long = ["x" * LONG_BYTES]
 
-    assert [len(batch) for batch in head.held().batches] == [
-        len(lines),
-        2 * (MERGE_FAN_IN - 2),
-        len(lines),
-    ]
+    head = head_of(long, *[["a", "b"]] * 30, long, ["c"])
+
+    assert rows_by_batch(head) == [[1, 60, 1, 1]]
 
 
-def test_short_batches_become_one_in_order():
-    head = head_of(*[[f"line {n}"] for n in range(MERGE_FAN_IN)])
+def test_query_finds_short_batches_as_one_in_order():
+    head = head_of(*[[f"line {n}"] for n in range(UNMERGED_MAX + 5)])
 
-    (batch,) = head.held().batches
-    assert batch.line.to_pylist() == [f"line {n}" for n in range(MERGE_FAN_IN)]
-
-
-def test_a_merge_is_of_bounded_bytes():
-    """Middling batches are merged as soon as there are enough bytes of them."""
-    middling = "x" * (LONG_BYTES - 1)
-    wanted = -(-MERGE_BYTES // len(middling))
-
-    head = head_of(*[[middling]] * (2 * wanted + 1))
-
-    assert [len(batch) for batch in head.held().batches] == [wanted, wanted, 1]
+    [section] = head.held().sections
+    [batch] = section.batches
+    assert batch.line.to_pylist() == [f"line {n}" for n in range(UNMERGED_MAX + 5)]
 
 
-def test_long_batches_between_do_not_make_merges_come_sooner():
-    head = head_of(*[["x" * MERGE_BYTES], ["a"], ["b"]] * 2)
+def test_short_batches_do_not_pile_up_without_queries():
+    head = head_of(*[["a"]] * (3 * UNMERGED_MAX))
 
-    assert [len(batch) for batch in head.held().batches] == [1] * 6
+    assert len(head._open._batches) == 1
+
+
+def test_merged_batches_and_sections_are_of_bounded_bytes():
+    per_section = 4 * SECTION_BYTES // LONG_BYTES
+
+    head = head_of(*[["x" * (LONG_BYTES // 4)]] * (per_section + 5))
+
+    assert rows_by_batch(head) == [[4] * (per_section // 4), [4, 1]]
+    assert [section.is_closed for section in head.held().sections] == [True, False]

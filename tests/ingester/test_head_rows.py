@@ -1,4 +1,6 @@
-"""Heads put in order of streams: the same rows are found, before and after."""
+"""Sections of heads: each wanted entry is found once, and closed ones have keys."""
+
+import random
 
 import numpy as np
 import pyarrow as pa
@@ -6,108 +8,118 @@ import pytest
 
 from loki_py.ingester import head as heads
 from loki_py.ingester.head import Head, runs_of
-from loki_py.ingester.selection import (
-    all_of,
-    fragments_of_head,
-    selected_of,
-    wanted_of,
-)
+from loki_py.ingester.selection import select_head, wanted_of
 from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.scan import Columns, ReadStats, Scan
+from loki_py.model.scopes import FIRST_NS, Scope
 
-APPS = 40
-ROWS = 50
-"""Rows of a push, and of each part that is put in order."""
+APPS = 4
 
 
 @pytest.fixture(autouse=True)
-def small_parts(monkeypatch):
-    line = len("0 of app0")
-    monkeypatch.setattr(heads, "ORDERED_BYTES", ROWS * (line + 24))
+def small_sections(monkeypatch):
+    monkeypatch.setattr(heads, "SECTION_BYTES", 400)
+    monkeypatch.setattr(heads, "LONG_BYTES", 150)
 
 
-def filled(pushes):
-    """Return a table and a head: in each push two rows of each app, mixed."""
-    table, head = StreamTable(), Head()
-    labels = [LabelSet.of({"app": f"app{n}"}) for n in range(APPS)]
-    refs = np.array(table.add_all(labels, now_ns=0), np.uint32)
+class Filled:
+    """A head, and the (app, timestamp, line, user) of its rows in order of arrival."""
+
+    def __init__(self):
+        self.table, self.head, self.rows = StreamTable(), Head(), []
+        labels = [LabelSet.of({"app": str(n)}) for n in range(APPS)]
+        self.table.add_all(labels, now_ns=0)
+
+    def push(self, rows):
+        self.rows += rows
+        apps, times, *texts = zip(*rows, strict=True)
+        line, user = (pa.array(each, pa.large_string()) for each in texts)
+        metadata = {"user": user} if user.null_count < len(user) else {}
+        batch = EntryBatch(
+            (), np.array(apps, np.uint32), np.array(times), line, metadata
+        )
+        self.head.append(batch, runs_of(batch.stream, batch.timestamp_ns), self.table)
+
+    def fragments(self, apps=".+", start_ns=0, end_ns=10**9):
+        matchers = (Matcher("app", MatchType.REGEXP, apps),)
+        wanted = wanted_of(self.table, Scan(matchers, start_ns, end_ns, Columns()))
+        return select_head(self.head, wanted, "t", 1).fragments
+
+
+def rows_of(fragment, columns=None, stats=None):
+    batch = fragment.read(columns or Columns(), stats or ReadStats())
+    users = batch.metadata.get("user", pa.nulls(len(batch))).to_pylist()
+    apps = [int(batch.streams[each].get("app")) for each in batch.stream]
+    times = batch.timestamp_ns.tolist()
+    assert all(fragment.min_ns <= time <= fragment.max_ns for time in times)
+    return [*zip(apps, times, batch.line.to_pylist(), users, strict=True)]
+
+
+def in_order(pushes):
+    filled = Filled()
     for push in range(pushes):
-        stream = np.tile(np.roll(refs, push), 2)
-        times = push * 1_000 + np.arange(len(stream))
-        lines = [f"{time} of app{ref}" for ref, time in zip(stream, times, strict=True)]
-        piece = EntryBatch((), stream, times, pa.array(lines, pa.large_string()))
-        head.append(piece, runs_of(stream, times), table)
-    return table, head
+        filled.push([(app, 10 * push + app, "line", None) for app in range(APPS)])
+    return filled
 
 
-def scan_of(*apps, start_ns=0, end_ns=10**9, columns=None):
-    matcher = Matcher("app", MatchType.REGEXP, "|".join(apps))
-    return Scan((matcher,), start_ns, end_ns, columns or Columns())
+@pytest.mark.parametrize("seed", range(20))
+def test_queries_between_pushes_find_each_entry_once_in_order_of_arrival(seed):
+    rng, filled = random.Random(seed), Filled()
+    spread = rng.choice((1, 5, 100))
+    for push in range(30):
+        choices = range(APPS), range(push, push + spread), "ab", (None, "u")
+        filled.push([(*map(rng.choice, choices),) for _ in range(rng.randint(1, 6))])
+        apps, start_ns = rng.choice(("0", "12", "0123")), rng.randrange(push + 1)
+        end_ns, stats = start_ns + rng.choice((3, 999)), ReadStats()
+
+        fragments = filled.fragments(f"[{apps}]", start_ns, end_ns)
+        found = [row for each in fragments for row in rows_of(each, stats=stats)]
+
+        wanted = [
+            r for r in filled.rows if str(r[0]) in apps and start_ns <= r[1] < end_ns
+        ]
+        assert found == list(dict.fromkeys(wanted))
+        assert stats.duplicates == len(wanted) - len(found)
 
 
-def found(table, head, scan):
-    units = fragments_of_head(head, wanted_of(table, scan), "head/1")
-    batches = [unit.read(scan.columns, ReadStats()) for unit in units]
-    assert all(len(b) <= u.rows_max for b, u in zip(batches, units, strict=True))
-    return sorted(line for batch in batches for line in batch.line.to_pylist())
+@pytest.mark.parametrize(("newest_first", "times"), [(True, [22, 23]), (False, [0, 1])])
+def test_limit_leaves_only_the_first_rows(newest_first, times):
+    [fragment] = in_order(3).fragments()
+
+    rows = rows_of(fragment, Columns(limit=2, newest_first=newest_first))
+
+    assert [row[1] for row in rows] == times
 
 
-@pytest.mark.parametrize(
-    ("apps", "span"),
-    [(["app3"], (0, 10**9)), (["app3", "app7"], (1_500, 4_020)), (["app.+"], (0, 3))],
-    ids=["one", "some in time", "all in time"],
-)
-def test_queries_find_the_same_rows_while_more_of_them_are_in_order(apps, span):
-    table, head = filled(pushes=6)
-    scan = scan_of(*apps, start_ns=span[0], end_ns=span[1])
-    first = found(table, head, scan)
+def test_only_closed_sections_have_keys_and_these_last():
+    before = [each.cache_key for each in in_order(9).fragments()]
 
-    while len(head.held().batches) > 1:
-        found(table, head, scan_of("app1"))
-        assert found(table, head, scan) == first
+    after = [each.cache_key for each in in_order(13).fragments(start_ns=15)]
 
-    assert len(first) > 0
-    assert len(head.held()) == head.rows == 6 * 2 * APPS
+    assert [*map(bool, before)] == [True, True, False]
+    assert after[:2] == before[:2]
+    assert len(set(after)) == len(after) == 4
 
 
-def test_rows_of_a_stream_stay_in_order_of_arrival():
-    table, head = filled(pushes=6)
-    for _ in range(8):
-        found(table, head, scan_of("app1"))
+def test_scope_changes_only_the_key_of_the_section_that_it_cuts():
+    """Replicas differ in their last seconds, which move on with each refresh."""
+    first, second, _ = in_order(9).fragments()
+    scope = Scope(np.ones(APPS, np.bool_), ((FIRST_NS, 55),))
 
-    (unit,) = fragments_of_head(
-        head, wanted_of(table, scan_of("app5", "app6")), "head/1"
-    )
+    whole, cut = first.restrict(scope), second.restrict(scope)
 
-    batch = unit.read(Columns(line=False), ReadStats())
-    assert np.bincount(batch.stream).tolist() == [12, 12]
-    for stream in (0, 1):
-        assert (np.diff(batch.timestamp_ns[batch.stream == stream]) > 0).all()
+    assert whole.cache_key == first.cache_key
+    assert cut.cache_key not in {"", second.cache_key}
+    assert max(row[1] for row in rows_of(cut)) == 53
 
 
-def test_rows_behind_those_that_came_first_are_the_same_ones():
-    """Whoever has counted the first rows goes on behind them."""
-    table, head = filled(pushes=4)
-    for _ in range(3):
-        found(table, head, scan_of("app1"))
-    held = head.held()
-    assert len(held.ordered) == 3
+def test_rows_after_the_first_ones_continue_where_a_reader_has_stopped():
+    filled = in_order(9)
+    times = [row[1] for row in filled.rows]
 
-    for rows in (0, 70, 2 * ROWS, 3 * ROWS + 5, head.rows):
-        behind = [line for batch in held.after(rows) for line in batch.line.to_pylist()]
-        times = sorted(int(line.partition(" ")[0]) for line in behind)
-        whole = [push * 1_000 + n for push in range(4) for n in range(2 * APPS)]
-        assert times == whole[rows:]
-
-
-def test_a_head_in_order_is_cut_whole():
-    table, head = filled(pushes=3)
-    while len(head.held().batches) > 1:
-        found(table, head, scan_of("app1"))
-
-    whole = selected_of(head.held(), all_of(head.refs(), table))
-
-    assert len(whole) == head.rows
+    for count in (0, 5, 16, 33, len(times)):
+        after = filled.head.held().after(count)
+        assert [t for batch in after for t in batch.timestamp_ns] == times[count:]

@@ -56,14 +56,14 @@ def by_objects(body):
 
 
 def by_columns(body):
-    return None if columns_of(body, "json") is None else decoded(body)
+    return None if columns_of([body], "json") is None else decoded(body)
 
 
 def test_escapes_mean_what_they_say():
     line = r"\"\\\/\b\f\n\r\t\u00e9\u20ac\ud83d\ude00"
     body = b'{"streams":[{"stream":{},"values":[["-7","%s"]]}]}' % line.encode()
 
-    assert columns_of(body, "json").line.to_pylist() == ['"\\/\b\f\n\r\té€😀']
+    assert columns_of([body], "json").line.to_pylist() == ['"\\/\b\f\n\r\té€😀']
 
 
 @settings(max_examples=100, deadline=None)

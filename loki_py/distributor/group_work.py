@@ -1,0 +1,163 @@
+"""Decode and prepare a group of pushes, in as few batches as their formats allow.
+
+Pushes are joined if they have the same format and the same rules, whatever their
+tenants. If a joined batch fails, its halves are tried, so an error reaches only the
+push that causes it.
+
+Pure; runs on the thread of `groups`.
+"""
+
+from collections.abc import Hashable, Iterable, Sequence
+from typing import NamedTuple, Protocol, TypeAlias
+
+from loki_py.config.limits import Limits
+from loki_py.distributor.preparation import (
+    PART_BYTES_MAX,
+    PART_ROWS_MAX,
+    Preparation,
+    Prepared,
+    rules_of,
+)
+from loki_py.distributor.rate_limits import BodyKey
+from loki_py.errors import RequestRejected
+from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch, NotJoinable, check_distinct_names
+from loki_py.wire.bodies import Decoder, PlainBody
+
+FAILED_BODIES_MAX = 16
+"""Bodies of a group that cannot be decompressed; each may have cost much by then."""
+
+
+class Body(Protocol):
+    """The body of a request, as it was received."""
+
+    @property
+    def key(self) -> BodyKey: ...
+
+    @property
+    def decoder(self) -> Decoder: ...
+
+    def plain(self) -> PlainBody | None:
+        """Return it decompressed; None if it is too large for a group. For any thread.
+
+        Raises: RequestRejected.
+        """
+
+    def reserve(self, size_bytes: int) -> None:
+        """Count its decoded size among the bytes in flight.
+
+        Raises: Overloaded.
+        """
+
+    async def decoded_apart(self) -> EntryBatch:
+        """Decode a body that is too large, and reserve its size.
+
+        Raises: RequestRejected, Overloaded.
+        """
+
+
+class QueuedPush(NamedTuple):
+    """A push, or a part of a large one, with the limits and the time of its arrival."""
+
+    tenant: str
+    source: Body | EntryBatch
+    limits: Limits
+    now_ns: int
+
+
+class Outcome(NamedTuple):
+    """What became of a push.
+
+    Attributes:
+        result: its entries if they are too many for a group; None if its body is too
+            large to be decoded there.
+        body_bytes: the size of its body after decompression, if it was decoded.
+    """
+
+    result: Prepared | EntryBatch | Exception | None
+    body_bytes: int = 0
+
+
+class _Opened(NamedTuple):
+    position: int
+    push: QueuedPush
+    content: PlainBody | EntryBatch
+
+
+_Result: TypeAlias = Prepared | EntryBatch | Exception
+
+
+class GroupWork:
+    """Not thread-safe."""
+
+    def __init__(self) -> None:
+        self._preparation = Preparation()
+
+    def run(self, pushes: Sequence[QueuedPush]) -> list[Outcome]:
+        """Return the outcomes of the first pushes, until they have PART_BYTES_MAX."""
+        outcomes: list[Outcome] = []
+        alike: dict[Hashable, list[_Opened]] = {}
+        total_bytes = 0
+        for position, push in enumerate(pushes):
+            if total_bytes >= PART_BYTES_MAX:
+                break
+            source, rules = push.source, rules_of(push.limits)
+            if isinstance(source, EntryBatch):
+                alike.setdefault(rules, []).append(_Opened(position, push, source))
+                outcomes.append(Outcome(None))
+                total_bytes += source.held_bytes
+                continue
+            try:
+                plain = source.plain()
+            except RequestRejected as error:
+                outcomes.append(Outcome(error))
+                total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
+                continue
+            if plain is None:  # it was decompressed up to the limit
+                return self._completed([*outcomes, Outcome(None)], alike.values())
+            key = rules, source.decoder, plain.form
+            alike.setdefault(key, []).append(_Opened(position, push, plain))
+            outcomes.append(Outcome(None, len(plain.data)))
+            total_bytes += len(plain.data)
+        return self._completed(outcomes, alike.values())
+
+    def _completed(
+        self, outcomes: list[Outcome], alike: Iterable[list[_Opened]]
+    ) -> list[Outcome]:
+        """Fill in the results of the pushes that can be joined with each other."""
+        for opened in alike:
+            opened.sort(key=lambda each: each.push.tenant)
+            for each, result in zip(opened, self._results_of(opened), strict=True):
+                body_bytes = outcomes[each.position].body_bytes
+                outcomes[each.position] = Outcome(result, body_bytes)
+        return outcomes
+
+    def _results_of(self, opened: Sequence[_Opened]) -> Sequence[_Result]:
+        try:
+            return self._joined_results(opened)
+        except Exception as error:  # noqa: BLE001  # raised where the push waits
+            if len(opened) == 1:
+                return [error]
+        half = len(opened) // 2
+        return [*self._results_of(opened[:half]), *self._results_of(opened[half:])]
+
+    def _joined_results(self, opened: Sequence[_Opened]) -> Sequence[_Result]:
+        first, contents = opened[0].push, [each.content for each in opened]
+        if isinstance(first.source, EntryBatch):
+            batches = [c for c in contents if isinstance(c, EntryBatch)]
+            joined = JoinedBatch.concat([*map(JoinedBatch.of, batches)])
+        else:
+            bodies = [c for c in contents if isinstance(c, PlainBody)]
+            joined = first.source.decoder.decode_all(bodies)
+        has_too_many_rows = len(joined.batch) > PART_ROWS_MAX
+        if len(joined) > 1:
+            if has_too_many_rows or joined.batch.metadata_rest is not None:
+                raise NotJoinable
+            check_distinct_names(joined.batch.metadata)
+        elif has_too_many_rows and not isinstance(first.source, EntryBatch):
+            return [joined.batch]
+        tenants = [each.push.tenant for each in opened]
+        now_ns = max(each.push.now_ns for each in opened)
+        return self._preparation.prepare(
+            joined, tenants, rules_of(first.limits), now_ns
+        )

@@ -1,0 +1,85 @@
+"""Send a tenant's pushes of one group to the ingesters as one batch.
+
+Owns the tasks that wait for the ingesters. Used on one event loop.
+"""
+
+import asyncio
+from bisect import bisect
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from loki_py.distributor.preparation import Prepared
+from loki_py.errors import LokiError
+from loki_py.model.components import Discard, EntrySink, PushAnswer
+from loki_py.runtime.tasks import Tasks
+
+
+class Refused(NamedTuple):
+    """What the ingesters refused of one push."""
+
+    errors: list[LokiError]
+    discards: list[Discard]
+
+
+class _Write(NamedTuple):
+    push: Prepared
+    done: "asyncio.Future[Refused]"
+
+
+class GroupedWrites:
+    """Joins the pushes that are handed in during one iteration of the event loop."""
+
+    def __init__(self, sink: EntrySink) -> None:
+        self._sink = sink
+        self._runs: dict[str, list[list[_Write]]] = {}
+        self._tasks = Tasks()
+
+    def store(self, tenant: str, push: Prepared) -> "asyncio.Future[Refused]":
+        """Store a push that has entries; the result comes once they are durable.
+
+        Awaiting it raises what the sink raises.
+        """
+        loop = asyncio.get_running_loop()
+        if not self._runs:
+            loop.call_soon(self._send_all)
+        write = _Write(push, loop.create_future())
+        runs = self._runs.setdefault(tenant, [])
+        if runs and push.follows(runs[-1][-1].push):
+            runs[-1].append(write)
+        else:
+            runs.append([write])
+        return write.done
+
+    def _send_all(self) -> None:
+        waiting, self._runs = self._runs, {}
+        for tenant, runs in waiting.items():
+            for run in runs:
+                self._tasks.start(self._send(tenant, run))
+
+    async def _send(self, tenant: str, run: Sequence[_Write]) -> None:
+        pushes = [write.push for write in run]
+        try:
+            batch = pushes[0].joined.batch_of(
+                pushes[0].position, pushes[-1].position + 1
+            )
+            results = _refused_of(await self._sink.push(tenant, batch), pushes)
+        except Exception as error:  # noqa: BLE001  # raised where the pushes wait
+            for write in run:
+                if not write.done.cancelled():
+                    write.done.set_exception(error)
+            return
+        for write, refused in zip(run, results, strict=True):
+            if not write.done.cancelled():
+                write.done.set_result(refused)
+
+
+def _refused_of(response: PushAnswer, pushes: Sequence[Prepared]) -> list[Refused]:
+    """Divide a response among the pushes, by the positions of their label sets."""
+    edges = pushes[0].joined.stream_edges
+    starts = [edges[push.position] - edges[pushes[0].position] for push in pushes]
+    results = [Refused([], []) for _ in pushes]
+    for stream, error in response.rejected.items():
+        results[bisect(starts, stream) - 1].errors.append(error)
+    for discard in response.discards:
+        results[bisect(starts, max(discard.stream, 0)) - 1].discards.append(discard)
+    return results

@@ -1,0 +1,115 @@
+"""Joined batches: the entries of several pushes, so that each step runs once for all.
+
+The pushes may belong to different tenants. A step must therefore give each row the
+result that it would get in its own push, or raise `NotJoinable`. Pure.
+"""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, joined, with_pairs
+from loki_py.model.labels import normalized_name
+
+
+class NotJoinable(Exception):
+    """These pushes would affect each other; fewer of them may be joined."""
+
+
+@dataclass(frozen=True, slots=True)
+class JoinedBatch:
+    """One batch in which each push has adjoining rows and label sets of its own.
+
+    Attributes:
+        row_edges, stream_edges: where each push begins, and where the last one ends.
+    """
+
+    batch: EntryBatch
+    row_edges: Sequence[int]
+    stream_edges: Sequence[int]
+
+    @classmethod
+    def of(cls, batch: EntryBatch) -> "JoinedBatch":
+        """Return a single push."""
+        return cls(batch, (0, len(batch)), (0, len(batch.streams)))
+
+    @classmethod
+    def concat(cls, parts: "Sequence[JoinedBatch]") -> "JoinedBatch":
+        """Return the pushes of all parts.
+
+        Raises: NotJoinable if some metadata would lose its column.
+        """
+        if len(parts) == 1:
+            return parts[0]
+        if len({n for p in parts for n in p.batch.metadata}) > METADATA_COLUMNS_MAX:
+            raise NotJoinable
+        return cls(
+            joined([part.batch for part in parts]),
+            _joined_edges([part.row_edges for part in parts]),
+            _joined_edges([part.stream_edges for part in parts]),
+        )
+
+    def __len__(self) -> int:
+        return len(self.row_edges) - 1
+
+    def sums_of(self, by_row: npt.NDArray[np.int64 | np.bool_]) -> list[int]:
+        """Return the sum of each push's values."""
+        if len(self) == 1:
+            return [int(by_row.sum())]
+        totals = np.append(0, by_row.cumsum()).take(self.row_edges)
+        sums: list[int] = (totals[1:] - totals[:-1]).tolist()
+        return sums
+
+    def batch_of(self, first: int, end: int) -> EntryBatch:
+        """Return the entries of the pushes [first, end).
+
+        They are copied: a slice would keep the bytes of other tenants in memory, and
+        Arrow would write some of them as padding. Nor do other pushes' names remain.
+        """
+        batch = self.batch
+        if end - first == len(self):
+            return batch
+        start, stop = self.row_edges[first], self.row_edges[end]
+        first_stream = self.stream_edges[first]
+
+        def copied(column: "pa.Array") -> "pa.Array":
+            return pa.concat_arrays([column.slice(start, stop - start)])
+
+        columns = {name: copied(values) for name, values in batch.metadata.items()}
+        rest = None
+        if batch.metadata_rest is not None:
+            rest = copied(batch.metadata_rest)
+            rest = with_pairs(rest, np.ones(len(rest.keys), np.bool_))
+        return EntryBatch(
+            batch.streams[first_stream : self.stream_edges[end]],
+            batch.stream[start:stop] - np.uint32(first_stream),
+            batch.timestamp_ns[start:stop].copy(),
+            copied(batch.line),
+            {
+                n: values
+                for n, values in columns.items()
+                if values.null_count < len(values)
+            },
+            rest,
+        )
+
+
+def check_distinct_names(names: Collection[str]) -> None:
+    """Check names that will become label names, in a batch of several pushes.
+
+    Raises: NotJoinable if there may be more than these, or if two become equal. Which
+        of the two wins depends on their order, and another push may have set that.
+    """
+    is_full = len(names) >= METADATA_COLUMNS_MAX
+    if is_full or len(set(map(normalized_name, names))) < len(names):
+        raise NotJoinable
+
+
+def _joined_edges(parts: Sequence[Sequence[int]]) -> list[int]:
+    starts = accumulate((edges[-1] for edges in parts), initial=0)
+    pairs = zip(starts, parts, strict=False)
+    return [0, *(start + edge for start, edges in pairs for edge in edges[1:])]

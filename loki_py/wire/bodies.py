@@ -1,0 +1,72 @@
+"""What the decoders of all push formats have in common. Pure."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from loki_py.model.batch import EntryBatch
+from loki_py.model.joined_batch import JoinedBatch
+
+NO_STREAMS = "error at least one valid stream is required for ingestion"
+
+
+class PlainBody(NamedTuple):
+    """A decompressed body.
+
+    Attributes:
+        form: how it is to be read; equal for bodies that can be decoded together.
+        now_ns: the time of entries that have none, if the format allows that.
+    """
+
+    data: bytes
+    form: Hashable
+    now_ns: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class DecodedPush:
+    """A push as columns, not yet validated.
+
+    Attributes:
+        batch: the entries; label sets may repeat, and may repeat a name.
+        body_bytes: size of the body after decompression.
+    """
+
+    batch: EntryBatch
+    body_bytes: int
+
+
+class Decoder(ABC):
+    """Turns bodies into columns. Made without arguments; not thread-safe."""
+
+    @abstractmethod
+    def plain(
+        self,
+        body: bytes,
+        *,
+        content_type: str,
+        content_encoding: str = "",
+        decoded_bytes_max: int,
+        **options: Any,
+    ) -> PlainBody:
+        """Check the headers of a request, and decompress its body.
+
+        Args:
+            decoded_bytes_max: how large the body may be after decompression.
+            options: what else the format needs.
+
+        Raises: ValidationFailed, BodyTooLarge.
+        """
+
+    @abstractmethod
+    def decode_all(self, bodies: Sequence[PlainBody]) -> JoinedBatch:
+        """Return the entries of one or more bodies of equal form.
+
+        Raises: ValidationFailed or BodyTooLarge if any body is invalid; NotJoinable.
+        """
+
+    def decode(self, body: bytes, **arguments: Any) -> DecodedPush:
+        """Return the entries of one request; the arguments are those of `plain`."""
+        plain = self.plain(body, **arguments)
+        return DecodedPush(self.decode_all([plain]).batch, len(plain.data))

@@ -1,0 +1,193 @@
+"""A push in a group gets what it would get alone, whatever its neighbours are."""
+
+import gzip
+import json
+import random
+
+import cramjam
+import pytest
+from fakes.push_bodies import push_body_of
+
+from bench.bodies import json_of, otlp_of, protobuf_of
+from loki_py.config.limits import Limits
+from loki_py.config.otlp import OtlpRules
+from loki_py.distributor.group_work import FAILED_BODIES_MAX, GroupWork, QueuedPush
+from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
+from loki_py.distributor.refusals import Refusals
+from loki_py.model.batch import EntryBatch
+from loki_py.wire.otlp import OtlpDecoder
+from loki_py.wire.push import PushDecoder
+
+NOW_NS = 1_795_210_753_000_000_000
+LOKI, OTLP = PushDecoder(), OtlpDecoder()
+PROTO = "application/x-protobuf"
+DEFAULTS = Limits.from_mapping({})
+LIMITS = [
+    Limits.from_mapping(each)
+    for each in (
+        {"max_line_size": 30},
+        {"max_line_size": 30, "ingestion_rate_mb": 1},
+        {"max_line_size": 30, "max_line_size_truncate": True},
+        {"increment_duplicate_timestamp": True, "max_structured_metadata_size": 20},
+        {"block_ingestion_until": "2100-01-01T00:00:00Z"},
+    )
+]
+RULES = [
+    OtlpRules(),
+    OtlpRules.model_validate(
+        {"log_attributes": [{"action": "index_label", "regex": "a.b|user"}]}
+    ),
+]
+LINES = ["", "level=warn x", '{"level":"error"}', "é" * 20, "plain"]
+NAMES = ["user", "level", "a.b", "a_b", "trace_id"]
+
+
+def streams_of(rng):
+    def entry():
+        names = rng.sample(NAMES, rng.choice((0, 0, 1, 3)))
+        if rng.random() < 0.02:
+            names += [f"n{rng.randrange(300)}" for _ in range(rng.choice((60, 110)))]
+        names += [""] * (rng.random() < 0.01)
+        values = {name: rng.choice(("", "INFO", "x" * 15)) for name in names}
+        time_ns = rng.choices((NOW_NS, NOW_NS + 1, 0), (20, 20, 1))[0]
+        return (time_ns, rng.choice(LINES), *([values] if values else []))
+
+    def labels():
+        return {"pod": rng.choices(("a", "b", "c" * 3_000), (20, 20, 1))[0]}
+
+    sizes = rng.choices(range(4), (1, 9, 9, 9), k=rng.choices(range(3), (1, 9, 9))[0])
+    return [(labels(), [entry() for _ in range(size)]) for size in sizes]
+
+
+def body_of(rng, form):
+    streams = streams_of(rng)
+    encode = {"json": json_of, "protobuf": protobuf_of, "otlp": otlp_of}[form]
+    data = encode(streams)
+    if form == "protobuf":
+        data = bytes(cramjam.snappy.decompress_raw(data))
+    elif form == "json" and rng.random() < 0.1:
+        data = rng.choice((b" %s\n" % data, b'{"other":1,' + data[1:]))
+    if rng.random() < 0.1:
+        cut = rng.randrange(len(data) + 1)
+        data = rng.choice((data[:cut], data[cut:]))
+    if form == "otlp":
+        options = {"rules": rng.choice(RULES), "now_ns": NOW_NS + rng.randrange(99)}
+        return push_body_of(data, OTLP, content_type=PROTO, **options)
+    if form == "protobuf":
+        data = bytes(cramjam.snappy.compress_raw(data))
+        return push_body_of(data, LOKI, content_type=PROTO)
+    return push_body_of(data, LOKI)
+
+
+def described(result):
+    """Return all that the distributor uses of a result."""
+    if isinstance(result, Exception):
+        return type(result), str(result)
+    batch = result.joined.batch_of(result.position, result.position + 1)
+    rows = []
+    for row in range(len(batch)):
+        pairs = [(n, values[row].as_py()) for n, values in batch.metadata.items()]
+        pairs += (batch.metadata_rest and batch.metadata_rest[row].as_py()) or ()
+        labels, time_ns = batch.streams[batch.stream[row]], batch.timestamp_ns[row]
+        metadata = sorted(pair for pair in pairs if pair[1] is not None)
+        rows.append((labels.text, time_ns, batch.line[row].as_py(), metadata))
+    refusals = result.refusals or Refusals()
+    sizes = result.received, result.size_bytes, result.truncated_count
+    return rows, [s.text for s in batch.streams] if rows else [], sizes, refusals
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_each_push_gets_the_result_that_it_gets_alone(seed):
+    rng = random.Random(seed)
+    forms = rng.sample(("json", "protobuf", "otlp"), rng.choice((1, 1, 3)))
+    limits = dict(zip("tuv", rng.choices(LIMITS, (9, 9, 3, 3, 1), k=3), strict=True))
+    pushes = [
+        QueuedPush(tenant, body_of(rng, rng.choice(forms)), limits[tenant], NOW_NS)
+        for tenant in rng.choices("tuv", k=20)
+    ]
+    work = GroupWork()
+
+    together = [described(outcome.result) for outcome in work.run(pushes)]
+
+    assert together == [described(work.run([push])[0].result) for push in pushes]
+
+
+def json_push(tenant, *entries, limits=DEFAULTS, app="a"):
+    data = json_of([({"app": app}, [(NOW_NS, *entry) for entry in entries])])
+    return QueuedPush(tenant, push_body_of(data, LOKI), limits, NOW_NS)
+
+
+def test_tenants_that_differ_only_in_their_rates_share_a_batch():
+    pushes = [
+        json_push("u", ("x",), limits=LIMITS[0]),
+        json_push("t", ("too long" * 9,), ("y",), limits=LIMITS[1]),
+        json_push("u", ("z",), limits=LIMITS[0]),
+    ]
+
+    first, second, third = (outcome.result for outcome in GroupWork().run(pushes))
+
+    assert first.joined is second.joined is third.joined
+    assert third.follows(first)
+    assert (first.refusals, second.refusals.entries_count) == (None, 1)
+
+
+def test_entries_of_a_tenant_have_no_name_or_byte_of_another():
+    pushes = [
+        json_push("t", ("own", {"mine": "1"})),
+        json_push("u", ("secret", {"theirs": "secret", "mine": "secret"})),
+    ]
+
+    own = GroupWork().run(pushes)[0].result.joined.batch_of(0, 1)
+
+    assert [*own.metadata] == ["mine", "detected_level"]
+    buffers = filter(None, own.line.buffers() + own.metadata["mine"].buffers())
+    assert not any(b"secret" in buffer.to_pybytes() for buffer in buffers)
+
+
+@pytest.mark.parametrize("cut", range(1, 70, 3))
+def test_two_halves_of_a_body_are_not_read_as_one(cut):
+    data = json.dumps(
+        {"streams": [{"stream": {"app": "a"}, "values": [[str(NOW_NS), "line"]]}]}
+    ).encode()
+    halves = (push_body_of(half, LOKI) for half in (data[:cut], data[cut:]))
+
+    outcomes = GroupWork().run([QueuedPush("t", b, DEFAULTS, NOW_NS) for b in halves])
+
+    assert [outcome.result.status for outcome in outcomes] == [400, 400]
+
+
+def test_group_ends_once_its_decompressed_bodies_are_large():
+    pushes = [json_push("t", *[("x" * (PART_BYTES_MAX // 20),)] * 10)] * 5
+
+    assert len(GroupWork().run(pushes)) == 2
+
+
+def test_body_that_is_large_once_decompressed_is_left_to_the_caller():
+    data = gzip.compress(bytes(2 * PART_BYTES_MAX))
+    large = QueuedPush(
+        "t", push_body_of(data, LOKI, content_encoding="gzip"), DEFAULTS, 0
+    )
+
+    small, apart = GroupWork().run([json_push("u", ("x",)), large, large])
+
+    assert (type(small.result), apart.result) == (Prepared, None)
+
+
+def test_group_takes_only_some_bodies_that_cannot_be_decompressed():
+    broken = push_body_of(b"no gzip", LOKI, content_encoding="gzip")
+
+    outcomes = GroupWork().run([QueuedPush("t", broken, DEFAULTS, 0)] * 99)
+
+    assert [outcome.result.status for outcome in outcomes] == [400] * FAILED_BODIES_MAX
+
+
+def test_body_with_more_rows_than_a_part_is_only_decoded():
+    pushes = [json_push("t", *[("",)] * (PART_ROWS_MAX + 1)), json_push("t", ("x",))]
+
+    many, few = (outcome.result for outcome in GroupWork().run(pushes))
+
+    assert (type(many), len(many), type(few)) == (
+        EntryBatch,
+        PART_ROWS_MAX + 1,
+        Prepared,
+    )

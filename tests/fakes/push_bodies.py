@@ -1,0 +1,12 @@
+"""Bodies as the routes hand them to a distributor."""
+
+from loki_py.api.bodies import BytesInFlight, Holding
+from loki_py.api.push_bodies import PushBody, PushCaps
+
+DECODED_MAX = 16 << 20
+
+
+def push_body_of(data, decoder, *, caps=None, content_type="application/json", **more):
+    caps = caps or PushCaps(DECODED_MAX, DECODED_MAX, BytesInFlight(8 * DECODED_MAX))
+    arguments = {"content_type": content_type, **more}
+    return PushBody(data, decoder, arguments, caps, Holding(caps.inflight, "t"))
