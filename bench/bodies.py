@@ -7,7 +7,7 @@ import cramjam
 import msgspec
 import polars as pl
 
-from bench.workload import METADATA, NS_PER_S, Workload
+from bench.workload import NS_PER_S, Logs
 
 BODY_LINES = 5_000
 RESOURCE_ATTRIBUTES = {
@@ -73,7 +73,7 @@ def otlp_of(streams: Streams) -> bytes:
             record = b"\x09" + ns.to_bytes(8, "little")
             record += _field(5, _field(1, line.encode()))
             records += _field(2, record + b"".join(attributes(6, m) for m in metadata))
-        resource = {RESOURCE_ATTRIBUTES[name]: value for name, value in labels.items()}
+        resource = {RESOURCE_ATTRIBUTES.get(k, k): v for k, v in labels.items()}
         request += _field(1, _field(1, attributes(1, resource)) + _field(2, records))
     return bytes(request)
 
@@ -85,26 +85,27 @@ FORMATS = {
 }
 
 
-def bodies_of(workload: Workload, form: str = "json") -> Iterator[Body]:
+def bodies_of(workload: Logs, form: str = "json") -> Iterator[Body]:
     """Yield the workload's bodies in one of FORMATS, to be pushed in this order."""
     for frame in workload.frames():
         yield from bodies_in(frame, workload, form)
 
 
-def bodies_in(frame: pl.DataFrame, workload: Workload, form: str) -> Iterator[Body]:
+def bodies_in(frame: pl.DataFrame, workload: Logs, form: str) -> Iterator[Body]:
     encode, content_type = FORMATS[form]
-    entries = frame.select("stream", "timestamp_ns", "line", *METADATA)
+    entries = frame.select("stream", "timestamp_ns", "line", *workload.metadata)
     for part in entries.iter_slices(BODY_LINES):
         data = encode(_streams_of(part, workload))
         yield Body(data, content_type, len(part), part["line"].str.len_bytes().sum())
 
 
-def _streams_of(rows: pl.DataFrame, workload: Workload) -> Streams:
+def _streams_of(rows: pl.DataFrame, workload: Logs) -> Streams:
     streams: dict[int, list[Entry]] = {}
     for stream, ns, line, *values in rows.iter_rows():
         entry = (ns, line)
-        if values[0] is not None:
-            entry += ({k: v for k, v in zip(METADATA, values, strict=True) if v},)
+        if any(values):
+            pairs = zip(workload.metadata, values, strict=True)
+            entry += ({name: value for name, value in pairs if value},)
         streams.setdefault(stream, []).append(entry)
     return [(workload.streams[number], each) for number, each in streams.items()]
 

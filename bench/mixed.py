@@ -3,6 +3,9 @@
     mixed.py --megabytes 400 --seed 7        this store alone, in all states
              --states hot,compacted          in some of them
              --days 30                       the same megabytes over a month
+             --real FILE ...                 real logs, see real_logs.py
+             --sparse                        50 even streams, see sparse_logs.py
+             --repeat 5                      the median of so many runs of a query
              --program PATH                  the `loki-py` of another version
              --loki URL PID                  an empty Loki that stores on disk
              --loki-s3 URL PID PROXY_URL     one that stores behind a delay_proxy.py
@@ -34,15 +37,16 @@ from bench.bodies import bodies_in
 from bench.options import add_server_options, some_of
 from bench.ports import free_port
 from bench.queries import Query, expected_of, queries_of
+from bench.real_logs import RealLogs
 from bench.server import Server, runnable_s_of, settled_cpu_s_of
+from bench.sparse_logs import SparseLogs
 from bench.stores import TENANTS, Loki, Store, VictoriaLogs
 from bench.targets import PRUNED, targets_of
-from bench.workload import DAY_NS, Workload
+from bench.workload import DAY_NS, Logs, Workload
 
 DISK_STATES = ("hot", "flushed", "compacted")
 S3_STATES = ("s3", "s3_replicas", "s3_compacted")
 REPLICAS = 3
-FLUSHES_PER_DAY = 12
 GIL_SAMPLES_PER_S = 200
 SETTINGS = {
     "auth_enabled": "true",
@@ -50,19 +54,27 @@ SETTINGS = {
 }
 
 
+def workload_of(args: argparse.Namespace) -> tuple[Logs, list[Query]]:
+    span_ns = args.days * DAY_NS
+    times = {"start_ns": (time.time_ns() // span_ns - 1) * span_ns, "span_ns": span_ns}
+    if args.real:
+        logs = RealLogs(args.real, **times)
+    elif args.sparse:
+        logs = SparseLogs(seed=args.seed, megabytes=args.megabytes, **times)
+    else:
+        logs = Workload(seed=args.seed, megabytes=args.megabytes, **times)
+        return logs, queries_of(logs)
+    return logs, logs.queries()
+
+
 class Run:
     """One workload, its push bodies in a folder, and the records printed so far."""
 
     def __init__(self, args: argparse.Namespace, folder: Path) -> None:
         self.args, self.folder = args, folder
-        self.flushes = args.days * FLUSHES_PER_DAY
+        self.flushes = args.days * args.flushes
         self.records: list[dict] = []
-        span_ns = args.days * DAY_NS
-        start_ns = (time.time_ns() // span_ns - 1) * span_ns
-        self._workload = Workload(
-            seed=args.seed, megabytes=args.megabytes, start_ns=start_ns, span_ns=span_ns
-        )
-        queries = queries_of(self._workload)
+        self._workload, queries = workload_of(args)
         self.queries = [q for q in queries if re.search(args.only, q.name)]
         self.bodies: dict[str, list[Path]] = {form: [] for form in args.formats}
         self._line_bytes = 0
@@ -111,6 +123,9 @@ class Run:
     ) -> None:
         for query in filter(store.supports, queries):
             expected = self._expected[query.name]
+            repeats = range(self.args.repeat)
+            runs = [store.measure(query, expected.result) for _ in repeats]
+            median = sorted(runs, key=lambda run: run["seconds"])[len(runs) // 2]
             self.report(
                 measured=measured,
                 store=store.name,
@@ -118,7 +133,8 @@ class Run:
                 name=query.name,
                 kind=query.kind,
                 selected_bytes=expected.selected_bytes,
-                **store.measure(query, expected.result),
+                first_s=runs[0]["seconds"],
+                **next((run for run in runs if run["problem"]), median),
             )
 
 
@@ -245,7 +261,12 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--megabytes", type=float, default=400)
     parser.add_argument("--days", type=int, default=1)
+    parser.add_argument("--flushes", type=int, default=12, help="of a day")
     parser.add_argument("--seed", type=int, default=1)
+    logs = parser.add_mutually_exclusive_group()
+    logs.add_argument("--real", type=Path, nargs="+", metavar="FILE")
+    logs.add_argument("--sparse", action="store_true")
+    parser.add_argument("--repeat", type=int, default=1, help="runs of each query")
     parser.add_argument("--states", **some_of(*DISK_STATES, *S3_STATES))
     parser.add_argument(
         "--only", default="", help="a regular expression of query names"

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 import polars as pl
 
-from bench.reference import TIMESTAMP, Lines, Names, Result, Samples
-from bench.workload import HOUR_NS, NS_PER_S, Workload
+from bench.reference import TIMESTAMP, Lines, Names, Reference, Result, Samples
+from bench.workload import HOUR_NS, NS_PER_S, Logs, Workload
 
 API = "/loki/api/v1/"
 STEPS = 288
@@ -42,12 +42,31 @@ class Query:
     kind: str
     logql: str
     logsql: str
-    reference: Lines | Samples | Names
+    reference: Reference
     selected: pl.Expr
     where: pl.Expr
     start_ns: int
     end_ns: int
     route: str = "query_range"
+
+    @classmethod
+    def over(
+        cls,
+        logs: Logs,
+        name: str,
+        logql: str,
+        reference: Reference,
+        where: pl.Expr = ANY,
+        *,
+        streams: pl.Expr = ANY,
+        times: tuple[int, int] | None = None,
+        kind: str = "scan",
+        route: str = "query_range",
+    ) -> "Query":
+        """Return a query without a twin in LogsQL; by default over the whole time."""
+        times = times or (logs.start_ns, logs.end_ns)
+        selected = streams & TIMESTAMP.is_between(*times, "left")
+        return cls(name, kind, logql, "", reference, selected, where, *times, route)
 
     @property
     def path(self) -> str:
@@ -105,7 +124,7 @@ class _Scope:
         name: str,
         logql: str,
         logsql: str,
-        reference: Lines | Samples | Names,
+        reference: Reference,
         where: pl.Expr = ANY,
         *,
         kind: str = "scan",

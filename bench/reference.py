@@ -96,6 +96,23 @@ class Names:
         return {each if isinstance(each, str) else each[self.label]: 1 for each in data}
 
 
+@dataclass(frozen=True)
+class Entries:
+    """The number of entries, as `index/stats` reports it."""
+
+    def reduced(self, rows: pl.DataFrame) -> pl.DataFrame:
+        return rows.select(pl.len())
+
+    def expected(self, rows: pl.DataFrame) -> Result:
+        return {"entries": rows["len"].sum()}
+
+    def parsed(self, body: bytes) -> Result:
+        return {"entries": json.loads(body)["entries"]}
+
+
+Reference = Lines | Samples | Names | Entries
+
+
 def difference(found: Result, expected: Result) -> str:
     """Describe how two results differ; "" if they agree."""
     wrong = [

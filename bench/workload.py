@@ -15,8 +15,9 @@ import argparse
 import functools
 import random
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 import numpy as np
 import polars as pl
@@ -113,8 +114,22 @@ class Incident:
     route: str | None = None
 
 
+class Logs(Protocol):
+    """Entries in [start_ns, end_ns); `metadata` names columns of the frames."""
+
+    start_ns: int
+    end_ns: int
+    streams: Sequence[Mapping[str, str]]
+    metadata: Sequence[str]
+
+    def frames(self) -> Iterator[pl.DataFrame]:
+        """Yield all entries in order of time."""
+
+
 class Workload:
     """About `megabytes` of lines in [start_ns, end_ns)."""
+
+    metadata = METADATA
 
     def __init__(
         self,

@@ -1,0 +1,210 @@
+"""Real logs as a workload of `mixed.py`, with queries that are derived from them.
+
+A file has a JSON object on each line, with `labels`, `ns`, `line` and optionally
+`metadata`; it may be compressed with xz. Every stream has a `service_name`. The entries
+of each file are spread over the workload's time in their order, with gaps shortened.
+"""
+
+import lzma
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+import numpy as np
+import polars as pl
+
+from bench.queries import ANY_FORMAT, LINE, STEPS, Query
+from bench.reference import TIMESTAMP, Lines, Names, Samples
+from bench.workload import HOUR_NS, NS_PER_S
+
+GAP_NS_MAX = NS_PER_S
+SAMPLED_LINES = 5_000
+SHORT_ID_CHARACTERS = 12
+FIELD_VALUES_MAX = 50
+"""Of the JSON field that queries group by."""
+ALL = '{service_name=~".+"}'
+SERVICE = pl.col("service_name")
+
+
+class _Record(msgspec.Struct):
+    labels: dict[str, str]
+    ns: int
+    line: str
+    metadata: dict[str, str] | None = None
+
+
+class RealLogs:
+    """The entries of some files in [start_ns, end_ns); frames are like `Workload`'s."""
+
+    def __init__(self, files: Sequence[Path], *, start_ns: int, span_ns: int) -> None:
+        self.start_ns, self.end_ns = start_ns, start_ns + span_ns
+        by_file = [sorted(_records_of(file), key=lambda r: r.ns) for file in files]
+        records = [record for each in by_file for record in each]
+        numbers: dict[tuple, int] = {}
+        stream = [
+            numbers.setdefault(tuple(sorted(record.labels.items())), len(numbers))
+            for record in records
+        ]
+        self.streams = [*map(dict, numbers)]
+        self.metadata = sorted({name for r in records for name in r.metadata or ()})
+        shares = np.concatenate([_shares_of_time(each) for each in by_file])
+        services = pl.Series([labels["service_name"] for labels in self.streams])
+        frame = pl.DataFrame({
+            "stream": stream,
+            "service_name": services[stream],
+            "timestamp_ns": (shares * (span_ns - len(records) - 1)).astype(np.int64),
+            "line": [record.line for record in records],
+            **{n: [(r.metadata or {}).get(n) for r in records] for n in self.metadata},
+        })  # fmt: skip
+        rising = TIMESTAMP + pl.int_range(pl.len()) + start_ns + 1
+        self._frame = frame.sort(TIMESTAMP, maintain_order=True).with_columns(rising)
+        self._sample = self._frame.gather_every(len(records) // SAMPLED_LINES + 1)
+        self._step_s = span_ns // NS_PER_S // STEPS
+        self._field, self._json_services = self._json_field()
+
+    def frames(self) -> Iterator[pl.DataFrame]:
+        field = LINE.str.json_path_match(f"$.{self._field or 'none'}")
+        number = LINE.str.extract(r"\b([0-9]{2,3})\b")
+        yield self._frame.with_columns(field=field, number=number)
+
+    def queries(self) -> list[Query]:
+        kinds = self._limited, self._searches, self._counts, self._parsed, self._index
+        return [query for kind in kinds for query in kind()]
+
+    def _word(self, share: float) -> str:
+        """Return the word whose share of the lines is closest to this one."""
+        words = self._sample["line"].str.extract_all(r"\b[A-Za-z]{5,}\b").list.unique()
+        counts = words.explode().drop_nulls().value_counts()
+        distance = (pl.col("count") - share * len(self._sample)).abs()
+        return counts.sort(distance, "line")["line"][0]
+
+    def _json_field(self) -> tuple[str, list[str]]:
+        """Return a frequent JSON field with few values, and the services with it."""
+        found = []
+        for service, line in self._sample.select(SERVICE, LINE).iter_rows():
+            found += [(service, *pair) for pair in _plain_fields_of(line)]
+        fields = pl.DataFrame(found, ["service", "name", "value"], orient="row")
+        best = (
+            fields.group_by("name")
+            .agg(pl.len(), pl.col("service").unique(), pl.col("value").n_unique())
+            .filter(pl.col("value").is_between(2, FIELD_VALUES_MAX))
+            .sort("len", "name")
+        )
+        labels = {name for each in self.streams for name in each} | {*self.metadata}
+        for name, _, services, _ in best.reverse().iter_rows():
+            if name not in labels:
+                return name, sorted(services)
+        return "", []
+
+    def _limited(self) -> Iterator[Query]:
+        common, rare = self._word(0.2), self._word(0.002)
+        for name, logql, where in (
+            ("newest_of_all", ALL, pl.lit(True)),
+            ("newest_parsed", f"{ALL} {ANY_FORMAT}", pl.lit(True)),
+            ("newest_with_word", f'{ALL} |= "{common}"', LINE.str.contains(common)),
+            ("newest_without_word", f'{ALL} != "{common}"', ~LINE.str.contains(common)),
+        ):
+            yield Query.over(self, name, logql, Lines(), where, kind="limit")
+        yield Query.over(
+            self, "rare_word", f'{ALL} |= "{rare}"', Lines(), LINE.str.contains(rare)
+        )
+
+    def _searches(self) -> Iterator[Query]:
+        ids = self._sample["line"].str.extract(r"\b([0-9a-f]{16,})\b").drop_nulls()
+        if len(ids):
+            long, short = ids[len(ids) // 2], ids[len(ids) // 3][:SHORT_ID_CHARACTERS]
+            for name, text in (("id_in_lines", long), ("short_id_in_lines", short)):
+                logql = f'{ALL} |= "{text}"'
+                yield Query.over(self, name, logql, Lines(), LINE.str.contains(text))
+        if self.metadata:
+            name = max(self.metadata, key=lambda n: self._sample[n].n_unique())
+            values = self._sample[name].drop_nulls()
+            value = values[len(values) // 2]
+            logql = f"{ALL} | {name}={msgspec.json.encode(value).decode()}"
+            where = pl.col(name) == value
+            yield Query.over(self, "id_in_metadata", logql, Lines(), where)
+        word = f"(?i){self._word(0.001)}"
+        logql = f'{ALL} |~ "{word}"'
+        where = LINE.str.contains(word)
+        yield Query.over(self, "word_in_any_case", logql, Lines(), where)
+
+    def _counts(self) -> Iterator[Query]:
+        step_s, by = self._step_s, {"service_name": "service_name"}
+        levels = "level", "detected_level"
+        yield Query.over(
+            self, "volume_histogram",
+            f"sum by ({', '.join(levels)}) (count_over_time({ALL} [{step_s}s]))",
+            Samples(step_s, summed_over=levels),
+        )  # fmt: skip
+        yield Query.over(
+            self, "bytes_by_service",
+            f"sum by (service_name) (bytes_over_time({ALL} [{step_s}s]))",
+            Samples(step_s, by, pl.col("line_bytes").sum()),
+        )  # fmt: skip
+        word, words = self._word(0.05), "(?i)error|exception|fail"
+        hour = self.start_ns + 13 * HOUR_NS, self.start_ns + 14 * HOUR_NS
+        for name, stage, text, times in (
+            ("word_by_service", "|=", word, None),
+            ("errors_by_service", "|~", words, None),
+            ("errors_of_one_hour", "|~", words, hour),
+        ):
+            step_s = 300 if times else self._step_s
+            counted = f'count_over_time({ALL} {stage} "{text}" [{step_s}s])'
+            yield Query.over(
+                self, name, f"sum by (service_name) ({counted})",
+                Samples(step_s, by), LINE.str.contains(text), times=times,
+            )  # fmt: skip
+
+    def _parsed(self) -> Iterator[Query]:
+        step_s = self._step_s
+        busiest = self._frame["service_name"].mode().sort()[0]
+        numbers = rf'{{service_name="{busiest}"}} | regexp `\b(?P<n>[0-9]{{2,3}})\b`'
+        yield Query.over(
+            self, "count_by_regexp",
+            f"sum by (n) (count_over_time({numbers} [{step_s}s]))",
+            Samples(step_s, {"n": "number"}), streams=busiest == SERVICE,
+        )  # fmt: skip
+        if name := self._field:
+            parsed = f'{{service_name=~"{"|".join(self._json_services)}"}} | json'
+            yield Query.over(
+                self, "count_by_json_field",
+                f'sum by ({name}) (count_over_time({parsed} | {name}!="" [{step_s}s]))',
+                Samples(step_s, {name: "field"}), pl.col("field") != "",
+                streams=SERVICE.is_in(self._json_services),
+            )  # fmt: skip
+
+    def _index(self) -> Iterator[Query]:
+        for name, route in (
+            ("label_values", "label/service_name/values"),
+            ("series", "series"),
+            ("volume", "index/volume"),
+        ):
+            names = Names("service_name")
+            yield Query.over(self, name, ALL, names, kind="index", route=route)
+
+
+def _records_of(file: Path) -> Iterator[_Record]:
+    decoder = msgspec.json.Decoder(_Record, strict=False)
+    with (lzma.open if file.suffix == ".xz" else open)(file, "rb") as lines:
+        yield from map(decoder.decode, lines)
+
+
+def _shares_of_time(records: Sequence[_Record]) -> np.ndarray:
+    """Return the time of each record as a number from 0 to 1."""
+    times_ns = np.array([record.ns for record in records])
+    elapsed_ns = np.diff(times_ns, prepend=times_ns[0]).clip(max=GAP_NS_MAX).cumsum()
+    return elapsed_ns / (elapsed_ns[-1] + 1)
+
+
+def _plain_fields_of(line: str) -> list[tuple[str, str]]:
+    """Return the top-level strings of a JSON line whose names are valid labels."""
+    try:
+        fields = msgspec.json.decode(line, type=dict)
+    except msgspec.DecodeError:
+        return []
+    return [
+        (name, value)
+        for name, value in fields.items()
+        if isinstance(value, str) and re.fullmatch("[a-z]+", name)
+    ]
