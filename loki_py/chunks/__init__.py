@@ -6,7 +6,8 @@ Block files: `blocks`, `block_writer`, `block_parts` (what a scan wants of them)
 The format of packs: `pack_schema`, `pack_order`, `pack_format`, `parquet_footer`,
 `pack_footer`.
 Reading them: `byte_ranges`, `pack_selection`, `bloom_filters`, `rollups`,
-`parquet_pages`, `pack_decoding`, `pack_reader`, `pack_scan`.
-Writing them: `pack_columns`, `promoted_fields`, `pack_writer`.
+`rollup_reader`, `parquet_pages`, `page_search`, `pack_decoding`, `pack_reader`,
+`pack_scan`.
+Writing them: `pack_columns`, `promoted_fields`, `rollup_writer`, `pack_writer`.
 For people: `inspect`, `pack_check`.
 """

@@ -5,9 +5,9 @@ depends on the surrounding bytes alone, so they are the same in a needle and in 
 line that contains it:
 
 - each n-gram has a rank, a number made of its first four bytes;
-- indexed are those with a rank below 4,096, and the lowest of any 11 neighbours.
+- indexed are those with a rank below 4,096, and the lowest of any 7 neighbours.
 
-So every needle of 16 bytes has an indexed n-gram, and many shorter ones have. The lines
+So every needle of 12 bytes has an indexed n-gram, and many shorter ones have. The lines
 of a row group are taken as one string; n-grams across their ends do no harm.
 
 A key's highest bits choose one of `PARTITIONS`. A pack stores each partition of all its
@@ -17,7 +17,7 @@ Pure. The loops are in `kernels/filter_keys.c`; docs/formats/pack.md has the has
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import TypeAlias
@@ -28,7 +28,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.chunks.byte_ranges import Fetched, PackRead
-from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_footer import FIRST_WINDOW, PackFooter
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.kernels.sandbox import Output, run
@@ -39,6 +39,10 @@ from loki_py.model.stream_list import HeldStreams, StreamList
 
 GRAM_BYTES = 6
 PARTITIONS = 64
+
+WINDOW = 7
+"""Neighbours of which one is indexed. The n-grams that a wider window chooses are among
+these, so a reader that assumes one still finds every line."""
 
 KEYS_PER_VALUE = 3
 """At 4 bits a key, an absent key seems present in one row group of seven. So a metadata
@@ -83,10 +87,10 @@ def partitions_of(filters: Sequence[Bytes]) -> Iterator[bytes]:
         yield b"".join(each[number].data for each in filters)
 
 
-def ngram_keys(text: Bytes) -> Keys:
+def ngram_keys(text: Bytes, window: int = WINDOW) -> Keys:
     """Return the keys of the indexed n-grams, and ESCAPED if it applies; some twice."""
     outputs = Output(np.uint32, len(text) + 1), Output(np.uint32, 1)
-    keys, count = run("ngram_keys", text, len(text), *outputs)
+    keys, count = run("ngram_keys", text, len(text), window, *outputs)
     return keys[: count[0]].copy()
 
 
@@ -120,20 +124,29 @@ def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> 
 
 @dataclass(frozen=True, slots=True)
 class _Text:
-    """The keys of a string in lines, for both ways in which n-grams were chosen."""
+    """The keys of a string in lines, for each way in which n-grams were chosen.
 
-    ranked: tuple[_AllOf, ...]
+    Attributes:
+        ranked: by window.
+    """
+
+    ranked: Mapping[int, _AllOf]
     in_grid: tuple[_AllOf, ...]
 
     @classmethod
     def of(cls, text: str) -> "_Text":
         data = text.encode()[:NEEDLE_BYTES_MAX]
-        keys = set(ngram_keys(np.frombuffer(data, np.uint8)).tolist()) - {ESCAPED}
+        ranked = {}
+        for window in (WINDOW, FIRST_WINDOW):
+            keys = ngram_keys(np.frombuffer(data, np.uint8), window)
+            ranked[window] = tuple(sorted({*keys.tolist()} - {ESCAPED}))
         shifted = (_grid_keys(data[shift:]) for shift in range(_GRID_BYTES))
-        return cls((tuple(sorted(keys)),), tuple(shifted))
+        return cls(ranked, tuple(shifted))
 
     def alternatives(self, footer: PackFooter) -> tuple[_AllOf, ...]:
-        return self.in_grid if footer.filters.in_grid else self.ranked
+        if footer.filters.in_grid:
+            return self.in_grid
+        return (self.ranked.get(footer.filters.window, ()),)
 
 
 def _grid_keys(data: bytes) -> _AllOf:
@@ -189,7 +202,7 @@ class BloomQuery:
         lines = [
             texts
             for texts in lines
-            if all(all(text.ranked) or all(text.in_grid) for text in texts)
+            if all(text.ranked[WINDOW] or all(text.in_grid) for text in texts)
         ]
         listed = streams if isinstance(streams, StreamList) else HeldStreams(streams)
         labels = [
@@ -253,13 +266,10 @@ def _groups_with(
     Args:
         sizes: the bytes that each row group has of a partition.
     """
-    found = sizes > 0
-    first = np.where(found, np.cumsum(sizes) - sizes, 0)
-    for key in keys:
-        bits = partitions[key >> _PARTITION_SHIFT]
-        for probe in _PROBES:
-            place = (key * probe & 0xFFFFFFFF) * 8 * sizes >> 32
-            found &= (bits[first + (place >> 3)] >> (place & 7) & 1) > 0
-        if not found.any():
-            break
+    first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
+    bits = np.stack([partitions[key >> _PARTITION_SHIFT] for key in keys])
+    probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])
+    place = probes[..., None] * (8 * sizes) >> 32
+    held = bits[np.arange(len(keys))[:, None, None], first + (place >> 3)]
+    found: Mask = (held >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
     return found

@@ -1,5 +1,7 @@
 """Decode all of a pack in each way that queries do, to show that they can. Pure."""
 
+from collections import Counter
+
 import pyarrow as pa
 
 from loki_py.chunks.pack_decoding import (
@@ -12,7 +14,7 @@ from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_schema import UNPARSED
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.chunks.parquet_pages import PLAIN_BYTES_MAX, texts_of
-from loki_py.chunks.rollups import entries_by_interval
+from loki_py.chunks.rollups import decoded_blocks
 from loki_py.errors import Undecodable
 from loki_py.model.scan import Columns
 
@@ -35,7 +37,9 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
         whole = PackSelection.whole(footer)
         for part in whole.split(PART_BYTES):
             _check_rows(FetchedRows(part, data))
-        counts = entries_by_interval(whole, data)
+        counts = Counter[int]()
+        for block, table in decoded_blocks(footer, data, footer.rollups):
+            counts[block.interval_ns] += int(table.columns.entries.sum())
     except (pa.ArrowException, OSError, LookupError, ValueError) as error:
         raise Undecodable(f"{type(error).__name__}: {error}") from error
     # Rollups of version 2, which have no fixed interval, leave out quiet streams.

@@ -215,6 +215,8 @@ def decoded(
     Raises: CorruptData.
     """
     selections = [part.selection for part in parts]
+    if not names:
+        return Decoded.of(selections, pa.table({}))
     texts = {*names}.difference(_NOT_TEXTS, coded)
     stored = sum(each.rows_stored for each in selections)
     wanted = sum(each.rows_max for each in selections)

@@ -25,6 +25,9 @@ from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.pack_digests import PackDigests, decode_pack_digests
 
+FIRST_WINDOW = 11
+"""Of the Bloom filters of packs that do not name theirs."""
+
 
 @dataclass(frozen=True, slots=True)
 class FilterLayout:
@@ -33,12 +36,14 @@ class FilterLayout:
     Attributes:
         start: offset of the first partition.
         partition_bytes: each row group's share of a partition; empty without filters.
+        window: of how many neighbouring n-grams one was chosen by its rank.
         in_grid: whether n-grams were chosen by position, as flushes of version 2 did.
         has_metadata: whether they cover metadata values.
     """
 
     start: int
     partition_bytes: npt.NDArray[np.int64]
+    window: int = FIRST_WINDOW
     in_grid: bool = False
     has_metadata: bool = True
 
@@ -149,7 +154,8 @@ class PackFooter:
         self.is_merged: bool = json.loads(values[pack_format.KEY_MERGED])
         filters = json.loads(values[pack_format.KEY_FILTERS])
         sizes = np.array(filters["partition_bytes"], np.int64)
-        self.filters = FilterLayout(filters["start"], sizes)
+        window = filters.get("window", FIRST_WINDOW)
+        self.filters = FilterLayout(filters["start"], sizes, window)
         blocks = json.loads(values[pack_format.KEY_ROLLUPS])
         self.rollups = [RollupBlock(*block) for block in blocks]
         fields = json.loads(values[pack_format.KEY_FIELDS])

@@ -3,20 +3,21 @@
 Each function returns a `PackRead`; the caller fetches its byte ranges. Pure.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
-from typing import TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias, TypeVar
 
 import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import Fetched, PackRead, SparseFile
 from loki_py.chunks.pack_decoding import (
+    Decoded,
     column_names_of,
     decoded_read,
     metadata_names_of,
 )
-from loki_py.chunks.pack_footer import PackFooter, PromotedColumns
+from loki_py.chunks.pack_footer import PackFooter
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import BadMagic
@@ -101,63 +102,81 @@ def row_read(
         lines = pa.nulls(0, _TEXT_TYPE) if columns.line else None
         empty = EntryBatch(selection.streams, selection.stream, selection.rows, lines)
         return PackRead((), lambda _: empty)
-    if fields is not None:
-        needed, layouts = _promoted_in(selection, fields)
-        if any(layouts):
-            return _promoted_read(selection, columns, needed, layouts)
+    if layouts := field_columns_of(selection, fields):
+        return _promoted_read(selection, columns, layouts)
     rows = decoded_read(selection, column_names_of([selection], columns))
     return PackRead(rows.ranges, lambda fetched: rows.decode(fetched).batch(columns))
 
 
+class FieldColumns(NamedTuple):
+    """The columns that a row group has in place of its lines, for some fields.
+
+    Attributes:
+        fields: each field with its column; None if no line has it.
+        line: the column with the lines that they do not describe, if there is one.
+    """
+
+    fields: tuple[tuple[str, str | None], ...]
+    line: str | None
+
+    @property
+    def coded(self) -> list[str]:
+        return [column for _, column in self.fields if column]
+
+    def names(self, selections: Sequence[PackSelection], columns: Columns) -> list[str]:
+        """Return all columns of the files that `batch` needs."""
+        shared = column_names_of(selections, replace(columns, line=False))
+        return [*shared, *self.coded, *([self.line] if self.line else [])]
+
+    def batch(self, decoded: Decoded, columns: Columns) -> EntryBatch:
+        fields = {n: decoded.column(column, _CODED_TYPE) for n, column in self.fields}
+        batch = decoded.batch(replace(columns, line=False))
+        return replace(batch, line=decoded.column(self.line), fields=fields)
+
+
 def promoted_share(selection: PackSelection, fields: WantedFields | None) -> float:
     """Return the share of the row groups in which `row_read` finds these fields."""
-    layouts = _promoted_in(selection, fields)[1] if fields else []
-    return sum(map(bool, layouts)) / max(len(layouts), 1)
+    layouts = field_columns_of(selection, fields)
+    return sum(each.line != "line" for each in layouts) / max(len(layouts), 1)
 
 
-def _promoted_in(
-    selection: PackSelection, fields: WantedFields
-) -> tuple[frozenset[str], list[PromotedColumns | None]]:
-    """Return the needed fields, and by selected row group the layout that has them."""
+def field_columns_of(
+    selection: PackSelection, fields: WantedFields | None
+) -> list[FieldColumns]:
+    """Return the columns of each selected row group; nothing if all need lines."""
+    if fields is None or not selection:
+        return []
     names = fields.needed_of(selection.streams, selection.stream)
-    stored = map(selection.footer.promoted.__getitem__, selection.row_groups.tolist())
-    return names, [
-        each if each and each.serves(fields, names) else None for each in stored
-    ]
+    stored = [selection.footer.promoted[n] for n in selection.row_groups.tolist()]
+    served = {
+        key: FieldColumns(
+            tuple((name, each.columns.get(name)) for name in sorted(names)),
+            each.unparsed,
+        )
+        for key, each in {id(each): each for each in stored}.items()
+        if each and each.serves(fields, names)
+    }
+    lines = FieldColumns(tuple((name, None) for name in sorted(names)), "line")
+    return [served.get(id(each), lines) for each in stored] if served else []
 
 
 def _promoted_read(
-    selection: PackSelection,
-    columns: Columns,
-    names: Collection[str],
-    layouts: Sequence[PromotedColumns | None],
+    selection: PackSelection, columns: Columns, layouts: Sequence[FieldColumns]
 ) -> PackRead[EntryBatch]:
-    """Return the read of fields, and of lines in the row groups without a layout."""
+    """Return the read of fields, and of lines in the row groups without them."""
     edges = [*run_starts(selection.row_group).tolist(), len(selection.rows)]
-    shared = column_names_of([selection], replace(columns, line=False))
     parts = []
     at = 0
     for layout, same in groupby(layouts):
         end = at + len(list(same))
-        line = "line" if layout is None else layout.unparsed
-        stored = {name: layout.columns.get(name) if layout else None for name in names}
-        coded = [column for column in stored.values() if column]
-        wanted = [*shared, *coded, *([line] if line else [])]
         part = selection.take(slice(edges[at], edges[end]))
-        read = decoded_read(part, wanted, coded=coded)
-        parts.append((read, line, stored))
+        names = layout.names([selection], columns)
+        parts.append((layout, decoded_read(part, names, coded=layout.coded)))
         at = end
 
     def decode(fetched: Fetched) -> EntryBatch:
-        batches = []
-        for read, line, stored in parts:
-            decoded = read.decode(fetched)
-            fields = {
-                name: decoded.column(column, _CODED_TYPE)
-                for name, column in stored.items()
-            }
-            batch = decoded.batch(replace(columns, line=False))
-            batches.append(replace(batch, line=decoded.column(line), fields=fields))
-        return concat(batches)
+        return concat(
+            [each.batch(read.decode(fetched), columns) for each, read in parts]
+        )
 
-    return PackRead([each for read, _, _ in parts for each in read.ranges], decode)
+    return PackRead([each for _, read in parts for each in read.ranges], decode)

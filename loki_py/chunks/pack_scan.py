@@ -8,18 +8,21 @@ from typing import NamedTuple
 import numpy as np
 
 from loki_py.chunks.pack_decoding import (
+    Decoded,
     FetchedRows,
     column_names_of,
     decoded,
     layout_of,
     metadata_names_of,
+    verified,
 )
-from loki_py.chunks.pack_reader import promoted_share, row_read
+from loki_py.chunks.pack_reader import FieldColumns, field_columns_of, row_read
 from loki_py.chunks.pack_selection import PackSelection
-from loki_py.model.batch import EntryBatch, offsets_of
+from loki_py.chunks.page_search import searched_pages
+from loki_py.model.batch import EntryBatch
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.line_search import SEARCHED_ROWS_MIN, Needle
-from loki_py.model.scan import Columns
+from loki_py.model.scan import TIMES_ONLY, Columns
 
 
 class Scanned(NamedTuple):
@@ -48,9 +51,11 @@ def scanned(
     Raises: CorruptData.
     """
 
-    def layout(part: FetchedRows) -> Hashable:
-        is_plain = part.selection and not promoted_share(part.selection, fields)
-        return layout_of(part.selection, columns) if is_plain else None
+    def layout(part: FetchedRows) -> tuple[Hashable, FieldColumns | None] | None:
+        promoted = {*field_columns_of(part.selection, fields)}
+        if not part.selection or len(promoted) > 1:
+            return None
+        return layout_of(part.selection, columns), next(iter(promoted), None)
 
     for shared, group in groupby(parts, layout):
         alike = list(group)
@@ -59,14 +64,20 @@ def scanned(
             for selection, fetched in alike:
                 read = row_read(selection, columns, fields=fields)
                 yield Scanned.of(read.decode(fetched))
-        elif needle := _needle_of(selections, columns):
-            yield from _searched(alike, columns, needle)
+        elif promoted := shared[1]:
+            names = promoted.names(selections, columns)
+            rows = decoded(alike, names, coded=promoted.coded)
+            yield from _by_part(promoted.batch(rows, columns), rows)
+        elif found := _searched(alike, columns):
+            yield from found
         else:
             names = column_names_of(selections, columns)
             rows = decoded(alike, names, as_views=columns.is_transient)
-            batch = rows.batch(columns)
-            for span in pairwise(rows.edges.tolist()):
-                yield Scanned.of(batch.slice(*span))
+            yield from _by_part(rows.batch(columns), rows)
+
+
+def _by_part(batch: EntryBatch, rows: Decoded) -> Iterator[Scanned]:
+    return (Scanned.of(batch.slice(*span)) for span in pairwise(rows.edges.tolist()))
 
 
 def _needle_of(selections: Sequence[PackSelection], columns: Columns) -> Needle | None:
@@ -78,26 +89,30 @@ def _needle_of(selections: Sequence[PackSelection], columns: Columns) -> Needle 
     return columns.search.needle_for(selections[0].streams, None if has_rest else names)
 
 
-def _searched(
-    parts: Sequence[FetchedRows], columns: Columns, needle: Needle
-) -> Iterator[Scanned]:
-    """Search the lines; decode metadata only in the row groups with a hit."""
-    plain, selections = Columns(metadata=frozenset()), [p.selection for p in parts]
-    searched = decoded(parts, column_names_of(selections, plain))
-    batch, edges = searched.batch(plain), searched.edges
-    rows, lines = np.arange(len(batch)), batch.line
-    assert lines is not None
-    offsets = offsets_of(lines)
-    line_bytes = np.diff(offsets[edges]).tolist()
-    if any(line_bytes) and (hits := needle.hits_in(lines.buffers()[2], [(0, offsets)])):
-        rows, batch = hits.rows, replace(batch.take(hits.rows), found=hits.found)
-    if len(rows) and metadata_names_of(selections, columns):
-        pairs = zip(searched.selections_of(rows), parts, strict=True)
+def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] | None:
+    """Search the lines; decode other columns only in the row groups with a hit."""
+    selections = [part.selection for part in parts]
+    if (needle := _needle_of(selections, columns)) is None:
+        return None
+    is_in_time = all(each.is_in_time for each in selections)
+    times = [] if is_in_time else column_names_of(selections, TIMES_ONLY)
+    located = decoded(parts, times)
+    hits = searched_pages(*verified(parts, ["line"]), located.rows.numbers, needle)
+    if hits is None:
+        return None
+    rows, edges = hits.rows, located.edges
+    needle.note_hits(len(rows), len(hits.line_bytes))
+    batch = located.batch(TIMES_ONLY).take(rows)
+    wanted = replace(columns, line=False)
+    if len(rows) and (is_in_time or metadata_names_of(selections, wanted)):
+        pairs = zip(located.selections_of(rows), parts, strict=True)
         matching = [FetchedRows(some, part.fetched) for some, part in pairs if some]
-        wanted = replace(columns, line=False)
-        names = metadata_names_of([part.selection for part in matching], wanted)
-        late = decoded(matching, names).batch(wanted)
-        batch = replace(batch, metadata=late.metadata, metadata_rest=late.metadata_rest)
+        names = column_names_of([part.selection for part in matching], wanted)
+        batch = decoded(matching, names).batch(wanted)
+    batch = replace(batch, line=hits.lines, found=needle.found)
+    line_bytes = np.diff(np.append(0, hits.line_bytes.cumsum())[edges]).tolist()
     spans = pairwise(rows.searchsorted(edges).tolist())
-    for span, *read in zip(spans, np.diff(edges).tolist(), line_bytes, strict=True):
-        yield Scanned(batch.slice(*span), *read)
+    return [
+        Scanned(batch.slice(*span), *read)
+        for span, *read in zip(spans, np.diff(edges).tolist(), line_bytes, strict=True)
+    ]

@@ -136,6 +136,12 @@ class PackSelection:
         return min(int(self.through_ns.max(initial=_FIRST_NS)), self.end_ns - 1)
 
     @property
+    def is_in_time(self) -> bool:
+        """Whether all rows of the runs are known to be in [start_ns, end_ns)."""
+        oldest, newest = int(self.from_ns.min()), int(self.through_ns.max())
+        return self.start_ns <= oldest and newest < self.end_ns
+
+    @property
     def runs(self) -> StreamRuns:
         return StreamRuns(self.stream, self.from_ns, self.through_ns)
 
@@ -203,6 +209,45 @@ class PackSelection:
         part = (np.cumsum(sizes) - sizes) // line_bytes_max
         starts = run_starts(self.row_group)[run_starts(part)].tolist()
         return [self.take(slice(*span)) for span in pairwise([*starts, len(self.rows)])]
+
+
+@dataclass(frozen=True, eq=False)
+class PackChunks:
+    """Some chunks of a pack in file order, as the index has them; at least one.
+
+    They stand for their rows whose time is in [start_ns, end_ns). The attributes are
+    like those of `PackSelection`.
+
+    Raises: Undecodable if they end after the pack's last row.
+    """
+
+    footer: PackFooter
+    streams: Sequence[LabelSet]
+    start_ns: int
+    end_ns: int
+    stream: StreamIndex
+    from_ns: Timestamps
+    through_ns: Timestamps
+    row_first: Rows
+    rows: Rows
+
+    def __post_init__(self) -> None:
+        if (end := self.row_first[-1] + self.rows[-1]) > self.footer.rows:
+            raise Undecodable(f"chunk ends at row {end} of {self.footer.rows}")
+
+    @cached_property
+    def bounds_ns(self) -> tuple[int, int]:
+        """The times of their oldest and their newest row."""
+        return int(self.from_ns.min()), int(self.through_ns.max())
+
+    @cached_property
+    def selection(self) -> PackSelection:
+        """The same rows by row group."""
+        numbers = self.from_ns, self.through_ns, self.row_first, self.rows
+        times = {"start_ns": self.start_ns, "end_ns": self.end_ns}
+        return PackSelection.of(
+            self.footer, self.streams, self.stream, numbers, **times
+        )
 
 
 def _overlaps(

@@ -16,12 +16,12 @@ import polars as pl
 import pyarrow.parquet as pq
 
 from loki_py.chunks import pack_format
-from loki_py.chunks.bloom_filters import Bytes, filter_of, partitions_of
+from loki_py.chunks.bloom_filters import WINDOW, Bytes, filter_of, partitions_of
 from loki_py.chunks.pack_columns import PackColumns
 from loki_py.chunks.pack_order import ROW_GROUP_BYTES, RowGroupCutter
 from loki_py.chunks.pack_schema import SERVICE
 from loki_py.chunks.promoted_fields import FieldPromoter
-from loki_py.chunks.rollups import RollupWriter
+from loki_py.chunks.rollup_writer import RollupWriter
 from loki_py.chunks.tables import text_of_table
 from loki_py.encoding.checksum import crc32c
 from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER
@@ -219,7 +219,7 @@ class PackWriter:
         start = self._sink.written
         self._sink.write_ranges(partitions_of(self._filters))
         sizes = [each.shape[1] for each in self._filters]
-        return json.dumps({"start": start, "partition_bytes": sizes})
+        return json.dumps({"start": start, "partition_bytes": sizes, "window": WINDOW})
 
     def _write_rollups(self) -> str:
         """Write the rollups; return where they are."""

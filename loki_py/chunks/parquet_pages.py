@@ -11,8 +11,10 @@ For anything else these functions return None, and the caller has pyarrow decode
 """
 
 from collections.abc import Sequence
+from typing import TypeAlias
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from loki_py.chunks.parquet_footer import Excerpt
@@ -23,8 +25,10 @@ PLAIN_BYTES_MAX = 24 << 20
 """Uncompressed pages of one call, so that the kernel's memory can be used again."""
 
 _PAGE_BYTES_MIN = 8
-_DICTIONARY = 1
-"""The kind of page, as the kernel numbers it."""
+DICTIONARY, TEXTS = 1, 2
+"""Kinds of pages, as the kernel numbers them."""
+
+Frames: TypeAlias = npt.NDArray[np.uint8]
 
 
 def texts_of(
@@ -57,7 +61,7 @@ def viewed_texts(
     pages, plain = decompressed
     kind, _, values, _ = pages.T
     count = len(excerpt.columns) * len(rows)
-    entries_max = min(int(values[kind == _DICTIONARY].max(initial=0)), len(plain))
+    entries_max = min(int(values[kind == DICTIONARY].max(initial=0)), len(plain))
     _, views, is_present, (is_valid,) = run(
         *("page_texts", plain, pages, len(pages)),
         *(len(excerpt.rows), len(excerpt.columns), np.array(excerpt.rows, np.int64)),
@@ -73,10 +77,13 @@ def viewed_texts(
     return pa.Array.from_buffers(pa.string_view(), count, buffers)
 
 
-def _decompressed(
+def pages_of(
     excerpt: Excerpt, data: Sequence["pa.Buffer"]
-) -> tuple[Rows, "pa.Buffer"] | None:
-    """Return by page its kind, chunk, values and size; and all their bytes."""
+) -> tuple[Rows, Frames] | None:
+    """Return by page its kind, chunk, values and size; and their compressed bytes.
+
+    The thread's next kernel call overwrites the bytes.
+    """
     lengths = [chunk[1] for chunks in excerpt.chunks for chunk in chunks]
     room = sum(lengths) // _PAGE_BYTES_MIN
     pages, frames, found = run(
@@ -86,10 +93,19 @@ def _decompressed(
     )
     is_valid, pages_count, frames_bytes = found.tolist()
     listed = pages[: 4 * pages_count].reshape(-1, 4).copy()
-    size_bytes = int(listed[:, -1].sum())
-    if not is_valid or size_bytes > excerpt.plain_bytes:
+    if not is_valid or listed[:, -1].sum() > excerpt.plain_bytes:
         return None
+    return listed, frames[:frames_bytes]
+
+
+def _decompressed(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"]
+) -> tuple[Rows, "pa.Buffer"] | None:
+    """Return `pages_of` with the bytes decompressed."""
+    if (found := pages_of(excerpt, data)) is None:
+        return None
+    pages, frames = found
     try:
-        return listed, pa.decompress(frames[:frames_bytes], size_bytes, codec="zstd")
+        return pages, pa.decompress(frames, int(pages[:, -1].sum()), codec="zstd")
     except (pa.ArrowException, OSError):
         return None

@@ -4,14 +4,14 @@
  * A key is left out if it was written shortly before; other repeats do no harm. */
 #include "bytes.h"
 
-enum { GRAM_BYTES = 6, WINDOW = 11, RANK_LOW = 1 << 12 };
+enum { GRAM_BYTES = 6, RANK_LOW = 1 << 12 };
 enum { BLOCK = 2048, MARGIN = 16, WIDE = BLOCK + 2 * MARGIN, LANES = 8, RECENT_SHIFT = 19 };
 
 typedef uint16_t u16;
 
 struct keys {
     const u8 *text;
-    int text_bytes;
+    int text_bytes, width; /* of a window: 4 to 12 grams */
     u32 *key, *count;
 };
 
@@ -39,18 +39,18 @@ static inline v128_t lower(const u8 *at) { return wasm_u16x8_load8x8(at) | wasm_
 
 static inline v128_t pairs(const u8 *at) { return times(lower(at), 0x1F35) ^ lower(at + 1); }
 
-/* Replace each value by the lowest, or highest, of the WINDOW values from it on. */
+/* Replace each value by the lowest, or highest, of the `width` values from it on. */
 #define OVER_WINDOWS(choose, end) \
     for (int i = 0; i < (end); i += LANES) \
         wasm_v128_store(window + i, choose(choose(AT(0), AT(1)), choose(AT(2), AT(3)))); \
     for (int i = 0; i < (end); i += LANES) \
-        wasm_v128_store(window + i, choose(choose(AT(0), AT(4)), AT(WINDOW - 4)));
+        wasm_v128_store(window + i, choose(choose(AT(0), AT(middle)), AT(width - 4)));
 #define AT(ahead) wasm_v128_load(window + i + (ahead))
 
 /* Bits for the grams from `i` on that have a low rank, or the lowest of some window. */
-static inline u64 noted_from(int i) {
+static inline u64 noted_from(int i, int width) {
     v128_t own = wasm_v128_load(rank + i);
-    return wasm_i16x8_bitmask(wasm_i16x8_eq(own, AT(1 - WINDOW))
+    return wasm_i16x8_bitmask(wasm_i16x8_eq(own, AT(1 - width))
                               | wasm_u16x8_lt(own, wasm_u16x8_splat(RANK_LOW)));
 }
 
@@ -79,6 +79,7 @@ KERNEL(ngram_keys, struct keys)(struct keys *keys) {
     forget_keys();
     u32 *to = keys->key;
     int grams = keys->text_bytes - GRAM_BYTES + 1;
+    int width = keys->width, middle = least(4, width - 4);
     for (int start = 0; start < grams; start += BLOCK) {
         const u8 *text = keys->text + start - MARGIN;
         int size = least(grams - start, BLOCK), wide = size + 2 * MARGIN;
@@ -97,7 +98,7 @@ KERNEL(ngram_keys, struct keys)(struct keys *keys) {
         for (int first = 0; first < size; first += 64) {
             u64 noted = 0;
             for (int i = 0; i < 64; i += LANES)
-                noted |= noted_from(MARGIN + first + i) << i;
+                noted |= noted_from(MARGIN + first + i, width) << i;
             for (noted &= ~0ull >> (64 - least(size - first, 64)); noted; noted &= noted - 1) {
                 const u16 *own = rank + MARGIN + first + __builtin_ctzll(noted);
                 to = add_key(to, (own[0] | (u32)own[GRAM_BYTES - 4] << 16) * 0x9E3779B1);

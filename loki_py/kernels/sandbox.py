@@ -9,7 +9,7 @@ import ctypes
 import resource
 import struct
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 from types import SimpleNamespace
@@ -44,6 +44,13 @@ class Output(NamedTuple):
     length: int
 
 
+class Filled(NamedTuple):
+    """An input that `fill` writes straight into the memory, which saves a copy."""
+
+    size_bytes: int
+    fill: Callable[[memoryview], object]
+
+
 class Sandbox:
     """One memory, and the kernels that work in it. Not thread-safe."""
 
@@ -73,6 +80,8 @@ class Sandbox:
         for each in arguments:
             if isinstance(each, Output):
                 total += np.dtype(each.kind).itemsize * each.length
+            elif isinstance(each, Filled):
+                total += each.size_bytes
             elif not isinstance(each, int):
                 parts = each if isinstance(each, list) else (each,)
                 total += sum(memoryview(part).nbytes for part in parts)
@@ -92,8 +101,11 @@ class Sandbox:
                 outputs.append((*each, end))
                 end += np.dtype(each.kind).itemsize * each.length + PADDING
                 continue
-            for part in each if isinstance(each, list) else (each,):
-                end = self._copy(memoryview(part).cast("B"), end)
+            if isinstance(each, Filled):
+                end = self._fill(each, end)
+            else:
+                for part in each if isinstance(each, list) else (each,):
+                    end = self._copy(memoryview(part).cast("B"), end)
             end = self._copy(_QUOTES, end)
         if end > len(self._bytes):
             self._grow(end)
@@ -110,6 +122,13 @@ class Sandbox:
             self._bytes[start:end] = data
         else:
             np.copyto(np.asarray(self._bytes[start:end]), data)
+        return end
+
+    def _fill(self, filled: Filled, start: int) -> int:
+        end = start + filled.size_bytes
+        if end > len(self._bytes):
+            self._grow(end)
+        filled.fill(self._bytes[start:end])
         return end
 
     def _grow(self, size_bytes: int) -> None:
@@ -133,7 +152,7 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
     - a number, passed as it is;
     - contiguous bytes or a numpy array, or a list of them to be joined: the address of
       a copy is passed;
-    - an `Output`, whose address is passed.
+    - a `Filled` or an `Output`, whose address is passed.
     """
     thread = threading.get_ident()
     sandbox = _of_thread.pop(thread, None) or Sandbox()

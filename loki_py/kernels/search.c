@@ -2,15 +2,25 @@
  * lines are searched as one string, and only a hit is looked up in their offsets. */
 #include "bytes.h"
 
+struct terms {
+    const u8 *needles; /* each after a byte with its size */
+    u32 needles_bytes;
+    u32 case_bit;     /* set in each byte before it is compared, as in the needles; or 0 */
+    u32 with_escapes; /* also find lines with a backslash or U+FFFD */
+};
+
+struct lines {
+    const u8 *text;
+    const i64 *offset;
+    u32 rows, gap;
+};
+
 struct search {
     const u8 *text;    /* the lines of all spans */
     const i64 *offset; /* for each span, one more than it has lines */
     const struct { i64 rows, start; } *span; /* `start` is where its offset 0 lies */
     u32 spans, first_row;
-    const u8 *needles; /* each after a byte with its size */
-    u32 needles_bytes;
-    u32 case_bit;     /* set in each byte before it is compared, as in the needles; or 0 */
-    u32 with_escapes; /* also find lines with a backslash or U+FFFD */
+    struct terms terms;
     u8 *is_hit;       /* scratch: one for each line of a span */
     i64 *row;         /* counted through all spans, from `first_row` on */
     struct view *view;
@@ -76,20 +86,30 @@ static struct view view_of(const u8 *line, u32 size, u32 start) {
     return view;
 }
 
-/* Mark the lines of the current span that contain the needle. */
-static void mark_lines(struct search s, struct needle needle) {
-    const u8 *at = s.text, *end = at + (s.offset[s.span->rows] - s.offset[0]);
+/* Mark the lines that contain the needle. Each begins `gap` bytes after its offset. */
+static void mark_lines(struct lines lines, struct needle needle, bool with_escapes, u8 *is_hit) {
+    const i64 *offset = lines.offset;
+    const u8 *at = lines.text, *end = at + (offset[lines.rows] - offset[0]);
     for (u32 row = 0;;) {
-        const u8 *hit = s.with_escapes ? next_hit(at, end, needle, true)
-                                       : next_hit(at, end, needle, false);
+        const u8 *hit = with_escapes ? next_hit(at, end, needle, true)
+                                     : next_hit(at, end, needle, false);
         if (hit >= end)
             return;
-        while (s.offset[row + 1] <= s.offset[0] + (hit - s.text))
+        while (offset[row + 1] <= offset[0] + (hit - lines.text))
             row++;
-        at = s.text + (s.offset[row + 1] - s.offset[0]);
+        at = lines.text + (offset[row] - offset[0]) + lines.gap;
+        if (hit < at)
+            continue;
+        at = lines.text + (offset[row + 1] - offset[0]);
         /* If it ends in the next line, later hits of this line would too. */
-        s.is_hit[row] |= hit + (s.with_escapes ? 1 : needle.size) <= at;
+        is_hit[row] |= hit + (with_escapes ? 1 : needle.size) <= at;
     }
+}
+
+static void mark_hits(struct lines lines, struct terms terms, u8 *is_hit) {
+    __builtin_memset(is_hit, 0, lines.rows);
+    for (const u8 *at = terms.needles; at < terms.needles + terms.needles_bytes; at += 1 + *at)
+        mark_lines(lines, (struct needle){at + 1, *at, terms.case_bit}, terms.with_escapes, is_hit);
 }
 
 KERNEL(find_lines, struct search)(struct search *given) {
@@ -97,9 +117,7 @@ KERNEL(find_lines, struct search)(struct search *given) {
     u32 count = 0;
     for (; s.spans--; s.span++) {
         u32 rows = s.span->rows;
-        __builtin_memset(s.is_hit, 0, rows);
-        for (const u8 *at = s.needles; at < s.needles + s.needles_bytes; at += 1 + *at)
-            mark_lines(s, (struct needle){at + 1, *at, s.case_bit});
+        mark_hits((struct lines){s.text, s.offset, rows, 0}, s.terms, s.is_hit);
         for (u32 row = 0; row < rows; row++) {
             if (!s.is_hit[row])
                 continue;
@@ -111,4 +129,56 @@ KERNEL(find_lines, struct search)(struct search *given) {
         s.text += s.offset[rows] - s.offset[0], s.offset += rows + 1, s.first_row += rows;
     }
     *s.count = count;
+}
+
+/* Parquet's data pages of plain texts without nulls, decompressed (chunks/page_search.py). */
+struct page_search {
+    const u8 *text;
+    const struct { u32 values, size; } *page;
+    u32 pages, is_nullable;
+    struct terms terms;
+    const bool *is_wanted; /* by line, like `is_hit` and `size` */
+    i64 *offset;           /* scratch: one more than a page has lines */
+    u8 *is_hit;
+    u32 *size;
+    u8 *hits; /* the wanted lines with a hit, one after another */
+    struct { u32 is_valid, hits_bytes; } *found;
+};
+
+enum { LENGTH_BYTES = 4 };
+
+/* Go behind bytes that follow their length; false if they do not end within `size`. */
+static inline bool skip_sized(const u8 *text, u32 size, u32 *at, u32 *length) {
+    __builtin_memcpy(length, text + *at, LENGTH_BYTES);
+    if ((u64)*at + LENGTH_BYTES + *length > size)
+        return false;
+    *at += LENGTH_BYTES + *length;
+    return true;
+}
+
+KERNEL(find_in_pages, struct page_search)(struct page_search *given) {
+    struct page_search s = *given;
+    u8 *to = s.hits;
+    s.found->is_valid = false;
+    for (; s.pages--; s.text += s.page++->size) {
+        u32 rows = s.page->values, at = 0, levels_bytes;
+        if (s.is_nullable && !skip_sized(s.text, s.page->size, &at, &levels_bytes))
+            return;
+        for (u32 row = 0; row < rows; row++) {
+            s.offset[row] = at;
+            if (!skip_sized(s.text, s.page->size, &at, s.size + row))
+                return;
+        }
+        if ((s.offset[rows] = at) != s.page->size)
+            return;
+        mark_hits((struct lines){s.text + s.offset[0], s.offset, rows, LENGTH_BYTES}, s.terms, s.is_hit);
+        for (u32 row = 0; row < rows; row++) {
+            if (!(s.is_hit[row] &= s.is_wanted[row]))
+                continue;
+            __builtin_memcpy(to, s.text + s.offset[row] + LENGTH_BYTES, s.size[row]);
+            to += s.size[row];
+        }
+        s.is_wanted += rows, s.is_hit += rows, s.size += rows;
+    }
+    s.found->is_valid = true, s.found->hits_bytes = to - s.hits;
 }

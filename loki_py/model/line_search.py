@@ -36,6 +36,22 @@ class Hits(NamedTuple):
 
 
 class Needle(Protocol):
+    """Strings of which a line must contain one."""
+
+    @property
+    def terms(self) -> tuple[bytes, int, int, bool]:
+        """The arguments for `struct terms` of `kernels/search.c`."""
+        ...
+
+    @property
+    def found(self) -> str:
+        """See `Hits`."""
+        ...
+
+    def note_hits(self, hits_count: int, rows_count: int) -> None:
+        """Take the outcome of a search; a common needle is not used again."""
+        ...
+
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
         """Return the lines that may pass; None if most do."""
         ...

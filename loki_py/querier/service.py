@@ -275,7 +275,7 @@ class Querier:
             if sharded:
                 sharded(run, planners[0])
             else:
-                run.scan(planners, [p.unopened(k) for p in planners for k in p.packs])
+                run.scan(planners, [k for p in planners for k in p.unopened(p.packs)])
 
         if any(each.recent or each.packs for each in selected.tenants):
             await self._executor.coordinate(context.tenant, plan_and_execute)

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.packs import released_packs, selection_of
+from fakes.packs import released_packs, selection_of, stored_packs
 from test_packs import opened, written
 
 from loki_py.chunks.bloom_filters import (
@@ -18,6 +18,7 @@ from loki_py.chunks.bloom_filters import (
     bloom_read,
     ngram_keys,
 )
+from loki_py.chunks.pack_footer import FIRST_WINDOW
 from loki_py.chunks.pack_reader import row_read
 from loki_py.model.batch import with_names_in_rest
 from loki_py.model.needles import LabelNeedle, Needles
@@ -86,6 +87,16 @@ def test_ids_that_are_nowhere_are_found_almost_nowhere():
     found = [groups.holding((text,)) for text in ids]
 
     assert sum(map(sum, found)) <= 25
+
+
+def test_every_id_of_12_characters_skips_row_groups():
+    source = random.Random(4)
+    groups = Groups([[a_line(source) for _ in range(2000)] for _ in range(10)])
+
+    found = [groups.holding((f"{source.getrandbits(48):012x}",)) for _ in range(100)]
+
+    assert max(map(sum, found)) < 10
+    assert sum(map(sum, found)) <= 1000 / 5
 
 
 def test_clauses_hold_together_and_alternatives_each_alone():
@@ -202,7 +213,7 @@ def test_keys_of_metadata_are_those_of_stored_filters(value):
     assert _value_keys(*columns).tolist() == expected
 
 
-def keys_by_definition(text):
+def keys_by_definition(text, window):
     """The keys of indexed n-grams, computed one by one."""
     lower = [byte | 0x20 for byte in text]
     pairs = [a * 0x1F35 ^ b for a, b in itertools.pairwise(lower)]
@@ -212,19 +223,38 @@ def keys_by_definition(text):
     ]
     grams = range(len(text) - 5)
     indexed = {at for at in grams if ranks[at] < 4096}
-    for start in grams[:-10]:
-        lowest = min(ranks[start : start + 11])
-        indexed |= {at for at in range(start, start + 11) if ranks[at] == lowest}
+    for start in grams[: 1 - window]:
+        lowest = min(ranks[start : start + window])
+        indexed |= {at for at in range(start, start + window) if ranks[at] == lowest}
     return sorted(
         {(ranks[at] | ranks[at + 2] << 16) * 0x9E3779B1 % 2**32 for at in indexed}
     )
 
 
-@pytest.mark.parametrize("size", [0, 5, 6, 15, 16, 70, 2053, 2054, 2062, 2069, 4200])
-def test_keys_are_those_of_stored_filters(size):
+@pytest.mark.parametrize("window", [7, 11])
+@pytest.mark.parametrize(
+    "size", [0, 5, 6, 11, 12, 15, 16, 70, 2053, 2054, 2058, 2062, 2069, 4200]
+)
+def test_keys_are_those_of_stored_filters(size, window):
     """Sizes around those of an n-gram, a window and a block of the kernel."""
     text = random.Random(size).randbytes(size)
 
-    keys = ngram_keys(np.frombuffer(text, np.uint8))
+    keys = ngram_keys(np.frombuffer(text, np.uint8), window)
 
-    assert sorted(set(keys.tolist())) == keys_by_definition(text)
+    assert sorted(set(keys.tolist())) == keys_by_definition(text, window)
+
+
+def test_earlier_releases_find_their_keys_in_our_filters():
+    text = np.frombuffer(random.Random(1).randbytes(5000), np.uint8)
+
+    assert set(ngram_keys(text, FIRST_WINDOW).tolist()) < set(ngram_keys(text).tolist())
+
+
+def test_filters_that_name_no_window_are_searched_with_the_first_one():
+    for pack in stored_packs("f25f94c5", "shop"):
+        selection = selection_of(pack)
+        lines = pack.run(row_read(selection, Columns())).line.to_pylist()
+        assert pack.footer.filters.window == FIRST_WINDOW
+        for text in (line[start:][:14] for line in lines[:20] for start in (0, 5, 9)):
+            if query := BloomQuery.of(Needles(((text,),)), selection.streams):
+                assert pack.run(bloom_read(selection, query))

@@ -9,11 +9,14 @@ from fakes.packs import released_packs, selection_of
 from fakes.sums import points_of
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import rollups
+from loki_py.chunks import rollup_writer
 from loki_py.chunks.pack_reader import row_read
-from loki_py.chunks.rollups import HOUR_NS, MINUTE_NS, rollup_read
+from loki_py.chunks.pack_selection import PackChunks
+from loki_py.chunks.rollup_reader import PackRollups, blocks_for, counted
+from loki_py.chunks.rollups import HOUR_NS, MINUTE_NS, decoded_blocks
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
+from loki_py.model.labels import labels_of_canonical
 from loki_py.querier.metadata.volume import VolumeCounter
 
 S = 1_000_000_000
@@ -39,23 +42,51 @@ def data():
     batch = sorted_batch(rows)
     parts = [batch.slice(at, min(at + 700, len(batch))) for at in range(0, 3344, 700)]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rollups, "BLOCK_ROLLUPS", 500)
+        patch.setattr(rollup_writer, "BLOCK_ROLLUPS", 500)
         return written(*parts, row_group_bytes=4000)[0]
 
 
-def result_of(pack, query, *, rolled_up, exclude=None, **times):
-    """Return the points, and how many rows had to be read."""
+def chunks_of(pack, streams=None, *, every=1, start_ns=-(2**63), end_ns=2**63):
+    streams = streams or selection_of(pack).streams
+    table = pack.footer.chunks[::every]
+    stream = [streams.index(labels_of_canonical(text)) for text in table["labels"]]
+    numbers = (table[n].to_numpy() for n in ("from", "through", "row_first", "rows"))
+    stream = np.array(stream, np.uint32)
+    return PackChunks(pack.footer, streams, start_ns, end_ns, stream, *numbers)
+
+
+def rollups_of(packs, chunks, query, exclude=None):
+    """Return what is counted, if anything, and by pack the rows that are left."""
+    tables = [
+        [table for _, table in decoded_blocks(pack.footer, pack.source, blocks)]
+        for pack, blocks in zip(packs, blocks_for(chunks, query), strict=True)
+    ]
+    if not all(tables):
+        return None, [each.selection for each in chunks]
+    pairs = zip(chunks, tables, strict=True)
+    return counted([PackRollups(*pair, exclude) for pair in pairs], query)
+
+
+def result_of(pack, query, *, rolled_up, exclude=None, more=(), every=1, **times):
+    """Return the points over one pack and some more, and how many rows were read."""
     times = {"start_ns": START, "end_ns": END, "step_ns": 5 * MINUTE_NS} | times
     plan = plan_of(parse(query), **times)
     [leaf] = plan.leaves
-    evaluator, scan = leaf.evaluator, leaf.scan
-    left = selection_of(pack, start_ns=scan.start_ns, end_ns=scan.end_ns)
-    rolled_up = rolled_up and evaluator.takes_rollups
-    if rolled_up and (read := rollup_read(left, evaluator, exclude=exclude)):
-        found, left = pack.run(read)
-        evaluator.add(evaluator.map_rollups(left.streams, found))
-    evaluator.add(evaluator.map(pack.run(row_read(left, scan.columns))))
-    return points_of(plan.finish().data), left.rows_max
+    evaluator, scan, packs = leaf.evaluator, leaf.scan, [pack, *more]
+    streams = [*{s: 1 for each in packs for s in selection_of(each).streams}]
+    span = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
+    chunks = [chunks_of(each, streams, every=every, **span) for each in packs]
+    packs = [p for p, own in zip(packs, chunks, strict=True) if own.selection]
+    chunks = [each for each in chunks if each.selection]
+    found, left = None, [each.selection for each in chunks]
+    if rolled_up and evaluator.takes_rollups:
+        found, left = rollups_of(packs, chunks, evaluator, exclude)
+    if found:
+        evaluator.add(evaluator.map_rollups(streams, found))
+    for each, rows in zip(packs, left, strict=True):
+        if rows:
+            evaluator.add(evaluator.map(each.run(row_read(rows, scan.columns))))
+    return points_of(plan.finish().data), sum(rows.rows_max for rows in left if rows)
 
 
 @pytest.mark.parametrize(
@@ -110,13 +141,42 @@ def test_excluded_spans_and_damaged_blocks_are_left_to_read(data):
 
 
 def test_steps_of_hours_read_the_smaller_rollups(data):
-    selection = selection_of(opened(data))
-    by_hour, by_minute = (
-        rollup_read(selection, VolumeCounter(np.arange(START, END, step_ns))).size_bytes
+    chunks = [chunks_of(opened(data))]
+    [by_hour], [by_minute] = (
+        blocks_for(chunks, VolumeCounter(np.arange(START, END, step_ns)))
         for step_ns in (HOUR_NS, MINUTE_NS)
     )
 
-    assert by_hour < by_minute / 3
+    assert sum(b.length for b in by_hour) < sum(b.length for b in by_minute) / 3
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_packs_that_are_counted_together_give_the_result_of_their_entries(data, seed):
+    """They differ in streams, levels and times, and so in the resolution chosen."""
+    dice, more = random.Random(seed), []
+    for number in range(4):
+        first_ns, span_s = START + number * 40 * MINUTE_NS, dice.choice([50, 3000])
+        levels = dice.sample(["info", "warn", "error", "debug"], 2)
+        rows = [
+            (
+                {"app": f"a{dice.randrange(number + 2)}"},
+                first_ns + dice.randrange(span_s) * S,
+                str(n),
+                {"level": dice.choice(levels)},
+            )
+            for n in range(200)
+        ]
+        more.append(opened(written(sorted_batch(rows), row_group_bytes=500)[0]))
+    step_s = dice.choice([60, 300, 3600])
+    query = f"sum by (app, level) (bytes_over_time({ALL} [{step_s}s]))"
+    options = {"more": more, "every": dice.choice([1, 2]), "step_ns": step_s * S}
+    options["start_ns"] = START + dice.choice([0, HOUR_NS])
+    expected, before = result_of(opened(data), query, rolled_up=False, **options)
+
+    found, after = result_of(opened(data), query, rolled_up=True, **options)
+
+    assert found == expected != {}
+    assert after == 0 < before
 
 
 def test_times_at_the_ends_of_int64_are_counted_in_their_own_interval():
@@ -124,7 +184,7 @@ def test_times_at_the_ends_of_int64_are_counted_in_their_own_interval():
     pack = opened(written(batch_of([({"app": "a"}, ns, "x") for ns in times]))[0])
     volumes = VolumeCounter(np.array([-(2**63), 0]))
 
-    found, left = pack.run(rollup_read(selection_of(pack), volumes))
+    found, [left] = rollups_of([pack], [chunks_of(pack)], volumes)
 
     assert not left
     assert (found.min_ns >= 0).tolist() == [False, False, True, True]

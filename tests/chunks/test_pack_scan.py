@@ -9,7 +9,7 @@ from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import pack_decoding, pack_scan
+from loki_py.chunks import pack_decoding, pack_scan, page_search
 from loki_py.chunks.pack_decoding import FetchedRows
 from loki_py.chunks.pack_reader import row_read
 from loki_py.chunks.pack_scan import scanned
@@ -76,13 +76,38 @@ def test_one_stream_has_the_rows_that_it_has_among_all(pack):
             assert rows_of(found) == every[chunk["row_first"] :][: chunk["rows"]]
 
 
-def test_needle_that_most_lines_have_drops_no_row(pack):
+def test_needle_that_most_lines_have_is_used_only_once(pack):
     selection = selection_of(pack)
     columns = Columns(search=LiteralSearch([], (), [("line", "rare")]))
 
-    found = scan(pack, selection, columns).batch
+    first, second = (rows_of(scan(pack, selection, columns).batch) for _ in range(2))
 
-    assert rows_of(found) == rows_of(pack.run(row_read(selection, Columns())))
+    assert second == rows_of(pack.run(row_read(selection, Columns())))
+    assert first == [row for row in second if row[2]]
+
+
+@pytest.mark.parametrize("needle", ["AAA", "A\0\0\0A", "\0\0\0", "AB", "BA", "\0B"])
+def test_lengths_between_the_lines_of_a_page_are_no_hits(needle, monkeypatch):
+    """A line of 65 bytes follows the bytes A, 0, 0, 0."""
+    monkeypatch.setattr(page_search, "SLICE_BYTES", 500)
+    dice = random.Random(needle)
+    texts = ["A" * 65, "B" * 65, "B" * 64 + "A", "", "A\0\0\0A".rjust(65), "A", "\0B"]
+    rows = [({"app": "a"}, n, dice.choice(texts), {}) for n in range(300)]
+    pack = opened(written(sorted_batch(rows), row_group_bytes=700)[0])
+
+    found = scan(pack, selection_of(pack), Columns(search=LiteralSearch([needle])))
+
+    assert [r[:4] for r in rows_of(found.batch)] == [r for r in rows if needle in r[2]]
+
+
+def test_packs_of_earlier_releases_are_searched():
+    for each in released_packs():
+        every = rows_of(each.run(row_read(selection_of(each), Columns())))
+        word = max(every[-1][2].split(), key=len)[:30]
+
+        found = scan(each, selection_of(each), Columns(search=LiteralSearch([word])))
+
+        assert rows_of(found.batch) == [row for row in every if word in row[2]]
 
 
 def test_transient_lines_are_views(pack):
@@ -100,9 +125,9 @@ def test_pack_of_empty_lines_is_searched_without_harm():
     pack = opened(written(sorted_batch(rows))[0])
     columns = Columns(search=LiteralSearch(["x"]))
 
-    found = scan(pack, selection_of(pack), columns).batch
+    found = scan(pack, selection_of(pack), columns)
 
-    assert [row[:4] for row in rows_of(found)] == rows
+    assert (len(found.batch), found.rows, found.line_bytes) == (0, 3, 0)
 
 
 def parts_of(packs, chunks_of, **time):

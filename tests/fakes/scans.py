@@ -64,7 +64,7 @@ def run_leaf(
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), Inline(), 2))
     planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)
-    run.scan([planner], map(planner.unopened, planner.packs))
+    run.scan([planner], planner.unopened(planner.packs))
     return run
 
 

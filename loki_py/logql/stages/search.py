@@ -69,9 +69,16 @@ class _Needle:
     def size_bytes(self) -> int:
         return min(map(len, self.strings))
 
+    @property
+    def terms(self) -> tuple[bytes, int, int, bool]:
+        strings = b"".join(bytes([len(each)]) + each for each in self.strings)
+        return strings, len(strings), self.case_bit, bool(self.label)
+
+    def note_hits(self, hits_count: int, rows_count: int) -> None:
+        self.is_common |= hits_count >= COMMON_RATIO * rows_count > 0
+
     def hits_in(self, buffer: "pa.Buffer", spans: Sequence[Span]) -> Hits | None:
         data = memoryview(buffer)
-        strings = b"".join(bytes([len(each)]) + each for each in self.strings)
         rows, views, searched = [], [], 0
         for group in _slices(spans):
             sizes = [(len(offsets) - 1, start) for start, offsets in group]
@@ -81,7 +88,7 @@ class _Needle:
                 [data[start + at.item(0) : start + at.item(-1)] for start, at in group],
                 [offsets for _, offsets in group],
                 *(np.array(sizes, np.int64), len(group), searched),
-                *(strings, len(strings), self.case_bit, bool(self.label)),
+                *self.terms,
                 Output(np.uint8, count),
                 *(Output(np.int64, count), Output(np.uint32, 4 * count)),
                 Output(np.uint32, 1),
@@ -89,8 +96,8 @@ class _Needle:
             rows.append(row[:found].copy())
             views.append(view.reshape(-1, 4)[:found].copy())
             searched += count
-        if sum(map(len, rows)) >= COMMON_RATIO * searched:
-            self.is_common = True
+        self.note_hits(sum(map(len, rows)), searched)
+        if self.is_common:
             return None
         return Hits(joined_arrays(rows), joined_arrays(views), self.found)
 

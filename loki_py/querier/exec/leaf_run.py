@@ -25,7 +25,7 @@ from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPack, UnsplitRows
+from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPacks, UnsplitRows
 from loki_py.storage.fetch import REQUESTS_MAX
 
 FETCHING_FIRST = 8
@@ -124,7 +124,7 @@ class LeafRun:
         self._rows_scanned = 0
         self._filters: Sequence[DuplicateFilter] = ()
 
-    def scan(self, planners: Sequence[Planner], packs: Iterable[UnopenedPack]) -> None:
+    def scan(self, planners: Sequence[Planner], packs: Iterable[UnopenedPacks]) -> None:
         """Run the tasks for what ingesters hold, and for some packs. Blocking.
 
         Raises: DataUnreadable, Unavailable, and what context and evaluator raise.

@@ -65,7 +65,7 @@ class ServedLeaves:
             leaf = LeafScan(planned.scan, evaluator, is_log, cache=cache)
             run = LeafRun(leaf, context, threads, None if is_log else samples.add)
             planner = Planner(leaf, found, run.stats, duplicates)
-            run.scan([planner], [*map(planner.unopened, planner.packs)])
+            run.scan([planner], planner.unopened(planner.packs))
             for partial in (
                 evaluator.collected() if isinstance(evaluator, LogEvaluator) else ()
             ):

@@ -67,10 +67,8 @@ class QueryShards:
             calls[name] = asyncio.run_coroutine_threadsafe(call, loop)
         given = {pack for packs in shards.values() for pack in packs}
         try:
-            own = [
-                planner.unopened(pack) for pack in planner.packs if pack not in given
-            ]
-            run.scan([planner], own)
+            own = [pack for pack in planner.packs if pack not in given]
+            run.scan([planner], planner.unopened(own))
             for name, packs in shards.items():
                 stats = ReadStats(shards=1)
                 try:
@@ -80,7 +78,7 @@ class QueryShards:
                     # That querier is lost, stops, or has no bucket.
                     now_ns = self.clock.monotonic_ns()
                     loop.call_soon_threadsafe(self._suspects.add, name, now_ns)
-                    run.scan([], [planner.unopened(pack) for pack in packs])
+                    run.scan([], planner.unopened(run.leaf.sorted_packs(packs)))
                 else:
                     run.add(
                         f"remote querier {name} packs={len(packs)}", partials, stats

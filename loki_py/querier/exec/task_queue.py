@@ -11,13 +11,16 @@ from loki_py.model.fragments import Fragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import ScanTask, UnopenedPack, UnsplitRows
+from loki_py.querier.plan.tasks import ScanTask, UnopenedPacks, UnsplitRows
 
 PACKS_AHEAD_MAX = 16
 """Packs whose footers, filters and rollups are fetched at once."""
 
 PACKS_AHEAD_FIRST = 2
 """The same at the start of a scan that may stop early; it doubles with each pack."""
+
+OPENING_MIN = 2
+"""So many are planned at once, however many packs each of them stands for."""
 
 _Queued = ScanTask | UnsplitRows
 
@@ -52,7 +55,7 @@ class TaskQueue:
         self._pool_for = pool_for
         self._tasks: list[tuple[int, bool, int, _Queued]] = []
         self._sequence = count()
-        self._packs: deque[UnopenedPack] = deque()
+        self._packs: deque[UnopenedPacks] = deque()
         self._opening: deque[_Opening] = deque()
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
@@ -63,7 +66,7 @@ class TaskQueue:
             bound = self._leaf.bound_of(task.fragment)
             heapq.heappush(self._tasks, (bound, follows, next(self._sequence), task))
 
-    def add_packs(self, packs: Iterable[UnopenedPack]) -> None:
+    def add_packs(self, packs: Iterable[UnopenedPacks]) -> None:
         """Add packs, while none is queued."""
         self._packs = deque(
             sorted(packs, key=lambda p: self._leaf.bound_of(p.fragment))
@@ -118,7 +121,11 @@ class TaskQueue:
 
     def open_ahead(self) -> None:
         """Start to plan the next packs."""
-        for pack in islice(self._packs, len(self._opening), self._packs_ahead):
+        ahead = sum(pack.count for pack in islice(self._packs, len(self._opening)))
+        for pack in islice(self._packs, len(self._opening), None):
+            if ahead >= self._packs_ahead and len(self._opening) >= OPENING_MIN:
+                break
+            ahead += pack.count
             pool, stats = self._pool_for(pack.fragment), ReadStats()
             tasks = pool.submit(pack.tasks, stats) if pool else None
             self._opening.append(_Opening(tasks, stats))

@@ -13,9 +13,10 @@ import pyarrow as pa
 
 from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
 from loki_py.chunks.pack_decoding import FetchedRows
-from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_footer import PackFooter, RollupBlock
 from loki_py.chunks.pack_reader import filter_read, promoted_share, row_read
-from loki_py.chunks.pack_selection import PackSelection
+from loki_py.chunks.pack_selection import PackChunks, PackSelection
+from loki_py.chunks.rollups import RollupTable
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
@@ -56,6 +57,16 @@ class PackReader(Protocol):
         self, refs: Sequence[PackRef], stats: ReadStats
     ) -> list[PackDigests | None]:
         """Return the packs' range digests; None if a footer has none or is damaged."""
+        ...
+
+    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
+        """Return the footers of packs, which are fetched concurrently."""
+        ...
+
+    def rollups(
+        self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
+    ) -> list[list[RollupTable]]:
+        """Return for each pack those of some blocks that are intact, in order."""
         ...
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
@@ -141,14 +152,22 @@ class PackFragment(Fragment):
 
     def row_groups(self, stats: ReadStats) -> "RowGroups":
         """Return the same rows by row group; fetches the footer."""
-        scan, (stream, numbers) = self.scan, self._chunks()
-        times = {"start_ns": scan.start_ns, "end_ns": scan.end_ns}
-        footer = scan.reader.footer(self.ref, stats)
+        reader = self.scan.reader
+        return RowGroups(
+            reader, self.ref, self.chunks_in(reader.footer(self.ref, stats)).selection
+        )
+
+    def chunks_in(self, footer: PackFooter) -> PackChunks:
+        """Return its chunks, given the pack's footer.
+
+        Raises: DataUnreadable if the index has rows that the pack has not.
+        """
+        stream, numbers = self._chunks()
+        times = self.scan.start_ns, self.scan.end_ns
         try:
-            rows = PackSelection.of(footer, self.streams, stream, numbers, **times)
+            return PackChunks(footer, self.streams, *times, stream, *numbers[:4])
         except CorruptData as error:
             raise DataUnreadable(error.problem_of(f"pack {self.origin}")) from error
-        return RowGroups(scan.reader, self.ref, rows)
 
     def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
         return self.row_groups(stats).read(columns, stats)
@@ -223,7 +242,7 @@ class RowGroups(Fragment):
         return cache_key_of(self.origin.partition("/")[0], self.origin, self.rows.key)
 
     def run(self, read: PackRead[T], stats: ReadStats) -> T:
-        """Fetch and decode something that describes the rows, such as rollups."""
+        """Fetch and decode something that describes the rows, such as filters."""
         ranges = coalesce(read.ranges, gap_bytes_max=GAP_BYTES_MAX)
         return self.reader.fetch(self.ref, PackRead(ranges, read.decode), stats)
 

@@ -4,8 +4,8 @@ The steps, in order; each drops work or makes it cheaper:
 
     replicas    drop chunks that another replica has flushed too
     tombstones  drop deleted and expired chunks; mark the tasks that must filter rows
-    prune       drop row groups by their time range and Bloom filters
     rollups     count what needs no rows
+    prune       drop row groups by their time range and Bloom filters
     cache       reuse the partial results of earlier queries
     coalesce    join small tasks
 
@@ -18,35 +18,33 @@ from functools import cached_property, partial
 from typing import Any, Protocol
 
 import numpy as np
-import numpy.typing as npt
 
 from loki_py.chunks.bloom_filters import BloomQuery, bloom_read
 from loki_py.chunks.pack_reader import promoted_share
-from loki_py.chunks.rollups import rollup_read
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.model.duplicates import DuplicateFilter
 from loki_py.model.fragments import Fragment, PeerFragment
 from loki_py.model.overlaps import Overlaps
 from loki_py.model.removals import FOR_EVER
-from loki_py.model.runs import StreamRuns
 from loki_py.model.scan import ReadStats, Scan
 from loki_py.model.scopes import END_NS, FIRST_NS, Scope
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.replicas import without_copies
+from loki_py.querier.plan.rollups import counted_together, rolled_up
 from loki_py.querier.plan.tasks import (
     Access,
     ScanTask,
     TenantFragments,
-    UnopenedPack,
+    UnopenedPacks,
     UnsplitRows,
 )
 from loki_py.querier.plan.tombstones import Tombstones
 
 TASK_LINE_BYTES = 8 << 20
 """Lines in the row groups of one task: so many that its fixed cost is small. It has
-twice as many if it does not read them. It has half as many at the start of a log query,
-and in a scan that would have work for only one thread otherwise."""
+twice as many if it only searches them, or does not read them. It has half as many at
+the start of a log query, and in a scan that would have work for only one thread."""
 
 LEADING_GROWTH = 8
 """If the leading rows of a pack were not enough, so many times as many come next."""
@@ -137,8 +135,14 @@ class Planner:
                     tasks += self._with_run_bytes(self._task_of(part))
         return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
 
-    def unopened(self, pack: PackFragment) -> UnopenedPack:
-        return UnopenedPack(pack, partial(self._pack_tasks, pack))
+    def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
+        """Return sorted packs for a run; neighbours together if rollups count."""
+        if not getattr(self._leaf.evaluator, "takes_rollups", False):
+            return [UnopenedPacks(p, partial(self._pack_tasks, p)) for p in packs]
+        return [
+            UnopenedPacks(some[0], partial(self._rollup_tasks, some), len(some))
+            for some in counted_together(packs)
+        ]
 
     def is_independent(self, pack: PackFragment) -> bool:
         """Return whether another querier can scan the pack, knowing only its key."""
@@ -150,15 +154,31 @@ class Planner:
         live = self._tombstones.live(pack, stats)
         if not isinstance(live, PackFragment):
             return []
-        groups = self._pruned(live.row_groups(stats), stats)
+        return self._row_tasks(live.row_groups(stats), stats)
+
+    def _rollup_tasks(
+        self, packs: Sequence[PackFragment], stats: ReadStats
+    ) -> Sequence[ScanTask | UnsplitRows]:
+        """Return a task for what rollups count, and tasks for the rows they leave."""
+        lives = (self._tombstones.live(pack, stats) for pack in packs)
+        whole = [self._task_of(live) for live in lives if live is not None]
+        tasks, left = rolled_up(whole, self._leaf.evaluator, stats)
+        return [*tasks, *(t for rows in left for t in self._row_tasks(rows, stats))]
+
+    def _row_tasks(
+        self, groups: RowGroups, stats: ReadStats
+    ) -> Sequence[ScanTask | UnsplitRows]:
+        groups = self._pruned(groups, stats)
+        if not groups.rows:
+            return []
         if self._leaf.stops_early:
-            return [self._unsplit(groups)] if groups.rows else []
-        rollups, groups = self._rolled_up(groups, stats)
+            return [self._unsplit(groups)]
         whole = self._task_of(groups)
         fields = None if whole.has_filters else self._leaf.scan.fields
         reads_lines = whole.columns.line and promoted_share(groups.rows, fields) <= 0.5
-        parts = groups.split(self._task_bytes * (1 if reads_lines else 2))
-        return [*rollups, *self._cached([*map(self._row_groups_task, parts)], stats)]
+        copies_lines = reads_lines and not whole.columns.search
+        parts = groups.split(self._task_bytes * (1 if copies_lines else 2))
+        return self._cached([*map(self._row_groups_task, parts)], stats)
 
     def _unsplit(self, groups: RowGroups, rows_min: int = 0) -> UnsplitRows:
         newest_first = self._leaf.scan.newest_first
@@ -167,6 +187,7 @@ class Planner:
             rows_count = max(rows_count, rows_min, 1)
             leading, rest = groups.split_leading(rows_count, newest_first=newest_first)
             size = TASK_LINE_BYTES if rows_min else TASK_LINE_BYTES // 2
+            size *= 2 if self._leaf.scan.columns.search else 1
             tasks = [*map(self._row_groups_task, leading.split(size))]
             if newest_first:
                 tasks.reverse()  # of rows with equal timestamps, the last comes first
@@ -263,35 +284,6 @@ class Planner:
         stats.groups_without += len(groups.rows.row_groups) - len(rows.row_groups)
         stats.rows_without += groups.rows_max - rows.rows_max
         return replace(groups, rows=rows)
-
-    def _rolled_up(
-        self, groups: RowGroups, stats: ReadStats
-    ) -> tuple[list[ScanTask], RowGroups]:
-        """Return a task for what rollups count, and the rows that they leave."""
-        evaluator, streams = self._leaf.evaluator, groups.streams
-        if not (groups.rows and getattr(evaluator, "takes_rollups", False)):
-            return [], groups
-        task = self._task_of(groups)
-
-        def needs_rows(runs: StreamRuns) -> npt.NDArray[np.bool_]:
-            found = np.zeros(len(runs.stream), np.bool_)
-            if task.tombstones:
-                found |= task.tombstones.touched(runs)
-            if task.duplicates:
-                found |= task.duplicates.overlaps.touched(streams, runs)
-            return found
-
-        read = rollup_read(groups.rows, evaluator, exclude=needs_rows)
-        if read is None:
-            return [], groups
-        rollups, left = groups.run(read, stats)
-        stats.rows_summed += int(rollups.entries.sum())
-        shown = task.relabel(streams) if task.relabel else streams
-        counted = partial(evaluator.map_rollups, shown, rollups)
-        tasks = (
-            [ScanTask(groups, Access.ROLLUP, partial=counted)] if len(rollups) else []
-        )
-        return tasks, replace(groups, rows=left)
 
     def _cached(self, tasks: list[ScanTask], stats: ReadStats) -> list[ScanTask]:
         cache = self._leaf.cache

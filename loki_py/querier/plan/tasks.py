@@ -112,12 +112,15 @@ class UnsplitRows:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class UnopenedPack:
-    """A pack whose tasks are planned only when the scan gets near it.
+class UnopenedPacks:
+    """Neighbouring packs whose tasks are planned only when the scan gets near them.
 
     Attributes:
-        tasks: fetches its footer, filters and rollups, and returns its tasks. Blocking.
+        fragment: the first of them in the scan's order.
+        tasks: fetches their footers, filters and rollups, and returns their tasks.
+            Blocking.
     """
 
     fragment: PackFragment
     tasks: Callable[[ReadStats], Sequence[ScanTask | UnsplitRows]]
+    count: int = 1

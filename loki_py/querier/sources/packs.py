@@ -1,7 +1,7 @@
 """Flushed data: list packs through the index, and fetch from them.
 
-Owns the threads that make requests and a cache of footers; `close` waits for running
-requests.
+Owns the threads that make requests and caches of footers and rollups; `close` waits
+for running requests.
 """
 
 import asyncio
@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from loki_py.chunks.byte_ranges import PackRead, SparseFile
-from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.byte_ranges import PackRead, SparseFile, coalesce
+from loki_py.chunks.pack_footer import PackFooter, RollupBlock
 from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.rollups import RollupTable, decoded_blocks
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
@@ -31,6 +32,7 @@ from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack
 
+S = TypeVar("S")
 T = TypeVar("T")
 
 FOOTERS_BYTES_MAX = 512 << 20
@@ -38,6 +40,9 @@ FOOTERS_BYTES_MAX = 512 << 20
 
 FOOTER_IDLE_S_MAX = 900
 """Most packs are merged within minutes, and then their footers are of no use."""
+
+ROLLUPS_BYTES_MAX = 64 << 20
+"""Memory for decoded rollups: some four million of them."""
 
 OPEN_PACK_BYTES = 128 << 10
 """What an open object may hold besides the bytes of its footer."""
@@ -86,6 +91,9 @@ class StoreReader:
             REQUESTS_MAX * TENANTS_AT_ONCE, each_max=REQUESTS_MAX, name="request"
         )
         self._packs = Lru[Pack](FOOTERS_BYTES_MAX, idle_s_max=FOOTER_IDLE_S_MAX)
+        self._rollups = Lru[RollupTable](
+            ROLLUPS_BYTES_MAX, idle_s_max=FOOTER_IDLE_S_MAX
+        )
         self.index = StoreIndex(
             store, clock, self._index_pool, refresh_ns=refresh_ns, ahead_ns=ahead_ns
         )
@@ -159,14 +167,19 @@ class StoreReader:
             except DataUnreadable:
                 return None  # reported if the scan gets to this pack
 
-        costs = [ReadStats() for _ in refs]
         is_cached = all(self._packs.get(ref.key) for ref in refs)
-        found = [
-            *(map if is_cached else self._requests.of().map)(digests_of, refs, costs)
-        ]
-        for cost in costs:
-            stats.add(cost)
-        return found
+        return self._map(digests_of, refs, stats, concurrently=not is_cached)
+
+    def footers(self, refs: Sequence[PackRef], stats: ReadStats) -> list[PackFooter]:
+        waits = self.waits and not all(self._packs.get(ref.key) for ref in refs)
+        return self._map(self.footer, refs, stats, concurrently=waits)
+
+    def rollups(
+        self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
+    ) -> list[list[RollupTable]]:
+        keys = ((ref.key, block) for ref, blocks in wanted for block in blocks)
+        waits = self.waits and not all(map(self._rollups.get, keys))
+        return self._map(self._rollups_of, wanted, stats, concurrently=waits)
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
         ranges = read.ranges
@@ -184,6 +197,40 @@ class StoreReader:
     def close(self) -> None:
         self._index_pool.shutdown(wait=True)
         self._requests.close()
+
+    def _map(
+        self,
+        function: Callable[[S, ReadStats], T],
+        items: Sequence[S],
+        stats: ReadStats,
+        *,
+        concurrently: bool,
+    ) -> list[T]:
+        """Call a function that makes its requests itself, without further threads."""
+        if not concurrently:
+            return [function(item, stats) for item in items]
+        costs = [ReadStats() for _ in items]
+        found = [*self._requests.of().map(function, items, costs)]
+        for cost in costs:
+            stats.add(cost)
+        return found
+
+    def _rollups_of(
+        self, wanted: tuple[PackRef, Sequence[RollupBlock]], stats: ReadStats
+    ) -> list[RollupTable]:
+        ref, blocks = wanted
+        tables = {block: self._rollups.get((ref.key, block)) for block in blocks}
+        if missing := [block for block, table in tables.items() if table is None]:
+            pack = self._opened(ref, stats)
+            ranges = coalesce((block.offset, block.length) for block in missing)
+            decode = partial(decoded_blocks, pack.footer, blocks=missing)
+            read = PackRead(ranges, decode)
+            stats.compressed_bytes += read.size_bytes
+            with _naming(ref):
+                for block, table in pack.run(read):
+                    self._rollups.put((ref.key, block), table, table.memory_bytes)
+                    tables[block] = table
+        return [table for table in tables.values() if table is not None]
 
     def _opened(self, ref: PackRef, stats: ReadStats) -> Pack:
         pack = self._packs.get(ref.key)

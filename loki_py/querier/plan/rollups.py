@@ -1,0 +1,81 @@
+"""The step of the plan that counts packs by their rollups, several at a time."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Any, cast
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.rollup_reader import PackRollups, blocks_for, counted
+from loki_py.model.fragments import FragmentGroup
+from loki_py.model.runs import StreamRuns
+from loki_py.model.scan import ReadStats
+from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.querier.plan.tasks import Access, ScanTask
+
+PACKS_MAX, ROWS_MAX = 16, 1 << 20
+"""What is counted together. Rows bound memory: each can have its own rollup."""
+
+
+def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
+    """Yield the packs in groups of neighbours."""
+    group: list[PackFragment] = []
+    rows = 0
+    for pack in packs:
+        if group and (len(group) == PACKS_MAX or rows + pack.rows_max > ROWS_MAX):
+            yield group
+            group, rows = [], 0
+        group.append(pack)
+        rows += pack.rows_max
+    if group:
+        yield group
+
+
+def rolled_up(
+    tasks: Sequence[ScanTask], evaluator: Any, stats: ReadStats
+) -> tuple[list[ScanTask], list[RowGroups]]:
+    """Return a task for what rollups count, if anything, and the rows that they leave.
+
+    Args:
+        tasks: would each read a whole `PackFragment` of one scan.
+
+    Raises: DataUnreadable, Unavailable.
+    """
+    if not tasks:
+        return [], []
+    packs = [cast("PackFragment", task.fragment) for task in tasks]
+    reader, refs = packs[0].scan.reader, [pack.ref for pack in packs]
+    chunks = [*map(PackFragment.chunks_in, packs, reader.footers(refs, stats))]
+    blocks = blocks_for(chunks, evaluator)
+    tables = reader.rollups([*zip(refs, blocks, strict=True)], stats)
+    found, left = {}, []
+    for at, task in enumerate(tasks):
+        if not tables[at]:
+            left.append(RowGroups(reader, refs[at], chunks[at].selection))
+            continue
+        is_filtered = task.tombstones or task.duplicates
+        exclude = partial(_needs_rows, task) if is_filtered else None
+        found[packs[at]] = PackRollups(chunks[at], tables[at], exclude)
+    if not found:
+        return [], left
+    rollups, rest = counted([*found.values()], evaluator)
+    pairs = zip(found, rest, strict=True)
+    left += [RowGroups(reader, pack.ref, rows) for pack, rows in pairs if rows]
+    if not len(rollups):
+        return [], left
+    stats.rows_summed += int(rollups.entries.sum())
+    streams, relabel = packs[0].streams, tasks[0].relabel
+    shown = relabel(streams) if relabel else streams
+    fragment = FragmentGroup([*found]) if len(found) > 1 else next(iter(found))
+    mapped = partial(evaluator.map_rollups, shown, rollups)
+    return [ScanTask(fragment, Access.ROLLUP, partial=mapped)], left
+
+
+def _needs_rows(task: ScanTask, runs: StreamRuns) -> npt.NDArray[np.bool_]:
+    found = np.zeros(len(runs.stream), np.bool_)
+    if task.tombstones:
+        found |= task.tombstones.touched(runs)
+    if task.duplicates:
+        found |= task.duplicates.overlaps.touched(task.fragment.streams, runs)
+    return found
