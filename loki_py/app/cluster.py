@@ -92,7 +92,12 @@ class Cluster:
         self.sink = self._sink(client_of, busy)
         self.backfill_sink = self._sink(lambda each: BackfillSink(client_of(each)))
         self.source = ReplicatedSource(
-            self._ring, client_of, clock, replication_factor=factor, zone_aware=zones
+            self._ring,
+            client_of,
+            clock,
+            replication_factor=factor,
+            zone_aware=zones,
+            own_id=self._own.instance_id if ingester else "",
         )
         self.feed = ReplicatedFeed(
             self._ring, client_of, replication_factor=factor, zone_aware=zones

@@ -47,7 +47,9 @@ def are_few(fragments: Sequence[Fragment]) -> bool:
     return sum(len(fragment.streams) for fragment in fragments) <= INLINE_RUNS_MAX
 
 
-def assigned_fragments(selections: Sequence[Selection]) -> tuple[list[Fragment], int]:
+def assigned_fragments(
+    selections: Sequence[Selection], *, prefers_first: bool = False
+) -> tuple[list[Fragment], int]:
     """Return the fragments of all selections, divided among replicas that are equal.
 
     Also returns the number of chunks that no fragment covers. Blocking.
@@ -60,18 +62,24 @@ def assigned_fragments(selections: Sequence[Selection]) -> tuple[list[Fragment],
         if digests is None:
             return [fragment for each in selections for fragment in each.fragments], 0
         replicas.append(Replica(each.fragments, each.streams, digests))
-    fragments = assigned(replicas)
+    fragments = assigned(replicas, prefers_first=prefers_first)
     matched = sum(each.chunks_matched for each in selections)
     read = sum(np.count_nonzero(np.bincount(each.runs.stream)) for each in fragments)
     return fragments, max(matched - int(read), 0)
 
 
-def assigned(replicas: Sequence[Replica]) -> list[Fragment]:
-    """Return fragments with all entries; they overlap only where replicas differ."""
+def assigned(
+    replicas: Sequence[Replica], *, prefers_first: bool = False
+) -> list[Fragment]:
+    """Return fragments with all entries; they overlap only where replicas differ.
+
+    Args:
+        prefers_first: whether the first replica is read unless the work is spread.
+    """
     shift = max(replica.digests.shift for replica in replicas)
     digests = [replica.digests.coarser(shift) for replica in replicas]
     numbers = _numbers_of(replicas)
-    fraction = _fractions(numbers, replicas, digests)
+    fraction = _fractions(numbers, replicas, digests, prefers_first=prefers_first)
     if all(
         _are_equal(numbers[0], digests[0], *rest)
         for rest in zip(numbers[1:], digests[1:], strict=True)
@@ -157,6 +165,8 @@ def _fractions(
     numbers: Sequence[_Ints],
     replicas: Sequence[Replica],
     digests: Sequence[RangeDigests],
+    *,
+    prefers_first: bool,
 ) -> npt.NDArray[np.float64]:
     """Return a number in [0, 1) by stream, which determines the replica that is read.
 
@@ -165,11 +175,14 @@ def _fractions(
     queries then go to different replicas, and a repeated query to the same one.
     """
     streams_count = max(int(own.max(initial=-1)) for own in numbers) + 1
+    rows = sum(int(each.count.sum()) for each in digests)
+    is_spread = rows >= SPREAD_ROWS_MIN * len(digests)
+    if prefers_first and not is_spread:
+        return np.zeros(streams_count)
     prints = np.zeros(streams_count, np.uint64)
     for own, replica in zip(numbers, replicas, strict=True):
         prints[own] = [each.fingerprint for each in replica.streams]
-    rows = sum(int(each.count.sum()) for each in digests)
-    if rows < SPREAD_ROWS_MIN * len(digests):
+    if not is_spread:
         least = int(prints.min()) if streams_count else 0
         return np.full(streams_count, least % _FRACTIONS / _FRACTIONS)
     place = np.empty(streams_count)

@@ -70,7 +70,12 @@ class ReadRing(Protocol):
 
 
 class ReplicatedSource:
-    """All ingesters of a ring, for one event loop."""
+    """All ingesters of a ring, for one event loop.
+
+    Args:
+        own_id: the ingester of this process, if there is one. It is always read, and
+            preferred among equal replicas, because that takes no call.
+    """
 
     def __init__(
         self,
@@ -80,7 +85,9 @@ class ReplicatedSource:
         *,
         replication_factor: int,
         zone_aware: bool,
+        own_id: str = "",
     ) -> None:
+        self._own_id = own_id
         self._ring = ring
         self._client_of = client_of
         self._clock = clock
@@ -103,7 +110,9 @@ class ReplicatedSource:
         responses = await self._responses(
             lambda one: one.select(tenant, scan), all_of=all_of
         )
-        found = [responses[name] for name in sorted(responses)]
+        own = responses.get(self._own_id)
+        names = sorted(responses, key=lambda name: (name != self._own_id, name))
+        found = [responses[name] for name in names]
         covered = frozenset[str]().union(*(each.packs_covered for each in found))
         if not covered:
             self._flushed.drop(tenant)
@@ -117,7 +126,9 @@ class ReplicatedSource:
             0,
         )
         if len(holding) > 1 and all(each.range_digests for each in holding):
-            assign = partial(assigned_fragments, holding)
+            assign = partial(
+                assigned_fragments, holding, prefers_first=holding[0] is own
+            )
             fragments, left_out = (
                 assign() if are_few(fragments) else await asyncio.to_thread(assign)
             )
@@ -256,9 +267,12 @@ class ReplicatedSource:
     ) -> list[InstanceDesc]:
         """Return the instances to call only if others fail or are slow.
 
-        The choice rotates: one instance, or one zone.
+        The choice rotates: one instance, or one zone, but not ours.
         """
-        domains = sorted(set(map(tracker.domain_of, asked)))
+        own = {tracker.domain_of(i) for i in asked if i.instance_id == self._own_id}
+        domains = sorted(set(map(tracker.domain_of, asked)) - own)
+        if not domains:
+            return []
         self._rotation += 1
         spared = domains[self._rotation % len(domains)]
         others = {i.instance_id for i in asked if tracker.domain_of(i) != spared}

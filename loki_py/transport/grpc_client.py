@@ -39,6 +39,7 @@ from loki_py.ring.desc import InstanceDesc, Placement
 from loki_py.runtime.tasks import Tasks
 from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import error_of, failures_of
+from loki_py.transport.push_calls import PushCalls
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import Header, decode_message, encode_message
@@ -135,6 +136,13 @@ class GrpcIngester:
         for name in wire.REQUESTS:
             new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
             self._methods[name] = new(names.method_of(name, version))
+        self._pushes = None
+        if version >= names.PUSH_MANY_VERSION:
+            self._pushes = PushCalls(
+                self.instance_id,
+                partial(self._call, timeout_s=self._deadline_s),
+                message_bytes_max=self._message_bytes_max,
+            )
         self._ended: list[str] = []
         self._releases = Tasks()
 
@@ -159,7 +167,10 @@ class GrpcIngester:
 
     async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushAnswer:
         data, positions = self._encoder.encode(tenant, batch)
-        response = await self._store(method, data, wire.PushResponse)
+        if self._pushes and method == "Push" and len(data) <= self._message_bytes_max:
+            response = await self._pushes.send(data)
+        else:
+            response = await self._store(method, data, wire.PushResponse)
         rejected = {positions[r.stream]: error_of(r) for r in response.rejected}
         discards = []
         for each in response.discards:

@@ -3,9 +3,11 @@
 from typing import TypeAlias
 
 CALLS = "calls"
-CALLS_VERSION = 2
+CALLS_VERSION = 3
 """The name of this protocol among a process's formats, and its newest version. In
 version 2 the callee checks its identity; a process that would not lacks the service."""
+
+PUSH_MANY_VERSION = 3
 
 HEALTH_SERVICE = "grpc.health.v1.Health"
 ERROR_KEY = "loki-py-error-bin"

@@ -21,7 +21,7 @@ from loki_py.runtime.logs import logger_of
 from loki_py.transport import grpc_names as names
 from loki_py.transport.grpc_calls import rejection_of
 from loki_py.transport.network import Network
-from loki_py.wire.messages import PUSHES, REQUESTS, STREAMED, decode_message
+from loki_py.wire.messages import PUSHES, REQUESTS, STREAMED, Rejection, decode_message
 
 _HEALTHY = b"\x08\x01"
 _UNHEALTHY = b"\x08\x02"
@@ -139,26 +139,38 @@ class GrpcServer:
         )
 
 
+def checked_request(data: bytes, method: str) -> tuple[Any, memoryview]:
+    """Return the header and the payload of a request with a valid tenant.
+
+    Raises: CorruptData, RequestRejected.
+    """
+    request, payload = decode_message(data, REQUESTS[method])
+    if hasattr(request, "tenant"):
+        check_tenant(request.tenant)
+    return request, payload
+
+
+def reported(error: Exception) -> Rejection:
+    """Return the part of an error that the caller may see; log an unexpected one."""
+    if not isinstance(error, LokiError):
+        _log.exception("call failed")
+    return rejection_of(error)
+
+
 def _handler_of(name: str, method: Method, callee: Callee | None) -> Any:
     """Return gRPC's handler for a method; it sends errors to the caller."""
-
-    def called(data: bytes) -> Any:
-        request, payload = decode_message(data, REQUESTS[name])
-        if hasattr(request, "tenant"):
-            check_tenant(request.tenant)
-        return method(request, payload)
 
     async def unary(data: bytes, call: Any) -> Any:
         await _end_unless_served(callee, call, name)
         try:
-            return await called(data)
+            return await method(*checked_request(data, name))
         except Exception as error:  # noqa: BLE001  # every failure is reported
             await _abort(call, error)
 
     async def streamed(data: bytes, call: Any) -> AsyncIterator[bytes]:
         await _end_unless_served(callee, call, name)
         try:
-            async for message in called(data):
+            async for message in method(*checked_request(data, name)):
                 yield message
         except Exception as error:  # noqa: BLE001  # every failure is reported
             await _abort(call, error)
@@ -196,10 +208,7 @@ async def _refusal_of(callee: Callee, call: Any, name: str) -> str | None:
 
 
 async def _abort(call: Any, error: Exception) -> None:
-    """End the call with the part of the error that the caller may see."""
-    if not isinstance(error, LokiError):
-        _log.exception("call failed")
-    rejection = rejection_of(error)
+    rejection = reported(error)
     is_theirs = isinstance(error, RequestRejected | CorruptData)
     code = grpc.StatusCode.INVALID_ARGUMENT if is_theirs else grpc.StatusCode.ABORTED
     await call.abort(

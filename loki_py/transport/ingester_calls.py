@@ -7,17 +7,18 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import closing
 from functools import cached_property
+from itertools import accumulate, pairwise
 from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
 
-from loki_py.errors import Overloaded
+from loki_py.errors import CorruptData, Overloaded
 from loki_py.model.batch import EntryBatch
 from loki_py.model.components import PushAnswer
 from loki_py.replicas.serving import ReadCalls
 from loki_py.transport.grpc_calls import rejection_of
-from loki_py.transport.grpc_server import Method
+from loki_py.transport.grpc_server import Method, checked_request, reported
 from loki_py.wire import messages as wire
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.messages import encode_message
@@ -51,6 +52,7 @@ class IngesterCalls(ReadCalls):
     def methods(self) -> Mapping[str, Method]:
         return {
             "Push": self.push,
+            "PushMany": self.push_many,
             "Backfill": self.backfill,
             "Transfer": self.transfer,
             "Select": self.select,
@@ -68,12 +70,35 @@ class IngesterCalls(ReadCalls):
         }
 
     async def push(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        return encode_message(await self._pushed(request, payload))
+
+    async def push_many(
+        self, request: wire.PushManyRequest, payload: memoryview
+    ) -> bytes:
+        """Store each push by itself; they share the fsync."""
+        edges = [0, *accumulate(request.sizes)]
+        if edges[-1] != len(payload):
+            raise CorruptData(f"pushes have {len(payload)} bytes, not {edges[-1]}")
+        # Copies, so that no tenant's head keeps the pushes of others in memory.
+        messages = (bytes(payload[start:end]) for start, end in pairwise(edges))
+        responses = await asyncio.gather(*map(self._response_to, messages))
+        return encode_message(wire.PushManyResponse(responses))
+
+    async def _response_to(self, message: bytes) -> wire.PushResponse:
+        try:
+            return await self._pushed(*checked_request(message, "Push"))
+        except Exception as error:  # noqa: BLE001  # it fails only this push
+            return wire.PushResponse(error=reported(error))
+
+    async def _pushed(
+        self, request: wire.PushRequest, payload: memoryview
+    ) -> wire.PushResponse:
         response = await self._stored(request, payload, self._ingester.push)
         discards = [
             wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
             for d in response.discards
         ]
-        return encode_message(wire.PushResponse(_rejections(response), discards))
+        return wire.PushResponse(_rejections(response), discards)
 
     async def backfill(self, request: wire.PushRequest, payload: memoryview) -> bytes:
         response = await self._stored(request, payload, self._ingester.backfill)

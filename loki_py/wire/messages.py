@@ -14,7 +14,7 @@ Pure: `transport` sends and receives.
 
 import struct
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
@@ -79,10 +79,27 @@ class Discarded(msgspec.Struct):
 
 
 class PushResponse(msgspec.Struct):
-    """What an ingester did with a push; no payload."""
+    """What an ingester did with a push; no payload.
+
+    Attributes:
+        error: only within a `PushManyResponse`: what would have ended a `Push`.
+    """
 
     rejected: list[Rejection] = []
     discards: list[Discarded] = []
+    error: Rejection | None = None
+
+
+class PushManyRequest(msgspec.Struct):
+    """Several pushes. Payload: the whole request of each, with these sizes."""
+
+    sizes: list[Annotated[int, msgspec.Meta(ge=0)]]
+
+
+class PushManyResponse(msgspec.Struct):
+    """The response to each of them; no payload."""
+
+    responses: list[PushResponse]
 
 
 class ColumnsDesc(msgspec.Struct):
@@ -428,6 +445,7 @@ class PatternsResponse(msgspec.Struct):
 
 REQUESTS: Mapping[str, type[Any]] = {
     "Push": PushRequest,
+    "PushMany": PushManyRequest,
     "Backfill": PushRequest,
     "Transfer": TransferRequest,
     "Select": SelectRequest,
@@ -446,7 +464,7 @@ REQUESTS: Mapping[str, type[Any]] = {
 }
 """The methods that processes call on each other, with the header of each request."""
 
-PUSHES = frozenset({"Push", "Backfill", "Transfer"})
+PUSHES = frozenset({"Push", "PushMany", "Backfill", "Transfer"})
 """The methods that store entries."""
 
 STREAMED = frozenset({"Read", "Map", "MapPacks", "Tail"})

@@ -63,6 +63,18 @@ def test_few_entries_are_asked_of_one_replica():
     assert read(units) == rows_of(batch_of(ROWS))
 
 
+@pytest.mark.parametrize("lacks", [0, 1])
+def test_preferred_replica_is_read_where_it_holds_what_the_others_do(lacks):
+    rows = ROWS[: len(ROWS) - lacks]
+    others = [replica_of(ROWS, name=f"i-{n}") for n in range(2)]
+
+    units = assigned([replica_of(rows, name="own"), *others], prefers_first=True)
+
+    assert read_once(units) == rows_of(batch_of(ROWS))
+    assert read([u for u in units if u.origin == "own/0"]) == rows_of(batch_of(rows))
+    assert lacks or len(units) == 1
+
+
 def test_equal_replicas_are_read_once_and_not_compared(monkeypatch):
     """The shares together are the entries; nobody's overlaps another's."""
     monkeypatch.setattr(shares, "SPREAD_ROWS_MIN", 0)

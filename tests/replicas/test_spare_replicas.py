@@ -19,14 +19,14 @@ SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 1_000)
 class Asked:
     """Instances of a ring that note who is asked."""
 
-    def __init__(self, count, *, missing=0):
+    def __init__(self, count, *, missing=0, own=None):
         self.ingesters = {i.instance_id: FakeIngester() for i in joined(count)}
         self._instances = joined(count)
         self._missing = missing
         self.asked = []
-        self.source = ReplicatedSource(
-            self, self._client_of, SystemClock(), replication_factor=3, zone_aware=False
-        )
+        self.own_id = "" if own is None else self._instances[own].instance_id
+        options = {"replication_factor": 3, "zone_aware": False, "own_id": self.own_id}
+        self.source = ReplicatedSource(self, self._client_of, SystemClock(), **options)
 
     def read_set(self):
         here = len(self._instances) - self._missing
@@ -48,6 +48,14 @@ async def test_one_of_three_is_spared_in_turns():
 
     assert {len(pair) for pair in pairs} == {2}
     assert len(pairs) == 3
+
+
+async def test_own_ingester_is_never_spared():
+    ring = Asked(3, own=1)
+    pairs = {tuple(await ring.select()) for _ in range(6)}
+
+    assert len(pairs) == 2
+    assert all(len(pair) == 2 and ring.own_id in pair for pair in pairs)
 
 
 async def test_nobody_is_spared_where_one_is_missing():

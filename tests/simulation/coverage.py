@@ -14,8 +14,8 @@ _CRASH_POINTS = (
     "put", "response to put", "delete", "response to delete",
 )  # fmt: skip
 _CALLS = (
-    "Push", "Backfill", "Transfer", "Select", "Read", "Digests", "Map", "MapPacks",
-    "Release", "Series", "Tail", "Evict", "DropCopies", "DropReplaced",
+    "Push", "PushMany", "Backfill", "Transfer", "Select", "Read", "Digests", "Map",
+    "MapPacks", "Release", "Series", "Tail", "Evict", "DropCopies", "DropReplaced",
 )  # fmt: skip
 
 EXPECTED = {

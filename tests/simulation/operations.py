@@ -1,8 +1,10 @@
 """What clients do: push, query and tail. Every response is compared with the model."""
 
+import contextlib
 import json
 import random
 from collections import Counter
+from functools import partial
 
 from simulation.entries import (
     DAY_NS,
@@ -16,7 +18,7 @@ from simulation.entries import (
 )
 from simulation.model import TenantModel
 from simulation.nodes import Node
-from simulation.platform.scheduler import SCHEDULER
+from simulation.platform.scheduler import SCHEDULER, Signal
 from simulation.queries import (
     EVERYTHING,
     LogQuery,
@@ -73,6 +75,25 @@ def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
     services = rng.sample(SERVICES, rng.randint(1, 3))
     entries = _new_entries(world, rng, tenant, services, lines, age_hours)
     send(world, node, world.tenants[tenant], entries, PUSH, retries)
+
+
+@step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3))
+def push_at_once(world, rng, *, node, clients, retries):
+    """Clients of several tenants push at the same moment, so that they form groups."""
+    world.serving(node, "distributor")
+    left, finished = [clients], Signal()
+
+    def client(tenant: str, entries: list[Entry]) -> None:
+        with contextlib.suppress(NotPossible):
+            send(world, node, world.tenants[tenant], entries, PUSH, retries)
+        left[0] -= 1
+        finished.notify()
+
+    for tenant in rng.choices(TENANTS, k=clients):
+        services = rng.sample(SERVICES, rng.randint(1, 2))
+        entries = _new_entries(world, rng, tenant, services, rng.choice((1, 3)), 0)
+        world.in_background(partial(client, tenant, entries))
+    finished.wait_for(lambda: not left[0])
 
 
 @step(
