@@ -1,6 +1,7 @@
 """The mixed benchmark: its workload is seeded, and the store gets every query right."""
 
 import json
+import lzma
 import subprocess
 import sys
 from pathlib import Path
@@ -85,6 +86,21 @@ def test_every_query_is_right_on_disk():
     assert queried == {(s, name) for s in ("hot", "compacted") for name in names}
     written = {r["name"] for r in records if r.get("measured") == "write"}
     assert written == {"json", "otlp"}
+
+
+def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
+    workload, path = Workload(), tmp_path / "logs.jsonl.xz"
+    rows = entries().select("stream", "timestamp_ns", "line", "trace_id").iter_rows()
+    with lzma.open(path, "wt") as file:
+        for stream, ns, line, trace in rows:
+            record = {"labels": workload.streams[stream], "ns": ns, "line": line}
+            record |= {"metadata": {"trace_id": trace}} if trace else {}
+            print(json.dumps(record), file=file)
+
+    records = run("--real", path, "--states=flushed", "--no-otlp")
+
+    names = {r["name"] for r in records if r.get("measured") == "query"}
+    assert names > {"short_id_in_lines", "id_in_metadata", "count_by_json_field"}
 
 
 @pytest.mark.nightly

@@ -1,0 +1,149 @@
+"""Run short workloads against two installations, and list what became slower.
+
+    compare.py OLD NEW                   two `loki-py` programs, or their environments
+               --workloads month,live    only some of the workloads
+               --real FILE ...           also real logs, see real_logs.py
+
+Prints a JSON line for each figure that became worse by more than a quarter, and one for
+each workload. Ends with status 1 if any figure did, or if NEW gave a wrong result.
+"""
+
+import argparse
+import json
+import math
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from bench.options import some_of
+
+RATIO_MAX = 1.25
+ROUNDS_MAX = 3
+"""A workload is repeated while something seems slower; each figure's best counts."""
+
+NOISE = {"seconds": 0.005, "cpu_s": 0.2, "cores": 0.02, "push_ms": 5, "panel_ms": 5}
+"""Smaller differences of these figures are ignored."""
+
+_QUERIES = "mixed.py", "--no-otlp", "--repeat=5"
+_DISK = *_QUERIES, "--states=hot,flushed,compacted"
+_LIVE = "live.py", "--seconds=7", "--history=120", "--settle=0"
+_PHASES = "--phases=agents,panels,most_panels,most_pushes"
+WORKLOADS = {
+    "mixed": (*_DISK, "--megabytes=40"),
+    "month": (
+        *_QUERIES, "--sparse", "--days=30", "--flushes=1", "--megabytes=150",
+        "--states=compacted",
+    ),
+    "live": (*_LIVE, _PHASES),
+    "replicas": (*_LIVE, _PHASES, "--replicas=3", "--agents=40"),
+}  # fmt: skip
+FIGURES = {
+    "query": ("seconds",),
+    "write": ("cpu_s",),
+    "compaction": ("cpu_s",),
+    "agents": ("cores", "push_ms"),
+    "panels": ("cores", "panel_ms"),
+    "most_panels": ("panels_per_s",),
+    "most_pushes": ("pushes_per_s",),
+}
+"""By kind of record. Higher is better only for rates."""
+
+Figures = dict[tuple[str, str], float]
+"""By case and name of the figure; NaN if the result was wrong."""
+
+
+def figures_of(records: Sequence[Mapping]) -> Figures:
+    found: Figures = {}
+    for record in records:
+        kind = record.get("measured", "")
+        case = " ".join(filter(None, (kind, record.get("name"), record.get("state"))))
+        for name in FIGURES.get(kind, ()):
+            found[case, name] = math.nan if record.get("problem") else record[name]
+        if kind == "counts":
+            found[case, "right"] = math.nan if record["problem"] else 1
+    return found
+
+
+def best_of(first: Figures, second: Figures) -> Figures:
+    """Return the better value of each figure; a wrong result stays wrong."""
+    found = first | second
+    for key in first.keys() & second.keys():
+        values = first[key], second[key]
+        choose = max if key[1].endswith("_per_s") else min
+        found[key] = math.nan if any(map(math.isnan, values)) else choose(values)
+    return found
+
+
+def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
+    """Yield what is wrong in `new`, and what is worse there than in `old`."""
+    for (case, name), value in new.items():
+        before = old.get((case, name), math.nan)
+        if math.isnan(value):
+            yield {"case": case, "problem": "wrong or failed"}
+            continue
+        low, high = (value, before) if name.endswith("_per_s") else (before, value)
+        if high > RATIO_MAX * low and high - low > NOISE.get(name, 0):
+            values = {
+                "old": before,
+                "new": value,
+                "ratio": low and round(high / low, 2),
+            }
+            yield {"case": case, "figure": name, **values}
+
+
+def measured(workload: Sequence[str], program: Path, seed: int) -> Figures:
+    script, *options = workload
+    command = [sys.executable, Path(__file__).with_name(script), *options]
+    command += [f"--seed={seed}", f"--program={program}"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    # Status 1 may also mean a wrong result, which the records describe.
+    if done.returncode and done.stderr:
+        sys.exit(f"{script} failed with {program}:\n{done.stderr[-3000:]}")
+    return figures_of([*map(json.loads, done.stdout.splitlines())])
+
+
+def compare(name: str, workload: Sequence[str], args: argparse.Namespace) -> bool:
+    """Print what became slower in one workload; return whether anything did."""
+    best: list[Figures] = [{}, {}]
+    programs, slower, rounds = [*enumerate((args.old, args.new))], [], 0
+    while rounds < ROUNDS_MAX and (slower or not rounds):
+        for at, program in programs:
+            best[at] = best_of(best[at], measured(workload, program, args.seed))
+        slower, rounds = [*slower_of(*best)], rounds + 1
+        programs.reverse()  # in case the machine's speed drifts
+    for each in slower:
+        print(json.dumps({"measured": "slower", "workload": name, **each}))
+    counts = {"figures": len(best[1]), "slower": len(slower), "rounds": rounds}
+    print(json.dumps({"measured": "workload", "workload": name, **counts}), flush=True)
+    return bool(slower)
+
+
+def program_of(text: str) -> Path:
+    """Return the program itself, or that of a virtual environment or a checkout."""
+    for below in ("", "bin/loki-py", ".venv/bin/loki-py"):
+        if shutil.which(path := Path(text).absolute() / below):
+            return path
+    raise argparse.ArgumentTypeError(f"{text} is no program, and has no bin/loki-py")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("old", type=program_of, metavar="OLD")
+    parser.add_argument("new", type=program_of, metavar="NEW")
+    parser.add_argument("--workloads", **some_of(*WORKLOADS))
+    parser.add_argument("--real", nargs="+", default=[], metavar="FILE")
+    parser.add_argument("--seed", type=int, default=1)
+    args = parser.parse_args()
+    workloads = {name: WORKLOADS[name] for name in args.workloads}
+    if "replicas" in workloads and not shutil.which("etcd"):
+        parser.error("replicas needs etcd on PATH; install it, or give --workloads")
+    if args.real:
+        workloads["real"] = (*_DISK, "--real", *args.real)
+    results = [compare(name, workload, args) for name, workload in workloads.items()]
+    return any(results)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,74 @@
+"""The comparison of two installations lists what became slower, and nothing else."""
+
+import argparse
+import json
+import math
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench import compare
+
+PROGRAM = Path(sys.executable).with_name("loki-py")
+
+
+def query(name, seconds, problem=""):
+    record = {"measured": "query", "state": "hot", "name": name}
+    return record | {"seconds": seconds, "problem": problem}
+
+
+def slower(old, new):
+    found = compare.slower_of(compare.figures_of(old), compare.figures_of(new))
+    return {each["case"]: each.get("ratio", "wrong") for each in found}
+
+
+def test_only_more_than_a_quarter_and_more_than_noise_counts():
+    old = [query("a", 1), query("b", 1), query("c", 0.002), query("d", 1)]
+    new = [query("a", 1.25), query("b", 1.3), query("c", 0.006), query("d", 0.1)]
+
+    assert slower(old, new) == {"query b hot": 1.3}
+
+
+def test_a_lower_rate_is_slower():
+    fast, slow = ([{"measured": "most_pushes", "pushes_per_s": n}] for n in (200, 100))
+
+    assert (slower(fast, slow), slower(slow, fast)) == ({"most_pushes": 2}, {})
+
+
+def test_a_wrong_result_counts_only_against_the_new_program():
+    right, wrong = [query("a", 9)], [query("a", 1, "3 values differ")]
+    lost = [{"measured": "counts", "problem": "a line is missing"}]
+
+    assert slower(wrong, right) == {}
+    assert slower(right, wrong + lost) == {"query a hot": "wrong", "counts": "wrong"}
+    best = compare.best_of(*map(compare.figures_of, (right, wrong)))
+    assert math.isnan(best["query a hot", "seconds"])
+
+
+@pytest.mark.parametrize(("new_s", "rounds"), [([1], 1), ([3, 1], 2), ([3, 2, 3], 3)])
+def test_what_seems_slower_is_measured_again(monkeypatch, capsys, new_s, rounds):
+    times = {"old": iter([1] * rounds), "new": iter(new_s)}
+    monkeypatch.setattr(
+        compare,
+        "measured",
+        lambda _, name, __: compare.figures_of([query("a", next(times[name]))]),
+    )
+
+    args = argparse.Namespace(old="old", new="new", seed=1)
+    is_slower = compare.compare("mixed", (), args)
+
+    *listed, summary = map(json.loads, capsys.readouterr().out.splitlines())
+    assert (is_slower, summary["rounds"]) == (rounds == 3, rounds)
+    assert [each["ratio"] for each in listed] == [2] * is_slower
+
+
+def test_sparse_workload_has_a_right_result_for_each_query():
+    short = (*compare.WORKLOADS["month"], "--days=3", "--megabytes=2", "--repeat=1")
+    program = compare.program_of(str(PROGRAM.parents[1]))
+
+    figures = compare.measured(short, program, seed=3)
+
+    assert program == PROGRAM
+    assert len(figures) == 8
+    assert all(value > 0 for value in figures.values())
