@@ -16,6 +16,7 @@ from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.metadata.service import IndexQuerier
+from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -54,6 +55,9 @@ class ReadPath:
         memory_bytes = own.memory_bytes_max or base.environment.memory_bytes() // 2
         self._memory = QueryMemory(memory_bytes)
         self.results = ResultCache(base.store.shared, clock=base.clock)
+        self._metrics = QueryMetrics(
+            base.registry, self.executor.slots, self._memory, self.results
+        )
         self.services: Mapping[str, Service] = {
             **deletion.services,
             "querier": Hooks(self._start, self._stop),
@@ -74,6 +78,7 @@ class ReadPath:
             results=results,
             memory=self._memory,
             shards=shards,
+            metrics=self._metrics,
         )
 
     async def _start(self) -> None:

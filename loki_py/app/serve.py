@@ -182,11 +182,11 @@ async def _run(
         _log.error("cannot start", error=str(error))
         return 1
     _log.info("ready", **page)
-    warming = asyncio.create_task(_warm_up(wired))
-    trimming = asyncio.create_task(_trim_forever())
+    background = _warm_up(wired), _trim_forever(), wired.loop_lag.run()
+    tasks = [*map(asyncio.create_task, background)]
     await http
-    await end_task(trimming)
-    await end_task(warming)
+    for task in reversed(tasks):
+        await end_task(task)
     return 0
 
 

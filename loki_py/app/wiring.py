@@ -45,6 +45,7 @@ from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.runtime.certificates import ServerCertificates
 from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
 from loki_py.runtime.logs import LogLevel, logger_of
+from loki_py.runtime.loop_lag import LoopLag
 from loki_py.runtime.metrics import log_events_counter, new_registry
 from loki_py.runtime.overrides import FileOverrides
 
@@ -88,6 +89,7 @@ class Wired:
     has_page: bool
     store: WiredStore
     ingesters: Ingesters
+    loop_lag: LoopLag
 
     def flushes_on_stop(self) -> bool:
         """Return whether a stop would upload all entries."""
@@ -175,8 +177,10 @@ def wire(
     if config.server.admin_listen_address:
         admin = _listener_of(backends, api, has - {"page"}, {}, is_first=False)
     app = _listener_of(backends, api, has, pushes.routes if pushes else {})
-    has_page = "page" in has
-    return Wired(app, lifecycle, certificates, admin, has_page, base.store, ingesters)
+    has_page, lag = "page" in has, LoopLag(registry)
+    return Wired(
+        app, lifecycle, certificates, admin, has_page, base.store, ingesters, lag
+    )
 
 
 def _base_of(

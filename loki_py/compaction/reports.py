@@ -47,7 +47,11 @@ class CompactorMetrics:
         self.deleted_bytes = counter(
             "deleted_bytes_total", "Bytes of packs and index files deleted.", "reason"
         )
-        self.days_dropped = Metrics(registry, "loki_py_").counter(
+        own = Metrics(registry, "loki_py_")
+        self.stored_bytes = own.gauge(
+            "stored_bytes", "Bytes of the packs that queries read.", "tenant"
+        )
+        self.days_dropped = own.counter(
             "oldest_days_removed", "Days of a tenant dropped for a size limit.", "limit"
         )
 

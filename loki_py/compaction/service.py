@@ -257,6 +257,9 @@ class Compactor:
         for name in due:
             is_busy = self._tenants[name].is_busy or reports[name].days
             self._rests[name] = 0 if is_busy else IDLE_ROUNDS - 1
+            if "" not in reports[name].days:
+                sizes = (file.size_bytes for file in self._tenants[name].catalog.live())
+                self.metrics.stored_bytes.labels(name).set(sum(sizes))
         done = [work for report in reports.values() for work in report.days.values()]
         self.progress.done = done or self.progress.done
         self.metrics.set_aside.set(len(self.set_aside()))
@@ -270,10 +273,14 @@ class Compactor:
 
     def _find_tenants(self) -> None:
         """Keep a `TenantCompactor` for each tenant that is ours now. Blocking."""
+        before = self._tenants
         self._tenants = {
-            name: self._tenants.get(name) or TenantCompactor(name, self.tools)
+            name: before.get(name) or TenantCompactor(name, self.tools)
             for name in filter(self.owns, tenants_in(self.tools.store))
         }
+        for name in before.keys() - self._tenants.keys():
+            with contextlib.suppress(KeyError):
+                self.metrics.stored_bytes.remove(name)
         self._rests = {name: self._rests.get(name, 0) for name in self._tenants}
 
     def _is_due(self, tenant: str, kind: Round) -> bool:

@@ -17,7 +17,6 @@ from loki_py.config.units import NS_PER_S
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.distributor.hidden import hidden_counts
 from loki_py.distributor.metrics import (
-    TENANTS_MAX,
     DistributorMetrics,
     Received,
     Sender,
@@ -31,6 +30,7 @@ from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.removals import NO_REMOVALS, Removals
 from loki_py.runtime.clock import Clock
+from loki_py.runtime.metrics import TENANTS_MAX
 from loki_py.runtime.scheduler import FairSemaphore, FairThreadPool
 
 FORMAT = "backfill"

@@ -7,18 +7,12 @@ from prometheus_client import CollectorRegistry, Counter
 
 from loki_py.distributor.refusals import LINE_TOO_LONG
 from loki_py.model.components import Discard
-from loki_py.runtime.lru import Lru
+from loki_py.runtime.metrics import TenantSeries
 
 FORMAT = "loki"
 """The default push protocol."""
 
-TENANTS_MAX = 10_000
-"""Only this many tenants, the last to push, have series; others restart at 0."""
-
 _NS_PER_HOUR = 3_600_000_000_000
-
-_Series = dict[tuple[Counter, tuple[str, ...]], Counter]
-"""The series of one tenant, by counter and labels."""
 
 
 class Sender(NamedTuple):
@@ -80,8 +74,7 @@ class DistributorMetrics:
             "Pushed entries that a delete request or retention hid at once.",
             ("reason", "tenant"),
         )
-        # The series of each tenant, so that they can be removed together.
-        self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
+        self._of = TenantSeries().of
 
     def received(self, sender: Sender, received: Received) -> None:
         tenant, labels = sender.tenant, sender.labels()
@@ -102,18 +95,3 @@ class DistributorMetrics:
 
     def hidden(self, tenant: str, reason: str, entries: int) -> None:
         self._of(self._hidden, tenant, (reason, tenant)).inc(entries)
-
-    def _of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
-        """Return a series of the tenant, which becomes the most recently used one."""
-        own = self._series.get(tenant)
-        if own is None:
-            self._series.put(tenant, own := {})
-        child = own.get((counter, labels))
-        if child is None:
-            child = own[counter, labels] = counter.labels(*labels)
-        return child
-
-
-def _unregister(series: _Series) -> None:
-    for counter, labels in series:
-        counter.remove(*labels)

@@ -55,6 +55,7 @@ class QueryMemory:
     def __init__(
         self, total_bytes: int = QUERY_MEMORY_BYTES, *, wait_s_max: float = WAIT_S_MAX
     ) -> None:
+        self.total_bytes = total_bytes
         self.tenant_bytes_max = total_bytes * HELD_PER_FREE // (HELD_PER_FREE + 1)
         self._quota = Quota(total_bytes, each_max=self.tenant_bytes_max)
         self._wait_s_max = wait_s_max

@@ -85,6 +85,11 @@ class ResultCache:
         self._near = EmbeddedCache(bytes_max)
         self._all: Cache = self._near if far is None else TieredCache(self._near, far)
 
+    @property
+    def size_bytes(self) -> int:
+        """Of the results in this process."""
+        return self._near.size
+
     def of_leaf(
         self, query: QuerySpec, expr: LogQuery | MetricExpr, leaf: int
     ) -> "LeafResults | None":

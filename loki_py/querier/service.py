@@ -10,6 +10,8 @@ from functools import partial
 from itertools import chain
 from typing import NamedTuple, TypeVar
 
+from prometheus_client import CollectorRegistry
+
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
@@ -26,6 +28,7 @@ from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.memory import QueryMemory, Reservation
+from loki_py.querier.metrics import QueryMetrics
 from loki_py.querier.plan.explain import LeafPlan, steps_of
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.requests import (
@@ -78,6 +81,7 @@ class Querier:
         results: ResultCache | None = None,
         memory: QueryMemory | None = None,
         shards: QueryShards | None = None,
+        metrics: QueryMetrics | None = None,
     ) -> None:
         self._sources = sources
         self._executor = executor
@@ -86,6 +90,9 @@ class Querier:
         self._results = results or ResultCache()
         self._memory = memory or QueryMemory()
         self._shards = shards
+        self._metrics = metrics or QueryMetrics(
+            CollectorRegistry(), executor.slots, self._memory, self._results
+        )
 
     async def query_range(self, tenant: str, request: RangeRequest) -> QueryResponse:
         """Return the entries, or the points, of an interval.
@@ -238,6 +245,7 @@ class Querier:
         try:
             async with asyncio.timeout(timeout_s), self._executor.admitted(tenant):
                 began_ns = self._clock.monotonic_ns()
+                self._metrics.queue_seconds.observe((began_ns - queued_ns) / _NS_PER_S)
                 value, outcomes = await self._sources.retrying(
                     lambda: self._memory.run(tenant, once)
                 )
@@ -277,8 +285,11 @@ class Querier:
             else:
                 run.scan(planners, [k for p in planners for k in p.unopened(p.packs)])
 
-        if any(each.recent or each.packs for each in selected.tenants):
-            await self._executor.coordinate(context.tenant, plan_and_execute)
+        try:
+            if any(each.recent or each.packs for each in selected.tenants):
+                await self._executor.coordinate(context.tenant, plan_and_execute)
+        finally:
+            self._metrics.read(context.tenant, run.stats)
         read, chunks = run.stats, selected.chunks_matched
         read.chunks_matched += chunks
         copies = Skipped(other_replicas=read.chunks_repeated)

@@ -18,6 +18,10 @@ from prometheus_client import (
 )
 
 from loki_py.runtime.logs import LEVELS
+from loki_py.runtime.lru import Lru
+
+TENANTS_MAX = 10_000
+"""Tenants, the most recent ones, that have series of their own."""
 
 _SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)
 
@@ -34,6 +38,37 @@ class Metrics:
 
     def gauge(self, name: str, text: str, *labels: str) -> Gauge:
         return Gauge(self.prefix + name, text, labels, registry=self.registry)
+
+    def histogram(self, name: str, text: str) -> Histogram:
+        """Return a histogram of seconds."""
+        name = self.prefix + name
+        return Histogram(name, text, buckets=_SECONDS, registry=self.registry)
+
+
+_Series = dict[tuple[Counter, tuple[str, ...]], Counter]
+"""The series of one tenant, by counter and labels."""
+
+
+class TenantSeries:
+    """Series of counters for the most recent tenants; those of others restart at 0."""
+
+    def __init__(self) -> None:
+        self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
+
+    def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
+        """Return a series of the tenant, which becomes the most recently used one."""
+        own = self._series.get(tenant)
+        if own is None:
+            self._series.put(tenant, own := {})
+        child = own.get((counter, labels))
+        if child is None:
+            child = own[counter, labels] = counter.labels(*labels)
+        return child
+
+
+def _unregister(series: _Series) -> None:
+    for counter, labels in series:
+        counter.remove(*labels)
 
 
 def new_registry(version: str) -> CollectorRegistry:

@@ -1,0 +1,65 @@
+"""What a querier counts: its queue, its memory, the result cache, and what is read."""
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.model.scan import ReadStats
+from loki_py.querier.memory import QueryMemory
+from loki_py.querier.result_cache import ResultCache
+from loki_py.runtime.metrics import Metrics, TenantSeries
+from loki_py.runtime.scheduler import FairSemaphore
+
+
+class QueryMetrics:
+    """The metrics of all queries of a process, those of rules included."""
+
+    def __init__(
+        self,
+        registry: CollectorRegistry,
+        slots: FairSemaphore,
+        memory: QueryMemory,
+        results: ResultCache,
+    ) -> None:
+        new = Metrics(registry, "loki_py_")
+        queued = new.gauge("queries_queued", "Queries that wait to be admitted.")
+        queued.set_function(lambda: slots.waiting_count)
+        running = new.gauge("queries_running", "Queries that run.")
+        running.set_function(lambda: slots.running_count)
+        new.gauge(
+            "query_memory_bytes", "Memory that running queries have reserved."
+        ).set_function(lambda: memory.taken)
+        new.gauge(
+            "query_memory_limit_bytes",
+            "Memory that the queries of all tenants may reserve.",
+        ).set(memory.total_bytes)
+        new.gauge(
+            "result_cache_bytes",
+            "Bytes of the partial results that this process has cached.",
+        ).set_function(lambda: results.size_bytes)
+        self.queue_seconds = new.histogram(
+            "query_queue_seconds", "Time that admitted queries had waited."
+        )
+        self._lookups = new.counter(
+            "result_cache_lookups_total", "Fragments looked up in the result cache."
+        )
+        self._hits = new.counter(
+            "result_cache_hits_total", "Fragments whose partial result was cached."
+        )
+        self._scanned = new.counter(
+            "query_scanned_bytes_total",
+            "Uncompressed bytes of lines and metadata that queries read.",
+            "tenant",
+        )
+        self._fetched = new.counter(
+            "query_fetched_bytes_total",
+            "Bytes of packs that queries fetched, from the store or its cache.",
+            "tenant",
+        )
+        self._series = TenantSeries()
+
+    def read(self, tenant: str, stats: ReadStats) -> None:
+        """Count what one leaf has read, also if its query failed."""
+        scanned = stats.head_bytes + stats.block_bytes + stats.metadata_bytes
+        self._series.of(self._scanned, tenant, (tenant,)).inc(scanned)
+        self._series.of(self._fetched, tenant, (tenant,)).inc(stats.compressed_bytes)
+        self._lookups.inc(stats.results_asked)
+        self._hits.inc(stats.results_found)
