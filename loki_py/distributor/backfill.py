@@ -18,10 +18,9 @@ from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.distributor.hidden import hidden_counts
 from loki_py.distributor.metrics import (
     DistributorMetrics,
-    Received,
     Sender,
 )
-from loki_py.distributor.preparation import Preparation, parts_of
+from loki_py.distributor.preparation import Preparation, Received, parts_of
 from loki_py.distributor.refusals import Refusals
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult

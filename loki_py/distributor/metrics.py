@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, Counter
 
+from loki_py.distributor.preparation import Received
 from loki_py.distributor.refusals import LINE_TOO_LONG
 from loki_py.model.components import Discard
 from loki_py.runtime.metrics import TenantSeries
@@ -25,14 +26,6 @@ class Sender(NamedTuple):
     def labels(self) -> tuple[str, str, str]:
         """Return the labels `tenant`, `retention_hours` and `format`."""
         return self.tenant, str(self.retention_ns // _NS_PER_HOUR), self.push_format
-
-
-class Received(NamedTuple):
-    """The size of a push before it is validated."""
-
-    entries_count: int
-    line_bytes: int
-    metadata_bytes: int
 
 
 class DistributorMetrics:

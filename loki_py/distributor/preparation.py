@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import pairwise
 from operator import add
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -16,7 +17,6 @@ from loki_py.config.units import print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.discovery import LevelDiscovery
 from loki_py.distributor.generic_fields import GenericFields
-from loki_py.distributor.metrics import Received
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import StreamResolver
 from loki_py.distributor.validation import (
@@ -89,6 +89,14 @@ def _with_own_streams(part: EntryBatch) -> EntryBatch:
     first, last = part.stream.min(), part.stream.max()
     streams = part.streams[int(first) : int(last) + 1]
     return replace(part, streams=streams, stream=part.stream - first)
+
+
+class Received(NamedTuple):
+    """The size of a push before it is validated."""
+
+    entries_count: int
+    line_bytes: int
+    metadata_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
