@@ -71,7 +71,8 @@ def snapshots_of(
         if head.rows:
             wanted = all_of(head.refs(), tables[tenant])
             prints = tables[tenant].fingerprints[wanted.refs]
-            snapshots.append(HeadSnapshot(tenant, wanted, head.held(), prints))
+            held = head.held(merged=False)
+            snapshots.append(HeadSnapshot(tenant, wanted, held, prints))
     return snapshots
 
 

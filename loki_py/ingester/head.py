@@ -102,6 +102,7 @@ class Head:
         self.rows += len(batch)
         self._open.append(batch, size_bytes, runs.ref[~is_newer])
         if self._open.bytes >= SECTION_BYTES:
+            self._open.merge()
             self._closed += (self._open.snapshot(self._closed, is_closed=True),)
             self._open = _OpenSection()
 
@@ -125,10 +126,17 @@ class Head:
         inside_count = int(np.count_nonzero(inside))
         return inside_count, int(np.count_nonzero(held)) - inside_count
 
-    def held(self) -> HeadRows:
-        """Return a snapshot of the rows."""
+    def held(self, *, merged: bool = True) -> HeadRows:
+        """Return a snapshot of the rows.
+
+        Args:
+            merged: whether short batches are merged first. A cut takes the heads of all
+                tenants at once, and pushes would wait for that.
+        """
         if not self._open.bytes:
             return HeadRows(self._closed)
+        if merged:
+            self._open.merge()
         last = self._open.snapshot(self._closed, is_closed=False)
         return HeadRows((*self._closed, last))
 
@@ -165,19 +173,22 @@ class _OpenSection:
         if len(unordered):
             self._unordered.append(unordered)
         if self._unmerged_count >= UNMERGED_MAX:
-            self._merge()
+            self.merge()
 
     def snapshot(self, earlier: Sequence[Section], *, is_closed: bool) -> Section:
         """Return the rows so far; the same object until more are appended."""
         if self._snapshot is None:
-            self._merge()
+            if len(self._unordered) > 1:
+                self._unordered = [np.unique(np.concatenate(self._unordered))]
             batches = [batch for batch, _ in self._batches]
             unordered = self._unordered[0] if self._unordered else _NO_REFS
             self._snapshot = Section(batches, unordered, earlier, is_closed=is_closed)
         return self._snapshot
 
-    def _merge(self) -> None:
+    def merge(self) -> None:
         """Join neighbours up to LONG_BYTES; a batch that is so long is not copied."""
+        if not self._unmerged_count:
+            return
         groups: list[list[EntryBatch]] = []
         sizes: list[int] = []
         for batch, size_bytes in self._batches:
@@ -187,6 +198,4 @@ class _OpenSection:
             groups[-1].append(batch)
             sizes[-1] += size_bytes
         self._batches = [*zip(map(concat, groups), sizes, strict=True)]
-        self._unmerged_count = 0
-        if len(self._unordered) > 1:
-            self._unordered = [np.unique(np.concatenate(self._unordered))]
+        self._unmerged_count, self._snapshot = 0, None

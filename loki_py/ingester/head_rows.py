@@ -6,6 +6,7 @@ never change, so the results of queries over them can be cached. Pure; for any t
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from itertools import accumulate, pairwise
 
 import numpy as np
@@ -43,12 +44,18 @@ class Section:
         self.batches, self.is_closed = batches, is_closed
         self._unordered, self._earlier = unordered, earlier
         self._repeats: Rows | None = None
-        self.min_ns = min(int(batch.timestamp_ns.min()) for batch in batches)
-        self.max_ns = max(int(batch.timestamp_ns.max()) for batch in batches)
         self._count = sum(map(len, batches))
 
     def __len__(self) -> int:
         return self._count
+
+    @cached_property
+    def min_ns(self) -> int:
+        return min(int(batch.timestamp_ns.min()) for batch in self.batches)
+
+    @cached_property
+    def max_ns(self) -> int:
+        return max(int(batch.timestamp_ns.max()) for batch in self.batches)
 
     def find(
         self, local_of_ref: LocalOfRef, *, start_ns: int, end_ns: int

@@ -43,6 +43,13 @@ def test_query_finds_short_batches_as_one_in_order():
     assert batch.line.to_pylist() == [f"line {n}" for n in range(UNMERGED_MAX + 5)]
 
 
+def test_cut_takes_short_batches_as_they_are():
+    head = head_of(["a"], ["b"])
+
+    assert [len(batch) for batch in head.held(merged=False).after(0)] == [1, 1]
+    assert rows_by_batch(head) == [[2]]
+
+
 def test_short_batches_do_not_pile_up_without_queries():
     head = head_of(*[["a"]] * (3 * UNMERGED_MAX))
 
