@@ -93,6 +93,14 @@ def test_times_do_not_suffice_for_every_count(query):
     assert not plan(query, 60).leaves[0].evaluator.counts_times
 
 
+def test_long_range_with_a_tiny_step_needs_no_array_of_its_buckets():
+    query = parse('sum(count_over_time({app="a"}[30d]))')
+
+    [leaf] = plan_of(query, start_ns=0, end_ns=10, step_ns=1).leaves
+
+    assert not leaf.evaluator.counts_times
+
+
 def times_of(entries, scan):
     """Return the entries of a scan in runs."""
     times = [

@@ -16,6 +16,9 @@ import numpy.typing as npt
 Ints: TypeAlias = npt.NDArray[np.int64]
 Fields: TypeAlias = tuple[npt.NDArray[np.float64], ...]
 
+EDGES_MAX = 1 << 20
+"""A long range with a tiny step has billions of buckets, nearly all of them empty."""
+
 
 @dataclass(frozen=True)
 class Grid:
@@ -111,11 +114,11 @@ class Windows:
 
     @cached_property
     def edges_ns(self) -> "Ints | None":
-        """The edges of the buckets; None if a bucket is no plain span of time.
+        """The edges of the buckets; None if these are too many, or no plain spans.
 
         Bucket k holds the times in (edges[k], edges[k + 1]].
         """
-        if self._whole == 0 or self._part_ns:
+        if self._whole == 0 or self._part_ns or self.buckets > EDGES_MAX:
             return None
         first = self.grid.start_ns - self.offset_ns - self._whole * self._step_ns
         return first + self._step_ns * np.arange(self.buckets + 1, dtype=np.int64)
