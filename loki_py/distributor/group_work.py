@@ -19,13 +19,16 @@ from loki_py.distributor.preparation import (
     rules_of,
 )
 from loki_py.distributor.rate_limits import BodyKey
-from loki_py.errors import RequestRejected
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch, NotJoinable, check_distinct_names
 from loki_py.wire.bodies import Decoder, PlainBody
 
 FAILED_BODIES_MAX = 16
-"""Bodies of a group that cannot be decompressed; each may have cost much by then."""
+"""A group ends after so many that cannot be decompressed; each may have cost much."""
+
+JOINED_BYTES_MAX = 128 << 10
+"""A larger body is decoded alone. It gains little from others, and would be decoded
+again if one of them failed."""
 
 
 class Body(Protocol):
@@ -109,13 +112,14 @@ class GroupWork:
                 continue
             try:
                 plain = source.plain()
-            except RequestRejected as error:
+            except Exception as error:  # noqa: BLE001  # raised where the push waits
                 outcomes.append(Outcome(error))
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
             if plain is None:  # it was decompressed up to the limit
                 return self._completed([*outcomes, Outcome(None)], alike.values())
-            key = rules, source.decoder, plain.form
+            is_joined = len(plain.data) <= JOINED_BYTES_MAX
+            key = (rules, source.decoder, plain.form) if is_joined else position
             alike.setdefault(key, []).append(_Opened(position, push, plain))
             outcomes.append(Outcome(None, len(plain.data)))
             total_bytes += len(plain.data)

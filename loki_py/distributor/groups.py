@@ -13,9 +13,10 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, zip_longest
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, TypeVar
 
 GROUP_PUSHES_MAX = 256
 
@@ -29,15 +30,16 @@ PEAK_S = 1.0
 """The highest number of pushes in progress is remembered for one to two such times."""
 
 Push = TypeVar("Push")
-Outcome = TypeVar("Outcome")
+Result = TypeVar("Result")
 
 
-class _Waiting(NamedTuple, Generic[Push, Outcome]):
+@dataclass(frozen=True, slots=True, eq=False)
+class _Waiting(Generic[Push, Result]):
     tenant: str
     push: Push
     size_bytes: int
     arrived_s: float
-    done: "asyncio.Future[Outcome]"
+    done: "asyncio.Future[Result]"
 
 
 class _Concurrency:
@@ -56,23 +58,24 @@ class _Concurrency:
         return max(self._peak, self._previous_peak)
 
 
-class PushGroups(Generic[Push, Outcome]):
+class PushGroups(Generic[Push, Result]):
     """Queues pushes by tenant, and hands them to `run` in round-robin order.
 
-    The bytes in flight bound the queues; callers reserve them.
+    The bytes in flight bound the queues; callers reserve them, and a cancelled
+    push leaves its queue.
 
     Args:
         run: returns the outcomes of the first one or more pushes of a group. The
             others stay queued.
     """
 
-    def __init__(self, run: Callable[[Sequence[Push]], Sequence[Outcome]]) -> None:
+    def __init__(self, run: Callable[[Sequence[Push]], Sequence[Result]]) -> None:
         self._run = run
         self._thread = ThreadPoolExecutor(1, "pushes")
-        self._queues: dict[str, deque[_Waiting[Push, Outcome]]] = {}
+        self._queues: dict[str, deque[_Waiting[Push, Result]]] = {}
         self._count = self._bytes = 0
         self._concurrency = _Concurrency()
-        self._is_running = False
+        self._running: Sequence[_Waiting[Push, Result]] = ()
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
@@ -86,19 +89,30 @@ class PushGroups(Generic[Push, Outcome]):
 
     def submit(
         self, tenant: str, push: Push, size_bytes: int
-    ) -> "asyncio.Future[Outcome]":
+    ) -> "asyncio.Future[Result]":
         loop = asyncio.get_running_loop()
         waiting = _Waiting(tenant, push, size_bytes, loop.time(), loop.create_future())
         self._queues.setdefault(tenant, deque()).append(waiting)
         self._count += 1
         self._bytes += size_bytes
+        waiting.done.add_done_callback(partial(self._drop_if_cancelled, waiting))
         self._advance(loop)
         return waiting.done
+
+    def _drop_if_cancelled(self, waiting: _Waiting[Push, Result], _: object) -> None:
+        if not waiting.done.cancelled() or waiting in self._running:
+            return
+        if waiting in (queue := self._queues.get(waiting.tenant, deque())):
+            queue.remove(waiting)
+            self._count -= 1
+            self._bytes -= waiting.size_bytes
+            if not queue:
+                del self._queues[waiting.tenant]
 
     def _advance(self, loop: asyncio.AbstractEventLoop) -> None:
         """Start the next group now, or make sure that it starts later."""
         peak = self._concurrency.peak(loop.time())
-        if self._is_running or not self._count:
+        if self._running or not self._count:
             return
         # With half of the clients in each, one group is stored while the next arrives.
         is_enough = self._count >= min(peak / 2, ENOUGH_PUSHES)
@@ -114,21 +128,19 @@ class PushGroups(Generic[Push, Outcome]):
             self._timer = None
         rounds = zip_longest(*islice(self._queues.values(), GROUP_PUSHES_MAX))
         group = [*islice(filter(None, chain.from_iterable(rounds)), GROUP_PUSHES_MAX)]
+        if not group:  # all were cancelled during the wait
+            return
         pushes = [waiting.push for waiting in group]
         try:
             work = loop.run_in_executor(self._thread, self._run, pushes)
         except RuntimeError as error:  # no thread can be started
             work = loop.create_future()
             work.set_exception(error)
-        self._is_running = True
-        work.add_done_callback(partial(self._finish, group))
+        self._running = group
+        work.add_done_callback(self._finish)
 
-    def _finish(
-        self,
-        group: Sequence[_Waiting[Push, Outcome]],
-        work: "asyncio.Future[Sequence[Outcome]]",
-    ) -> None:
-        error = work.exception()
+    def _finish(self, work: "asyncio.Future[Sequence[Result]]") -> None:
+        group, self._running, error = self._running, (), work.exception()
         for position, waiting in enumerate(
             group[: None if error else len(work.result())]
         ):
@@ -139,7 +151,6 @@ class PushGroups(Generic[Push, Outcome]):
                 waiting.done.set_exception(error)
             else:
                 waiting.done.set_result(work.result()[position])
-        self._is_running = False
         self._advance(work.get_loop())
 
     def _remove_first(self, tenant: str) -> None:

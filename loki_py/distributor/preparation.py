@@ -74,12 +74,21 @@ def rules_of(limits: Limits) -> Limits:
     return _rules_by_values.setdefault(repr(values), Limits.model_construct(**values))
 
 
+def _parts_count(batch: EntryBatch) -> int:
+    by_rows = -(-len(batch) // PART_ROWS_MAX)
+    return max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX))
+
+
+def is_large_and_unsplit(batch: EntryBatch, limits: Limits) -> bool:
+    """Return whether a large push stays whole, to move its equal times apart."""
+    return limits.increment_duplicate_timestamp and _parts_count(batch) > 1
+
+
 def parts_of(batch: EntryBatch, limits: Limits) -> Sequence[EntryBatch]:
     """Split a push into parts that are each some milliseconds of work."""
-    by_rows = -(-len(batch) // PART_ROWS_MAX)
-    count = max(by_rows, -(-batch.total_line_bytes() // PART_BYTES_MAX))
-    if count <= 1 or limits.increment_duplicate_timestamp:
-        return [batch]  # equal timestamps are separated among all rows of a push
+    count = _parts_count(batch)
+    if count <= 1 or is_large_and_unsplit(batch, limits):
+        return [batch]
     rows = -(-len(batch) // count)
     parts = (batch.slice(at, at + rows) for at in range(0, len(batch), rows))
     return [*map(_with_own_streams, parts)]
@@ -147,15 +156,16 @@ class Preparation:
 
         Raises: ValidationFailed if structured metadata has no name.
         """
-        batch, none = pushes.batch, [0] * len(pushes)
+        batch, is_cut = pushes.batch, None
         line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
         counts = [end - start for start, end in pairwise(pushes.row_edges)]
         sizes = pushes.sums_of(line_bytes), pushes.sums_of(metadata_bytes)
-        batch, is_cut = with_lines_cut(batch, line_bytes, limits)
+        if now_ns >= limits.block_ingestion_until_ns:
+            batch, is_cut = with_lines_cut(batch, line_bytes, limits)
         verdict = self._verdict(tenants[0], batch, metadata_bytes, limits, now_ns)
         accepted = replace(pushes, batch=self._enriched(verdict, limits))
         accepted_bytes = [*map(add, *sizes)]
-        refused: list[Refusals | None] = [None] * len(pushes)
+        reasons: list[Refusals | None] = [None] * len(pushes)
         if is_cut is not None or verdict.refused is not None:
             by_row = batch.line_bytes() + metadata_bytes
             is_kept = True if verdict.refused is None else ~verdict.refused
@@ -166,17 +176,17 @@ class Preparation:
             # A push without entries is refused too if its tenant is blocked.
             for at, count in enumerate(pushes.sums_of(verdict.refused)):
                 if len(pushes) == 1:
-                    refused[at] = verdict.refusals
+                    reasons[at] = verdict.refusals
                 elif count or not counts[at]:
                     own = replace(pushes, batch=batch).batch_of(at, at + 1)
-                    refused[at] = self._verdict(
+                    reasons[at] = self._verdict(
                         tenants[at], own, own.metadata_bytes(), limits, now_ns
                     ).refusals
         columns = (
             map(Received, counts, *sizes),
             accepted_bytes,
-            none if is_cut is None else pushes.sums_of(is_cut),
-            refused,
+            [0] * len(pushes) if is_cut is None else pushes.sums_of(is_cut),
+            reasons,
         )
         rows = enumerate(zip(*columns, strict=True))
         return [Prepared(accepted, position, *row) for position, row in rows]
@@ -304,8 +314,8 @@ def with_times_apart(batch: EntryBatch) -> EntryBatch:
 def _without_empty_metadata(batch: EntryBatch) -> EntryBatch:
     """Return the batch without structured metadata that has an empty value."""
     columns = {name: _with_values(each) for name, each in batch.metadata.items()}
-    if any(columns[name] is not each for name, each in batch.metadata.items()):
-        there = {n: each for n, each in columns.items() if each.null_count < len(each)}
+    there = {n: each for n, each in columns.items() if each.null_count < len(each)}
+    if any(there.get(name) is not each for name, each in batch.metadata.items()):
         batch = replace(batch, metadata=there)
     rest = batch.metadata_rest
     if rest is None:

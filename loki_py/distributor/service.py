@@ -15,7 +15,7 @@ from loki_py.distributor import refusals
 from loki_py.distributor.group_work import Body, GroupWork, Outcome, QueuedPush
 from loki_py.distributor.groups import PushGroups
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
-from loki_py.distributor.preparation import Prepared, parts_of
+from loki_py.distributor.preparation import Prepared, is_large_and_unsplit, parts_of
 from loki_py.distributor.rate_limits import BodyKey, RateLimiter
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.writes import GroupedWrites
@@ -48,6 +48,8 @@ class Distributor:
         self._metrics = metrics
         self._clock = clock
         self._groups = PushGroups(GroupWork().run)
+        # For the large pushes that cannot be split, so that no other waits for them.
+        self._unsplit = PushGroups(GroupWork().run)
         self._writes = GroupedWrites(ingester)
         self.rate_limiter = RateLimiter()
         self.pushes_count = 0
@@ -103,7 +105,11 @@ class Distributor:
 
         def in_group(part: Body | EntryBatch, size_bytes: int) -> Awaitable[Outcome]:
             push = QueuedPush(tenant, part, limits, self._clock.now_ns())
-            return self._groups.submit(tenant, push, size_bytes)
+            is_unsplit = isinstance(part, EntryBatch) and is_large_and_unsplit(
+                part, limits
+            )
+            groups = self._unsplit if is_unsplit else self._groups
+            return groups.submit(tenant, push, size_bytes)
 
         if not isinstance(source, EntryBatch):
             result, body_bytes = await in_group(source, source.key.length)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from itertools import accumulate
 from typing import NamedTuple
 
 import numpy as np
@@ -57,7 +58,7 @@ class HeadFragment(Fragment):
 
     Attributes:
         runs: those of the whole head.
-        min_ns, max_ns: the wanted times, as far as the section reaches.
+        min_ns, max_ns: no wanted row is older, or newer.
         name: identifies the section among all of this process.
         span: the time range that it was restricted to, beyond that of the scan.
     """
@@ -137,8 +138,15 @@ class HeadSelection(NamedTuple):
     skipped: Skipped
 
 
-def select_head(head: Head, wanted: Wanted, tenant: str, number: int) -> HeadSelection:
-    """Return what a tenant's head of one generation has for a scan."""
+def select_head(
+    head: Head, wanted: Wanted, tenant: str, number: int, *, newest_first: bool = False
+) -> HeadSelection:
+    """Return what a tenant's head of one generation has for a scan.
+
+    A scan sorts fragments by their first time, or by their last. These bounds are
+    widened where late rows would change the order of arrival, which decides between
+    entries of equal time.
+    """
     times = {"start_ns": wanted.start_ns, "end_ns": wanted.end_ns}
     oldest_ns, newest_ns = head.bounds(wanted.refs)
     present = (newest_ns >= wanted.start_ns) & (oldest_ns < wanted.end_ns)
@@ -150,13 +158,21 @@ def select_head(head: Head, wanted: Wanted, tenant: str, number: int) -> HeadSel
     runs = StreamRuns(local.astype(np.uint32), oldest_ns[local], newest_ns[local])
     first_ns = max(int(runs.min_ns.min()), wanted.start_ns)
     last_ns = min(int(runs.max_ns.max()), wanted.end_ns - 1)
-    fragments: list[Fragment] = []
-    for position, section in enumerate(head.held().sections):
-        bounds = max(section.min_ns, first_ns), min(section.max_ns, last_ns)
-        if bounds[0] <= bounds[1]:
-            origin = f"head/{number}"
-            name = f"{tenant}/{origin}/{position}"
-            fragments.append(HeadFragment(wanted, section, runs, origin, *bounds, name))
+    sections = {
+        f"{tenant}/head/{number}/{position}": section
+        for position, section in enumerate(head.held().sections)
+        if section.min_ns <= last_ns and section.max_ns >= first_ns
+    }
+    lows = [max(section.min_ns, first_ns) for section in sections.values()]
+    highs = [min(section.max_ns, last_ns) for section in sections.values()]
+    if newest_first:
+        highs = [*accumulate(highs, max)]
+    else:
+        lows = [*accumulate(reversed(lows), min)][::-1]
+    fragments: list[Fragment] = [
+        HeadFragment(wanted, sections[name], runs, f"head/{number}", low, high, name)
+        for name, low, high in zip(sections, lows, highs, strict=True)
+    ]
     return HeadSelection(fragments, len(local), skipped)
 
 

@@ -601,7 +601,7 @@ def select(
     skipped = [others]
     heads = list(state.heads_of(tenant))
     for number, head in heads:
-        mine = select_head(head, wanted, tenant, number)
+        mine = select_head(head, wanted, tenant, number, newest_first=scan.newest_first)
         fragments += mine.fragments
         chunks += mine.chunks_count
         skipped.append(mine.skipped)

@@ -157,10 +157,16 @@ def pushes_of(
     fields |= {**records.texts, "observed_timestamp": _decimal(observed_ns)}
     own = {name: values for name, values in fields.items() if values is not None}
     if rules.severity_text_as_label and SEVERITY_TEXT in own:
-        labels = {**labels, SEVERITY_TEXT: own.pop(SEVERITY_TEXT)}
+        field = own.pop(SEVERITY_TEXT)
+        if SEVERITY_TEXT in labels:  # by row, as other requests may have the field
+            field = pc.coalesce(field, labels[SEVERITY_TEXT])
+        labels = {**labels, SEVERITY_TEXT: field}
+    scopes = records.scopes
     if len(now_ns) > 1:
         check_distinct_names(labels)
-    scopes = records.scopes
+        # Before one request's names become columns over the rows of all.
+        groups: list[Resource | Scope] = [*records.resources, *scopes]
+        check_distinct_names({name for each in groups for name, _ in each.metadata})
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
     resource = np.array([each.resource for each in scopes])[scope]
     columns = dict(attributes)

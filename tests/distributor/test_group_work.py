@@ -7,14 +7,24 @@ import random
 import cramjam
 import pytest
 from fakes.push_bodies import push_body_of
+from google.protobuf import json_format
+from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
+    ExportLogsServiceRequest,
+)
 
 from bench.bodies import json_of, otlp_of, protobuf_of
 from loki_py.config.limits import Limits
 from loki_py.config.otlp import OtlpRules
-from loki_py.distributor.group_work import FAILED_BODIES_MAX, GroupWork, QueuedPush
+from loki_py.distributor.group_work import (
+    FAILED_BODIES_MAX,
+    JOINED_BYTES_MAX,
+    GroupWork,
+    QueuedPush,
+)
 from loki_py.distributor.preparation import PART_BYTES_MAX, PART_ROWS_MAX, Prepared
 from loki_py.distributor.refusals import Refusals
 from loki_py.model.batch import EntryBatch
+from loki_py.wire import otlp_batch
 from loki_py.wire.otlp import OtlpDecoder
 from loki_py.wire.push import PushDecoder
 
@@ -191,3 +201,83 @@ def test_body_with_more_rows_than_a_part_is_only_decoded():
         PART_ROWS_MAX + 1,
         Prepared,
     )
+
+
+def assert_as_alone(pushes):
+    """Return the results of a group, which must be those of its pushes alone."""
+    together = [described(outcome.result) for outcome in GroupWork().run(pushes)]
+    assert together == [described(GroupWork().run([p])[0].result) for p in pushes]
+    return together
+
+
+def otlp_push(tenant, *records, rules=RULES[0], attributes=()):
+    resource = {"resource": {"attributes": [*attributes]}}
+    data = {"resourceLogs": [resource | {"scopeLogs": [{"logRecords": [*records]}]}]}
+    message = json_format.ParseDict(data, ExportLogsServiceRequest())
+    options = {"content_type": PROTO, "rules": rules, "now_ns": NOW_NS}
+    body = push_body_of(message.SerializeToString(), OTLP, **options)
+    return QueuedPush(tenant, body, DEFAULTS, NOW_NS)
+
+
+def attribute(name, value="x"):
+    return {"key": name, "value": {"stringValue": value}}
+
+
+def test_severity_of_another_tenant_does_not_replace_an_attribute():
+    labelled = [{"action": "index_label", "attributes": ["severity_text"]}]
+    rules = OtlpRules.model_validate(
+        {"severity_text_as_label": True, "log_attributes": labelled}
+    )
+    own = {"attributes": [attribute("severity_text", "WARN")]}
+    pushes = [
+        otlp_push("t", own, rules=rules),
+        otlp_push("u", {"severityText": "INFO"}, rules=rules),
+    ]
+
+    (_, [labels], *_), _ = assert_as_alone(pushes)
+
+    assert 'severity_text="WARN"' in labels
+
+
+def test_empty_name_of_a_refused_entry_does_not_matter():
+    refused = json_push("t", ("too long" * 9, {"": "v"}), ("x",), limits=LIMITS[0])
+    other = json_push("u", ("y", {"k": ""}), limits=LIMITS[0])
+
+    (rows, *_), _ = assert_as_alone([refused, other])
+
+    assert [line for _, _, line, _ in rows] == ["x"]
+
+
+def test_many_names_of_one_push_do_not_become_columns_over_another(monkeypatch):
+    wide = otlp_push("t", {}, attributes=[attribute(f"n{n}") for n in range(200)])
+    rows_counts, shared_columns = [], otlp_batch._shared_columns
+
+    def counted(groups, index):
+        rows_counts.append(len(index))
+        return shared_columns(groups, index)
+
+    monkeypatch.setattr(otlp_batch, "_shared_columns", counted)
+
+    GroupWork().run([wide, otlp_push("u", {}, {})])
+
+    assert set(rows_counts) == {1, 2}
+
+
+def test_large_body_is_not_joined():
+    large, small = json_push("t", ("x" * JOINED_BYTES_MAX,)), json_push("t", ("y",))
+
+    results = [outcome.result for outcome in GroupWork().run([small, large, small])]
+
+    assert [len(each.joined) for each in results] == [2, 1, 2]
+
+
+def test_lines_of_a_blocked_tenant_are_discarded_as_they_came():
+    limits = Limits.from_mapping(
+        {"max_line_size": 30, "max_line_size_truncate": True}
+        | {"block_ingestion_until": "2100-01-01T00:00:00Z"}
+    )
+
+    [(result, _)] = GroupWork().run([json_push("t", ("x" * 100,), limits=limits)])
+
+    [(discard, _)] = result.refusals.discards
+    assert (result.truncated_count, discard.bytes) == (0, 100)

@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.distributor import groups
+from loki_py.distributor import groups, preparation
 from loki_py.distributor.groups import ENOUGH_BYTES, ENOUGH_PUSHES, PushGroups
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
@@ -73,6 +73,32 @@ async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
         assert await recorder.submit(*pushes, size_bytes=size_bytes) == pushes
 
     assert recorder.seen == [pushes]
+
+
+async def test_cancelled_pushes_leave_their_queue():
+    recorder = Recorder()
+    recorder.may_run.clear()
+    running, *queued = (recorder.groups.submit(p[0], p, 1) for p in ("t1", "t2", "u1"))
+    last = recorder.groups.submit("t", "t3", 1)
+
+    for each in (running, *queued):
+        each.cancel()
+    await asyncio.sleep(0)
+    recorder.may_run.set()
+
+    assert await last == "t3"
+    assert recorder.seen == [["t1"], ["t3"]]
+
+
+async def test_wait_may_end_without_a_push():
+    recorder = Recorder()
+    with recorder.among(10):
+        recorder.groups.submit("t", "t1", 1).cancel()
+        await asyncio.sleep(2 * groups.WAIT_S_MAX)
+
+        await recorder.submit("t2")
+
+    assert recorder.seen == [["t2"]]
 
 
 async def test_group_does_not_wait_for_ever():
@@ -234,3 +260,22 @@ async def test_push_whose_client_left_stops_no_other():
     _, error = await store.together(push_of((A, "x")), push_of((B, "y")), cancelled=0)
 
     assert (error, store.lines()) == (None, [("t", ["y"])])
+
+
+async def test_large_push_that_cannot_be_split_does_not_hold_up_others(monkeypatch):
+    store, may_go_on = Store(increment_duplicate_timestamp=True), threading.Event()
+    monkeypatch.setattr(preparation, "PART_ROWS_MAX", 1)
+
+    def slow(batch):
+        assert len(batch) == 1 or may_go_on.wait(10)
+        return batch
+
+    monkeypatch.setattr(preparation, "with_times_apart", slow)
+    large = asyncio.create_task(store.distributor.push(*push_of((A, "x"), (A, "y"))))
+    await asyncio.sleep(0)
+
+    await store.distributor.push(*push_of((A, "z"), tenant="u"))
+    may_go_on.set()
+    await large
+
+    assert store.lines() == [("u", ["z"]), ("t", ["x", "y"])]

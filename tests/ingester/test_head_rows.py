@@ -43,10 +43,10 @@ class Filled:
         )
         self.head.append(batch, runs_of(batch.stream, batch.timestamp_ns), self.table)
 
-    def fragments(self, apps=".+", start_ns=0, end_ns=10**9):
+    def fragments(self, apps=".+", start_ns=0, end_ns=10**9, **options):
         matchers = (Matcher("app", MatchType.REGEXP, apps),)
         wanted = wanted_of(self.table, Scan(matchers, start_ns, end_ns, Columns()))
-        return select_head(self.head, wanted, "t", 1).fragments
+        return select_head(self.head, wanted, "t", 1, **options).fragments
 
 
 def rows_of(fragment, columns=None, stats=None):
@@ -92,6 +92,22 @@ def test_limit_leaves_only_the_first_rows(newest_first, times):
     rows = rows_of(fragment, Columns(limit=2, newest_first=newest_first))
 
     assert [row[1] for row in rows] == times
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_sections_sort_in_order_of_arrival_in_spite_of_late_rows(newest_first):
+    rng, filled = random.Random(1), Filled()
+    for _ in range(30):
+        filled.push([(app, rng.randrange(1000), "line", None) for app in range(APPS)])
+
+    fragments = filled.fragments(newest_first=newest_first)
+
+    bounds = [each.max_ns if newest_first else each.min_ns for each in fragments]
+    assert bounds == sorted(bounds)
+    assert len(set(bounds)) > 1
+    assert [r for each in fragments for r in rows_of(each)] == [
+        *dict.fromkeys(filled.rows)
+    ]
 
 
 def test_only_closed_sections_have_keys_and_these_last():
