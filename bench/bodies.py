@@ -93,7 +93,9 @@ def bodies_of(workload: Logs, form: str = "json") -> Iterator[Body]:
 
 def bodies_in(frame: pl.DataFrame, workload: Logs, form: str) -> Iterator[Body]:
     encode, content_type = FORMATS[form]
-    entries = frame.select("stream", "timestamp_ns", "line", *workload.metadata)
+    entries = frame.select(
+        "stream", "timestamp_ns", "line", *workload.metadata.values()
+    )
     for part in entries.iter_slices(BODY_LINES):
         data = encode(_streams_of(part, workload))
         yield Body(data, content_type, len(part), part["line"].str.len_bytes().sum())

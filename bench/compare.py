@@ -78,8 +78,8 @@ def best_of(first: Figures, second: Figures) -> Figures:
 
 def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
     """Yield what is wrong in `new`, and what is worse there than in `old`."""
-    for (case, name), value in new.items():
-        before = old.get((case, name), math.nan)
+    for case, name in old | new:
+        before, value = (each.get((case, name), math.nan) for each in (old, new))
         if math.isnan(value):
             yield {"case": case, "problem": "wrong or failed"}
             continue
@@ -99,7 +99,7 @@ def measured(workload: Sequence[str], program: Path, seed: int) -> Figures:
     command += [f"--seed={seed}", f"--program={program}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     # Status 1 may also mean a wrong result, which the records describe.
-    if done.returncode and done.stderr:
+    if done.returncode and (done.stderr or done.returncode != 1):
         sys.exit(f"{script} failed with {program}:\n{done.stderr[-3000:]}")
     return figures_of([*map(json.loads, done.stdout.splitlines())])
 

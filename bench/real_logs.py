@@ -23,6 +23,7 @@ SAMPLED_LINES = 5_000
 SHORT_ID_CHARACTERS = 12
 FIELD_VALUES_MAX = 50
 """Of the JSON field that queries group by."""
+LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
 SERVICE = pl.col("service_name")
 
@@ -47,7 +48,8 @@ class RealLogs:
             for record in records
         ]
         self.streams = [*map(dict, numbers)]
-        self.metadata = sorted({name for r in records for name in r.metadata or ()})
+        names = sorted({name for record in records for name in record.metadata or ()})
+        self.metadata = {name: f"metadata.{name}" for name in names}
         shares = np.concatenate([_shares_of_time(each) for each in by_file])
         services = pl.Series([labels["service_name"] for labels in self.streams])
         frame = pl.DataFrame({
@@ -55,7 +57,10 @@ class RealLogs:
             "service_name": services[stream],
             "timestamp_ns": (shares * (span_ns - len(records) - 1)).astype(np.int64),
             "line": [record.line for record in records],
-            **{n: [(r.metadata or {}).get(n) for r in records] for n in self.metadata},
+            **{
+                column: [(record.metadata or {}).get(name) for record in records]
+                for name, column in self.metadata.items()
+            },
         })  # fmt: skip
         rising = TIMESTAMP + pl.int_range(pl.len()) + start_ns + 1
         self._frame = frame.sort(TIMESTAMP, maintain_order=True).with_columns(rising)
@@ -117,12 +122,17 @@ class RealLogs:
             for name, text in (("id_in_lines", long), ("short_id_in_lines", short)):
                 logql = f'{ALL} |= "{text}"'
                 yield Query.over(self, name, logql, Lines(), LINE.str.contains(text))
-        if self.metadata:
-            name = max(self.metadata, key=lambda n: self._sample[n].n_unique())
-            values = self._sample[name].drop_nulls()
+        counts = {
+            name: self._sample[column].drop_nulls().n_unique()
+            for name, column in self.metadata.items()
+            if re.fullmatch(LABEL_NAME, name)
+        }
+        if any(counts.values()):
+            name = max(counts, key=counts.get)
+            values = self._sample[self.metadata[name]].drop_nulls()
             value = values[len(values) // 2]
             logql = f"{ALL} | {name}={msgspec.json.encode(value).decode()}"
-            where = pl.col(name) == value
+            where = pl.col(self.metadata[name]) == value
             yield Query.over(self, "id_in_metadata", logql, Lines(), where)
         word = f"(?i){self._word(0.001)}"
         logql = f'{ALL} |~ "{word}"'
@@ -206,5 +216,5 @@ def _plain_fields_of(line: str) -> list[tuple[str, str]]:
     return [
         (name, value)
         for name, value in fields.items()
-        if isinstance(value, str) and re.fullmatch("[a-z]+", name)
+        if isinstance(value, str) and re.fullmatch(LABEL_NAME, name)
     ]

@@ -5,6 +5,7 @@ a query is then mostly what its packs and chunks cost, and not its lines.
 """
 
 from collections.abc import Iterator
+from typing import ClassVar
 
 import numpy as np
 import polars as pl
@@ -22,7 +23,7 @@ ALL = '{app=~".+"}'
 class SparseLogs:
     """About `megabytes` of lines in [start_ns, end_ns); a frame is a day."""
 
-    metadata = ()
+    metadata: ClassVar = {}
 
     def __init__(
         self, *, seed: int, megabytes: float, start_ns: int, span_ns: int

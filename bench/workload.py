@@ -17,7 +17,7 @@ import random
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import ClassVar, Protocol
 
 import numpy as np
 import polars as pl
@@ -115,12 +115,12 @@ class Incident:
 
 
 class Logs(Protocol):
-    """Entries in [start_ns, end_ns); `metadata` names columns of the frames."""
+    """Entries in [start_ns, end_ns); `metadata` has the frames' column of each name."""
 
     start_ns: int
     end_ns: int
     streams: Sequence[Mapping[str, str]]
-    metadata: Sequence[str]
+    metadata: Mapping[str, str]
 
     def frames(self) -> Iterator[pl.DataFrame]:
         """Yield all entries in order of time."""
@@ -129,7 +129,7 @@ class Logs(Protocol):
 class Workload:
     """About `megabytes` of lines in [start_ns, end_ns)."""
 
-    metadata = METADATA
+    metadata: ClassVar = {name: name for name in METADATA}
 
     def __init__(
         self,

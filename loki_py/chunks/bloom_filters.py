@@ -28,7 +28,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.chunks.byte_ranges import Fetched, PackRead
-from loki_py.chunks.pack_footer import FIRST_WINDOW, PackFooter
+from loki_py.chunks.pack_footer import UNNAMED_WINDOW, PackFooter
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.kernels.sandbox import Output, run
@@ -137,7 +137,7 @@ class _Text:
     def of(cls, text: str) -> "_Text":
         data = text.encode()[:NEEDLE_BYTES_MAX]
         ranked = {}
-        for window in (WINDOW, FIRST_WINDOW):
+        for window in (WINDOW, UNNAMED_WINDOW):
             keys = ngram_keys(np.frombuffer(data, np.uint8), window)
             ranked[window] = tuple(sorted({*keys.tolist()} - {ESCAPED}))
         shifted = (_grid_keys(data[shift:]) for shift in range(_GRID_BYTES))
@@ -267,9 +267,9 @@ def _groups_with(
         sizes: the bytes that each row group has of a partition.
     """
     first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
-    bits = np.stack([partitions[key >> _PARTITION_SHIFT] for key in keys])
     probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])
     place = probes[..., None] * (8 * sizes) >> 32
-    held = bits[np.arange(len(keys))[:, None, None], first + (place >> 3)]
+    pairs = zip(keys, first + (place >> 3), strict=True)
+    held = np.array([partitions[key >> _PARTITION_SHIFT].take(at) for key, at in pairs])
     found: Mask = (held >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
     return found

@@ -25,7 +25,7 @@ from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.line_fields import WantedFields
 from loki_py.model.pack_digests import PackDigests, decode_pack_digests
 
-FIRST_WINDOW = 11
+UNNAMED_WINDOW = 11
 """Of the Bloom filters of packs that do not name theirs."""
 
 
@@ -43,7 +43,7 @@ class FilterLayout:
 
     start: int
     partition_bytes: npt.NDArray[np.int64]
-    window: int = FIRST_WINDOW
+    window: int = UNNAMED_WINDOW
     in_grid: bool = False
     has_metadata: bool = True
 
@@ -154,7 +154,7 @@ class PackFooter:
         self.is_merged: bool = json.loads(values[pack_format.KEY_MERGED])
         filters = json.loads(values[pack_format.KEY_FILTERS])
         sizes = np.array(filters["partition_bytes"], np.int64)
-        window = filters.get("window", FIRST_WINDOW)
+        window = filters.get("window", UNNAMED_WINDOW)
         self.filters = FilterLayout(filters["start"], sizes, window)
         blocks = json.loads(values[pack_format.KEY_ROLLUPS])
         self.rollups = [RollupBlock(*block) for block in blocks]

@@ -17,7 +17,7 @@ from loki_py.chunks.pack_decoding import (
     decoded_read,
     metadata_names_of,
 )
-from loki_py.chunks.pack_footer import PackFooter
+from loki_py.chunks.pack_footer import PackFooter, PromotedColumns
 from loki_py.chunks.pack_selection import PackSelection
 from loki_py.encoding.parquet_check import PARQUET_MAGIC
 from loki_py.errors import BadMagic
@@ -112,12 +112,16 @@ class FieldColumns(NamedTuple):
     """The columns that a row group has in place of its lines, for some fields.
 
     Attributes:
-        fields: each field with its column; None if no line has it.
+        fields: each field with its column, in the file's order; None if no line has it.
         line: the column with the lines that they do not describe, if there is one.
     """
 
     fields: tuple[tuple[str, str | None], ...]
     line: str | None
+
+    @property
+    def is_promoted(self) -> bool:
+        return self.line != "line"
 
     @property
     def coded(self) -> list[str]:
@@ -137,7 +141,7 @@ class FieldColumns(NamedTuple):
 def promoted_share(selection: PackSelection, fields: WantedFields | None) -> float:
     """Return the share of the row groups in which `row_read` finds these fields."""
     layouts = field_columns_of(selection, fields)
-    return sum(each.line != "line" for each in layouts) / max(len(layouts), 1)
+    return sum(each.is_promoted for each in layouts) / max(len(layouts), 1)
 
 
 def field_columns_of(
@@ -148,11 +152,16 @@ def field_columns_of(
         return []
     names = fields.needed_of(selection.streams, selection.stream)
     stored = [selection.footer.promoted[n] for n in selection.row_groups.tolist()]
+    place = {name: at for at, name in enumerate(selection.footer.parquet.column_names)}
+
+    def columns_of(layout: PromotedColumns) -> FieldColumns:
+        # Packs of version 2 differ in the order, and are then not decoded as one table.
+        pairs = [(name, layout.columns.get(name)) for name in sorted(names)]
+        pairs.sort(key=lambda pair: place.get(pair[1] or "", -1))
+        return FieldColumns(tuple(pairs), layout.unparsed)
+
     served = {
-        key: FieldColumns(
-            tuple((name, each.columns.get(name)) for name in sorted(names)),
-            each.unparsed,
-        )
+        key: columns_of(each)
         for key, each in {id(each): each for each in stored}.items()
         if each and each.serves(fields, names)
     }

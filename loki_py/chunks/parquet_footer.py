@@ -142,6 +142,7 @@ class Excerpt(NamedTuple):
     @classmethod
     def joined(cls, excerpts: Sequence["Excerpt"]) -> "Excerpt":
         """Return the row groups of several files that store these columns alike."""
+        assert len({tuple(c.name for c in each.columns) for each in excerpts}) == 1
         return cls(
             excerpts[0].columns,
             [footer for each in excerpts for footer in each.footers],

@@ -11,7 +11,6 @@ For anything else these functions return None, and the caller has pyarrow decode
 """
 
 from collections.abc import Sequence
-from typing import TypeAlias
 
 import numpy as np
 import numpy.typing as npt
@@ -27,8 +26,6 @@ PLAIN_BYTES_MAX = 24 << 20
 _PAGE_BYTES_MIN = 8
 DICTIONARY, TEXTS = 1, 2
 """Kinds of pages, as the kernel numbers them."""
-
-Frames: TypeAlias = npt.NDArray[np.uint8]
 
 
 def texts_of(
@@ -79,7 +76,7 @@ def viewed_texts(
 
 def pages_of(
     excerpt: Excerpt, data: Sequence["pa.Buffer"]
-) -> tuple[Rows, Frames] | None:
+) -> tuple[Rows, npt.NDArray[np.uint8]] | None:
     """Return by page its kind, chunk, values and size; and their compressed bytes.
 
     The thread's next kernel call overwrites the bytes.

@@ -10,6 +10,7 @@ A block holds the rollups of some consecutive rows as a zstd-compressed Arrow IP
 """
 
 import json
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
@@ -27,6 +28,7 @@ MINUTE_NS = 60_000_000_000
 HOUR_NS = 60 * MINUTE_NS
 
 SUMS = ("entries", "line_bytes", "metadata_bytes")
+_TABLE_BYTES, _KIND_BYTES = 2_048, 64
 _FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
 
 Kind: TypeAlias = tuple[str | None, ...]
@@ -67,7 +69,10 @@ class RollupTable(NamedTuple):
 
     @property
     def memory_bytes(self) -> int:
-        return sum(each.nbytes for each in (*self.columns, self.min_ns, self.max_ns))
+        arrays = *self.columns, self.min_ns, self.max_ns
+        texts = sum(sys.getsizeof(value) for kind in self.kinds for value in kind)
+        objects = _TABLE_BYTES + _KIND_BYTES * len(self.kinds)
+        return sum(each.nbytes for each in arrays) + texts + objects
 
 
 def decoded_blocks(

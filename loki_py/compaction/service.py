@@ -257,8 +257,9 @@ class Compactor:
         for name in due:
             is_busy = self._tenants[name].is_busy or reports[name].days
             self._rests[name] = 0 if is_busy else IDLE_ROUNDS - 1
+        for name, own in self._tenants.items():
             if "" not in reports[name].days:
-                sizes = (file.size_bytes for file in self._tenants[name].catalog.live())
+                sizes = (file.size_bytes for file in own.catalog.live())
                 self.metrics.stored_bytes.labels(name).set(sum(sizes))
         done = [work for report in reports.values() for work in report.days.values()]
         self.progress.done = done or self.progress.done

@@ -1,9 +1,9 @@
 """Partial results of metric queries, cached by the fragment that they came from.
 
-Packs and closed blocks never change, so neither does what a leaf of a plan makes of
-one. All grids of one step have their points at its multiples; therefore a result is
-valid for every time range whose rows of the fragment it contains. A panel that is
-refreshed reads only what is new.
+Packs, blocks and the closed sections of heads never change, so neither does what a leaf
+of a plan makes of one. All grids of one step have their points at its multiples;
+therefore a result is valid for every time range whose rows of the fragment it contains.
+A panel that is refreshed reads only what is new.
 
 A missing or damaged result is computed again. Results also expire; otherwise they would
 hide for ever that a fragment was damaged later.

@@ -18,7 +18,7 @@ from loki_py.chunks.bloom_filters import (
     bloom_read,
     ngram_keys,
 )
-from loki_py.chunks.pack_footer import FIRST_WINDOW
+from loki_py.chunks.pack_footer import UNNAMED_WINDOW
 from loki_py.chunks.pack_reader import row_read
 from loki_py.model.batch import with_names_in_rest
 from loki_py.model.needles import LabelNeedle, Needles
@@ -247,14 +247,16 @@ def test_keys_are_those_of_stored_filters(size, window):
 def test_earlier_releases_find_their_keys_in_our_filters():
     text = np.frombuffer(random.Random(1).randbytes(5000), np.uint8)
 
-    assert set(ngram_keys(text, FIRST_WINDOW).tolist()) < set(ngram_keys(text).tolist())
+    assert set(ngram_keys(text, UNNAMED_WINDOW).tolist()) < set(
+        ngram_keys(text).tolist()
+    )
 
 
 def test_filters_that_name_no_window_are_searched_with_the_first_one():
     for pack in stored_packs("f25f94c5", "shop"):
         selection = selection_of(pack)
         lines = pack.run(row_read(selection, Columns())).line.to_pylist()
-        assert pack.footer.filters.window == FIRST_WINDOW
+        assert pack.footer.filters.window == UNNAMED_WINDOW
         for text in (line[start:][:14] for line in lines[:20] for start in (0, 5, 9)):
             if query := BloomQuery.of(Needles(((text,),)), selection.streams):
                 assert pack.run(bloom_read(selection, query))

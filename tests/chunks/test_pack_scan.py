@@ -2,23 +2,28 @@
 
 import random
 from dataclasses import replace
+from itertools import combinations
 
 import numpy as np
+import polars as pl
 import pytest
 from fakes.entry_batches import rows_of
-from fakes.packs import released_packs, selection_of
+from fakes.packs import released_packs, selection_of, stored_packs
 from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks import pack_decoding, pack_scan, page_search
 from loki_py.chunks.pack_decoding import FetchedRows
 from loki_py.chunks.pack_reader import row_read
 from loki_py.chunks.pack_scan import scanned
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.scan import Columns
 from loki_py.model.views import is_viewed
 
 ROWS = 3_000
+IS_WEB = pl.col("labels").str.contains('app="web"')
 
 
 @pytest.fixture(scope="module")
@@ -195,6 +200,37 @@ def test_packs_of_all_versions_are_decoded_side_by_side(pack, metadata):
 
     assert_read_as_if_alone(parts, Columns(metadata=metadata))
     assert_read_as_if_alone(parts, Columns(metadata=metadata), "7")
+
+
+def test_promoted_fields_of_version_2_have_their_own_order_in_each_pack():
+    query = 'sum by (level, status) (count_over_time({app="web"} | logfmt [1h]))'
+    [leaf] = plan_of(parse(query), start_ns=0, end_ns=0, step_ns=10**12).leaves
+    packs = [
+        each for each in stored_packs("a370f99", "shop") if any(each.footer.promoted)
+    ]
+    parts = parts_of(packs, lambda p: p.footer.chunks.filter(IS_WEB)[:1])
+    pairs = [*combinations((part for part in parts if part.selection), 2)]
+    orders = {
+        tuple(
+            n for n in each.footer.parquet.column_names if "level" in n or "status" in n
+        )
+        for each in packs
+    }
+
+    def fields_of(some):
+        found = scanned(some, leaf.scan.columns, fields=leaf.scan.fields)
+        return [
+            {
+                name: values.to_pylist()
+                for name, values in (each.batch.fields or {}).items()
+            }
+            for each in found
+        ]
+
+    for pair in pairs:
+        assert fields_of(pair) == [fields_of([part])[0] for part in pair]
+    assert len(orders) > 1
+    assert any(all("status" in each for each in fields_of(pair)) for pair in pairs)
 
 
 def test_packs_with_the_same_columns_are_one_table(pack):

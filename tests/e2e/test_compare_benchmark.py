@@ -41,6 +41,7 @@ def test_a_wrong_result_counts_only_against_the_new_program():
     lost = [{"measured": "counts", "problem": "a line is missing"}]
 
     assert slower(wrong, right) == {}
+    assert slower(right, []) == {"query a hot": "wrong"}
     assert slower(right, wrong + lost) == {"query a hot": "wrong", "counts": "wrong"}
     best = compare.best_of(*map(compare.figures_of, (right, wrong)))
     assert math.isnan(best["query a hot", "seconds"])

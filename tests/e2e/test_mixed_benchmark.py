@@ -94,7 +94,9 @@ def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
     with lzma.open(path, "wt") as file:
         for stream, ns, line, trace in rows:
             record = {"labels": workload.streams[stream], "ns": ns, "line": line}
-            record |= {"metadata": {"trace_id": trace}} if trace else {}
+            record |= (
+                {"metadata": {"trace_id": trace, "stream": "out"}} if trace else {}
+            )
             print(json.dumps(record), file=file)
 
     records = run("--real", path, "--states=flushed", "--no-otlp")

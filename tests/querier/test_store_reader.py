@@ -318,6 +318,52 @@ def counting_leaf(query):
     return leaf
 
 
+@pytest.mark.parametrize("stage", ["", '| trace="nowhere"'], ids=["rollups", "filters"])
+async def test_counts_over_many_packs_make_their_requests_at_once(
+    bucket, reader, stage
+):
+    for start in range(0, 60, 5):
+        bucket.flush(entries(5, start=start))
+    leaf = counting_leaf(f'sum(count_over_time({{app=~".+"}} {stage} [1h]))')
+    packs = (await reader.select("t", leaf.scan)).fragments
+    at_once = threading.Barrier(len(packs), timeout=20)
+
+    def waiting(pack):
+        def read(offset, length):
+            at_once.wait()
+            return pack.read(offset, length)
+
+        return replace(pack, source=read)
+
+    for each in packs:
+        reader._packs.put(each.origin, waiting(reader._opened(each.ref, ReadStats())))
+    executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
+
+    run = run_leaf(packs, leaf.scan, leaf.evaluator, threads=executor.threads_of("t"))
+    executor.close()
+
+    assert len(packs) == 12
+    assert (run.stats.rows_summed, run.stats.groups_without) == (
+        (0, 12) if stage else (240, 0)
+    )
+
+
+async def test_rollups_are_fetched_once_and_cached_by_their_size(bucket, reader):
+    levels = pa.array([f"{n:100}" for n in range(400)], pa.large_string())
+    bucket.flush(entries(100).with_metadata("level", levels))
+
+    async def cost():
+        leaf = counting_leaf('sum(count_over_time({app=~".+"} [1h]))')
+        packs = (await reader.select("t", leaf.scan)).fragments
+        return run_leaf(packs, leaf.scan, leaf.evaluator).stats
+
+    first, second = await cost(), await cost()
+
+    assert first.rows_summed == second.rows_summed == 400
+    assert second.compressed_bytes == 0 < first.compressed_bytes
+    assert reader._rollups.size > 400 * 100
+
+
 async def test_a_damaged_pack_is_named_among_those_that_are_decoded_together(
     bucket, reader
 ):

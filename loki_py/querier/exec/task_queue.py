@@ -1,17 +1,19 @@
 """Yield a leaf's scan tasks in the scan's order, planning packs shortly before."""
 
 import heapq
+from bisect import insort
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from concurrent.futures import Executor, Future
-from itertools import count, islice
-from typing import NamedTuple
+from dataclasses import dataclass
+from itertools import count
+from operator import attrgetter
 
 from loki_py.model.fragments import Fragment
 from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import ScanTask, UnopenedPacks, UnsplitRows
+from loki_py.querier.plan.tasks import Planned, ScanTask, UnopenedPacks, UnsplitRows
 
 PACKS_AHEAD_MAX = 16
 """Packs whose footers, filters and rollups are fetched at once."""
@@ -19,21 +21,26 @@ PACKS_AHEAD_MAX = 16
 PACKS_AHEAD_FIRST = 2
 """The same at the start of a scan that may stop early; it doubles with each pack."""
 
-OPENING_MIN = 2
-"""So many are planned at once, however many packs each of them stands for."""
+GROUPS_AHEAD_MIN = 2
+"""So many `UnopenedPacks` are planned at once, however many packs they have."""
 
 _Queued = ScanTask | UnsplitRows
+_BOUND = attrgetter("bound")
 
 
-class _Opening(NamedTuple):
-    """The planning of a pack, if a thread does it, and what that costs."""
+@dataclass(slots=True)
+class _Unopened:
+    """Packs that are not replaced by their tasks yet.
 
-    tasks: "Future[Sequence[_Queued]] | None"
-    stats: ReadStats
+    Attributes:
+        stats: what planning them costs; None until it is due.
+        planned: the planning, if a thread does it.
+    """
 
-    @property
-    def is_ready(self) -> bool:
-        return self.tasks is None or self.tasks.done()
+    packs: UnopenedPacks
+    bound: int
+    stats: ReadStats | None = None
+    planned: "Future[Planned] | None" = None
 
 
 class TaskQueue:
@@ -55,8 +62,7 @@ class TaskQueue:
         self._pool_for = pool_for
         self._tasks: list[tuple[int, bool, int, _Queued]] = []
         self._sequence = count()
-        self._packs: deque[UnopenedPacks] = deque()
-        self._opening: deque[_Opening] = deque()
+        self._packs: deque[_Unopened] = deque()
         self._packs_ahead = PACKS_AHEAD_FIRST if leaf.stops_early else PACKS_AHEAD_MAX
 
     def add_tasks(self, tasks: Iterable[_Queued], *, are_recent: bool = False) -> None:
@@ -68,11 +74,12 @@ class TaskQueue:
 
     def add_packs(self, packs: Iterable[UnopenedPacks]) -> None:
         """Add packs, while none is queued."""
-        self._packs = deque(
-            sorted(packs, key=lambda p: self._leaf.bound_of(p.fragment))
-        )
+        self._packs = deque(sorted(map(self._unopened, packs), key=_BOUND))
         if not self._leaf.stops_early:
             self.open_ahead()
+
+    def _unopened(self, packs: UnopenedPacks) -> _Unopened:
+        return _Unopened(packs, self._leaf.bound_of(packs.fragment))
 
     def __len__(self) -> int:
         """Return how many tasks and unopened packs there are."""
@@ -82,30 +89,37 @@ class TaskQueue:
     def bound(self) -> int:
         """No task that is still to come has a lower `LeafScan.bound_of`."""
         if self.is_at_pack:
-            return self._leaf.bound_of(self._packs[0].fragment)
+            return self._packs[0].bound
         return self._tasks[0][0]
 
     @property
     def is_at_pack(self) -> bool:
         """Whether a pack must be opened before the next task is known."""
         return bool(self._packs) and (
-            not self._tasks
-            or (self._leaf.bound_of(self._packs[0].fragment), False)
-            < self._tasks[0][:2]
+            not self._tasks or (self._packs[0].bound, False) < self._tasks[0][:2]
         )
 
     @property
     def is_pack_ready(self) -> bool:
-        return bool(self._opening) and self._opening[0].is_ready
+        first = self._packs[0]
+        return first.stats is not None and (not first.planned or first.planned.done())
 
     def open_pack(self) -> None:
-        """Replace the next pack by its tasks."""
+        """Replace the next packs by what their planning returns."""
         self.open_ahead()
-        pack, (tasks, stats) = self._packs.popleft(), self._opening.popleft()
+        first = self._packs.popleft()
+        assert first.stats is not None
         self._context.checkpoint()
-        planned = self._context.result_of(tasks) if tasks else pack.tasks(stats)
-        self.add_tasks(planned)
-        self._stats.add(stats)
+        if first.planned:
+            planned = self._context.result_of(first.planned)
+        else:
+            planned = first.packs.tasks(first.stats)
+        for each in planned:
+            if isinstance(each, UnopenedPacks):
+                insort(self._packs, self._unopened(each), key=_BOUND)
+            else:
+                self.add_tasks([each])
+        self._stats.add(first.stats)
         self._packs_ahead = min(2 * self._packs_ahead, PACKS_AHEAD_MAX)
 
     def peek(self) -> _Queued:
@@ -116,16 +130,17 @@ class TaskQueue:
         heapq.heappop(self._tasks)
 
     def cancel(self) -> None:
-        for tasks in filter(None, (each.tasks for each in self._opening)):
-            tasks.cancel()
+        for planned in filter(None, (each.planned for each in self._packs)):
+            planned.cancel()
 
     def open_ahead(self) -> None:
         """Start to plan the next packs."""
-        ahead = sum(pack.count for pack in islice(self._packs, len(self._opening)))
-        for pack in islice(self._packs, len(self._opening), None):
-            if ahead >= self._packs_ahead and len(self._opening) >= OPENING_MIN:
+        ahead = 0
+        for position, each in enumerate(self._packs):
+            if ahead >= self._packs_ahead and position >= GROUPS_AHEAD_MIN:
                 break
-            ahead += pack.count
-            pool, stats = self._pool_for(pack.fragment), ReadStats()
-            tasks = pool.submit(pack.tasks, stats) if pool else None
-            self._opening.append(_Opening(tasks, stats))
+            ahead += each.packs.count
+            if each.stats is None:
+                pool, each.stats = self._pool_for(each.packs.fragment), ReadStats()
+                if pool is not None:
+                    each.planned = pool.submit(each.packs.tasks, each.stats)

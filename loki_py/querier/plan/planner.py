@@ -34,6 +34,7 @@ from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.rollups import counted_together, rolled_up
 from loki_py.querier.plan.tasks import (
     Access,
+    Planned,
     ScanTask,
     TenantFragments,
     UnopenedPacks,
@@ -156,14 +157,13 @@ class Planner:
             return []
         return self._row_tasks(live.row_groups(stats), stats)
 
-    def _rollup_tasks(
-        self, packs: Sequence[PackFragment], stats: ReadStats
-    ) -> Sequence[ScanTask | UnsplitRows]:
-        """Return a task for what rollups count, and tasks for the rows they leave."""
+    def _rollup_tasks(self, packs: Sequence[PackFragment], stats: ReadStats) -> Planned:
+        """Return a task for what rollups count, and the rows that they leave."""
         lives = (self._tombstones.live(pack, stats) for pack in packs)
         whole = [self._task_of(live) for live in lives if live is not None]
         tasks, left = rolled_up(whole, self._leaf.evaluator, stats)
-        return [*tasks, *(t for rows in left for t in self._row_tasks(rows, stats))]
+        rest = (UnopenedPacks(g, partial(self._row_tasks, g)) for g in left if g.rows)
+        return [*tasks, *rest]
 
     def _row_tasks(
         self, groups: RowGroups, stats: ReadStats

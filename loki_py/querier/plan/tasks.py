@@ -113,14 +113,18 @@ class UnsplitRows:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class UnopenedPacks:
-    """Neighbouring packs whose tasks are planned only when the scan gets near them.
+    """Rows of neighbouring packs, which are planned only when the scan gets near them.
 
     Attributes:
         fragment: the first of them in the scan's order.
-        tasks: fetches their footers, filters and rollups, and returns their tasks.
-            Blocking.
+        tasks: fetches their footers, filters and rollups, and returns their tasks; or
+            rows that need further requests, and so are planned by themselves. Blocking.
+        count: of the packs.
     """
 
-    fragment: PackFragment
-    tasks: Callable[[ReadStats], Sequence[ScanTask | UnsplitRows]]
+    fragment: PackFragment | RowGroups
+    tasks: "Callable[[ReadStats], Planned]"
     count: int = 1
+
+
+Planned = Sequence[ScanTask | UnsplitRows | UnopenedPacks]

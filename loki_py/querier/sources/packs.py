@@ -23,7 +23,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.pack_digests import PackDigests
 from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Scan, Skipped
-from loki_py.querier.plan.pack_fragments import PackFragment, PackScan
+from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.lru import Lru
@@ -32,7 +32,6 @@ from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack
 
-S = TypeVar("S")
 T = TypeVar("T")
 
 FOOTERS_BYTES_MAX = 512 << 20
@@ -177,9 +176,9 @@ class StoreReader:
     def rollups(
         self, wanted: Sequence[tuple[PackRef, Sequence[RollupBlock]]], stats: ReadStats
     ) -> list[list[RollupTable]]:
-        keys = ((ref.key, block) for ref, blocks in wanted for block in blocks)
-        waits = self.waits and not all(map(self._rollups.get, keys))
-        return self._map(self._rollups_of, wanted, stats, concurrently=waits)
+        # All requests start before the first is waited for.
+        started = [self._start_rollups(ref, blocks, stats) for ref, blocks in wanted]
+        return [finish() for finish in started]
 
     def fetch(self, ref: PackRef, read: PackRead[T], stats: ReadStats) -> T:
         ranges = read.ranges
@@ -200,37 +199,44 @@ class StoreReader:
 
     def _map(
         self,
-        function: Callable[[S, ReadStats], T],
-        items: Sequence[S],
+        function: Callable[[PackRef, ReadStats], T],
+        refs: Sequence[PackRef],
         stats: ReadStats,
         *,
         concurrently: bool,
     ) -> list[T]:
         """Call a function that makes its requests itself, without further threads."""
         if not concurrently:
-            return [function(item, stats) for item in items]
-        costs = [ReadStats() for _ in items]
-        found = [*self._requests.of().map(function, items, costs)]
+            return [function(ref, stats) for ref in refs]
+        costs = [ReadStats() for _ in refs]
+        found = [*self._requests.of().map(function, refs, costs)]
         for cost in costs:
             stats.add(cost)
         return found
 
-    def _rollups_of(
-        self, wanted: tuple[PackRef, Sequence[RollupBlock]], stats: ReadStats
-    ) -> list[RollupTable]:
-        ref, blocks = wanted
+    def _start_rollups(
+        self, ref: PackRef, blocks: Sequence[RollupBlock], stats: ReadStats
+    ) -> Callable[[], list[RollupTable]]:
+        """Request the blocks that are not cached; return what waits for all of them."""
         tables = {block: self._rollups.get((ref.key, block)) for block in blocks}
-        if missing := [block for block, table in tables.items() if table is None]:
-            pack = self._opened(ref, stats)
-            ranges = coalesce((block.offset, block.length) for block in missing)
-            decode = partial(decoded_blocks, pack.footer, blocks=missing)
-            read = PackRead(ranges, decode)
-            stats.compressed_bytes += read.size_bytes
+        missing = [block for block, table in tables.items() if table is None]
+        if not missing:
+            return lambda: [*filter(None, tables.values())]
+        pack = self._opened(ref, stats)
+        places = ((block.offset, block.length) for block in missing)
+        ranges, source = coalesce(places, gap_bytes_max=GAP_BYTES_MAX), pack.read
+        stats.compressed_bytes += sum(length for _, length in ranges)
+        fetch = Fetch(self._requests.of(), source, ranges) if self.waits else None
+
+        def finish() -> list[RollupTable]:
             with _naming(ref):
-                for block, table in pack.run(read):
-                    self._rollups.put((ref.key, block), table, table.memory_bytes)
-                    tables[block] = table
-        return [table for table in tables.values() if table is not None]
+                data = fetch.result() if fetch else [(r[0], source(*r)) for r in ranges]
+                decoded = [*decoded_blocks(pack.footer, SparseFile(data), missing)]
+            for block, table in decoded:
+                self._rollups.put((ref.key, block), table, table.memory_bytes)
+            return [*filter(None, (tables | dict(decoded)).values())]
+
+        return finish
 
     def _opened(self, ref: PackRef, stats: ReadStats) -> Pack:
         pack = self._packs.get(ref.key)
