@@ -79,6 +79,8 @@ class Run:
         self.bodies: dict[str, list[Path]] = {form: [] for form in args.formats}
         self._line_bytes = 0
         self._expected = expected_of(self.queries, self._stored_frames())
+        if args.real:
+            args.megabytes = round(self._line_bytes / 1e6, 1)
         self.report(measured="workload", seed=args.seed, line_bytes=self._line_bytes)
 
     def _stored_frames(self) -> Iterator[pl.DataFrame]:

@@ -18,7 +18,9 @@ def some_of(*names: str) -> dict[str, object]:
 
     def parsed(text: str) -> list[str]:
         if unknown := set(text.split(",")) - set(names):
-            raise argparse.ArgumentTypeError(f"{unknown} is not among {names}")
+            raise argparse.ArgumentTypeError(
+                f"{','.join(sorted(unknown))} is not among {','.join(names)}"
+            )
         return text.split(",")
 
     return {"type": parsed, "default": names, "metavar": ",".join(names)}

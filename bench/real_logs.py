@@ -7,6 +7,7 @@ of each file are spread over the workload's time in their order, with gaps short
 
 import lzma
 import re
+import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -23,6 +24,7 @@ SAMPLED_LINES = 5_000
 SHORT_ID_CHARACTERS = 12
 FIELD_VALUES_MAX = 50
 """Of the JSON field that queries group by."""
+NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
 LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
 SERVICE = pl.col("service_name")
@@ -40,7 +42,7 @@ class RealLogs:
 
     def __init__(self, files: Sequence[Path], *, start_ns: int, span_ns: int) -> None:
         self.start_ns, self.end_ns = start_ns, start_ns + span_ns
-        by_file = [sorted(_records_of(file), key=lambda r: r.ns) for file in files]
+        by_file = [*map(_records_of, files)]
         records = [record for each in by_file for record in each]
         numbers: dict[tuple, int] = {}
         stream = [
@@ -70,7 +72,7 @@ class RealLogs:
 
     def frames(self) -> Iterator[pl.DataFrame]:
         field = LINE.str.json_path_match(f"$.{self._field or 'none'}")
-        number = LINE.str.extract(r"\b([0-9]{2,3})\b")
+        number = LINE.str.extract(NUMBER)
         yield self._frame.with_columns(field=field, number=number)
 
     def queries(self) -> list[Query]:
@@ -82,7 +84,7 @@ class RealLogs:
         words = self._sample["line"].str.extract_all(r"\b[A-Za-z]{5,}\b").list.unique()
         counts = words.explode().drop_nulls().value_counts()
         distance = (pl.col("count") - share * len(self._sample)).abs()
-        return counts.sort(distance, "line")["line"][0]
+        return counts.sort(distance, "line")["line"].first() or "missing"
 
     def _json_field(self) -> tuple[str, list[str]]:
         """Return a frequent JSON field with few values, and the services with it."""
@@ -131,7 +133,7 @@ class RealLogs:
             name = max(counts, key=counts.get)
             values = self._sample[self.metadata[name]].drop_nulls()
             value = values[len(values) // 2]
-            logql = f"{ALL} | {name}={msgspec.json.encode(value).decode()}"
+            logql = f"{ALL} | {name}={_quoted(value)}"
             where = pl.col(self.metadata[name]) == value
             yield Query.over(self, "id_in_metadata", logql, Lines(), where)
         word = f"(?i){self._word(0.001)}"
@@ -169,14 +171,15 @@ class RealLogs:
     def _parsed(self) -> Iterator[Query]:
         step_s = self._step_s
         busiest = self._frame["service_name"].mode().sort()[0]
-        numbers = rf'{{service_name="{busiest}"}} | regexp `\b(?P<n>[0-9]{{2,3}})\b`'
+        numbers = f"{{service_name={_quoted(busiest)}}} | regexp `{NUMBER}`"
         yield Query.over(
             self, "count_by_regexp",
             f"sum by (n) (count_over_time({numbers} [{step_s}s]))",
             Samples(step_s, {"n": "number"}), streams=busiest == SERVICE,
         )  # fmt: skip
         if name := self._field:
-            parsed = f'{{service_name=~"{"|".join(self._json_services)}"}} | json'
+            services = "|".join(map(pl.escape_regex, self._json_services))
+            parsed = f"{{service_name=~{_quoted(services)}}} | json"
             yield Query.over(
                 self, "count_by_json_field",
                 f'sum by ({name}) (count_over_time({parsed} | {name}!="" [{step_s}s]))',
@@ -194,10 +197,24 @@ class RealLogs:
             yield Query.over(self, name, ALL, names, kind="index", route=route)
 
 
-def _records_of(file: Path) -> Iterator[_Record]:
-    decoder = msgspec.json.Decoder(_Record, strict=False)
-    with (lzma.open if file.suffix == ".xz" else open)(file, "rb") as lines:
-        yield from map(decoder.decode, lines)
+def _records_of(file: Path) -> list[_Record]:
+    """Return the entries in order of time; end the program if the file is invalid."""
+    decoder, records, number = msgspec.json.Decoder(_Record, strict=False), [], 0
+    try:
+        with (lzma.open if file.suffix == ".xz" else open)(file, "rb") as lines:
+            for number, line in enumerate(lines, 1):
+                records += [decoder.decode(line)] if line.strip() else []
+                if records and not records[-1].labels.get("service_name"):
+                    sys.exit(f"{file}, line {number}: no label service_name")
+    except (OSError, EOFError, lzma.LZMAError, msgspec.DecodeError) as error:
+        sys.exit(f"{file}, line {number}: {error}")
+    if not records:
+        sys.exit(f"{file} has no entries")
+    return sorted(records, key=lambda record: record.ns)
+
+
+def _quoted(text: str) -> str:
+    return msgspec.json.encode(text).decode()
 
 
 def _shares_of_time(records: Sequence[_Record]) -> np.ndarray:

@@ -10,7 +10,8 @@ import polars as pl
 import pytest
 from fakes.required import require
 
-from bench.queries import queries_of
+from bench.queries import expected_of, queries_of
+from bench.real_logs import RealLogs
 from bench.reference import difference
 from bench.targets import targets_of
 from bench.workload import HOUR_NS, Incident, Workload
@@ -93,7 +94,8 @@ def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
     rows = entries().select("stream", "timestamp_ns", "line", "trace_id").iter_rows()
     with lzma.open(path, "wt") as file:
         for stream, ns, line, trace in rows:
-            record = {"labels": workload.streams[stream], "ns": ns, "line": line}
+            labels = {k: f'{v} "\\(' for k, v in workload.streams[stream].items()}
+            record = {"labels": labels, "ns": ns, "line": line}
             record |= (
                 {"metadata": {"trace_id": trace, "stream": "out"}} if trace else {}
             )
@@ -103,6 +105,29 @@ def test_queries_that_are_derived_from_a_file_of_logs_are_right(tmp_path):
 
     names = {r["name"] for r in records if r.get("measured") == "query"}
     assert names > {"short_id_in_lines", "id_in_metadata", "count_by_json_field"}
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("\n", "has no entries"),
+        ("\n{", "line 2: Input data was truncated"),
+        ('{"labels":{},"ns":1,"line":""}', "line 1: no label service_name"),
+    ],
+)
+def test_invalid_file_of_logs_is_named_with_its_line(tmp_path, text, error):
+    (tmp_path / "logs").write_text(text)
+
+    with pytest.raises(SystemExit, match=error):
+        RealLogs([tmp_path / "logs"], start_ns=0, span_ns=24 * HOUR_NS)
+
+
+def test_one_short_line_is_a_workload_too(tmp_path):
+    (tmp_path / "logs").write_text('{"labels":{"service_name":"a"},"ns":1,"line":"hi"}')
+
+    logs = RealLogs([tmp_path / "logs"], start_ns=0, span_ns=24 * HOUR_NS)
+
+    assert expected_of(logs.queries(), logs.frames())["series"].result == {"a": 1}
 
 
 @pytest.mark.nightly
