@@ -32,6 +32,9 @@ PUSH_ROUTES = {
 }
 LEGACY_PATH = "/api/prom/push"
 
+IDLE_KEY = "loki_py.idle_s"
+"""In the scope of a request, `PushedBody.idle_s` if the server knows it."""
+
 REFUSED_BYTES_PER_S = 16 << 20
 """How fast a connection may send lines that are over the rate limit."""
 
@@ -47,11 +50,16 @@ _log = logger_of("push")
 
 
 class PushedBody(NamedTuple):
-    """A body as it was received, and the headers that say how to decode it."""
+    """A body as it was received, and the headers that say how to decode it.
+
+    Attributes:
+        idle_s: how long its connection had been idle after a response.
+    """
 
     body: bytes
     content_type: str
     content_encoding: str
+    idle_s: float = 0
 
 
 ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
@@ -106,13 +114,13 @@ class Acceptor:
 
     async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
         with Holding(self.caps.inflight, tenant) as holding:
-            data, content_type, content_encoding = await read(holding)
+            data, content_type, content_encoding, idle_s = await read(holding)
             arguments = {
                 "content_type": content_type,
                 "content_encoding": content_encoding,
                 **self.how(tenant, path),
             }
-            body = PushBody(data, self.decoder, arguments, self.caps, holding)
+            body = PushBody(data, self.decoder, arguments, self.caps, holding, idle_s)
             del data  # only the body refers to it, and lets go of it early
             return await self.distributor.push(tenant, body, push_format=self.format)
 
@@ -192,6 +200,7 @@ class PushRoute:
                 ),
                 headers.get(b"content-type", b"").decode("latin-1"),
                 headers.get(b"content-encoding", b"").decode("latin-1"),
+                scope.get(IDLE_KEY, 0),
             )
 
         return await acceptor.take(tenant, read, path=scope["path"])

@@ -39,6 +39,7 @@ class PushBody:
     arguments: Mapping[str, Any]
     caps: PushCaps
     holding: Holding
+    idle_s: float = 0
     key: BodyKey = field(init=False)
 
     def __post_init__(self) -> None:

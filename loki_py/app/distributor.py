@@ -53,7 +53,11 @@ def distributor_component(
         hidden = HiddenEntries(sink, deletion.in_force, metrics, base.clock)
         sink = services["hidden-entries"] = hidden
     distributor = Distributor(
-        sink, overrides=base.overrides, clock=base.clock, metrics=metrics
+        sink,
+        overrides=base.overrides,
+        clock=base.clock,
+        metrics=metrics,
+        group_wait_ns_max=own.group_wait_ns_max,
     )
     if ingesters.cluster is not None:
         services |= ingesters.cluster.distributor_services(distributor.rate_limiter)

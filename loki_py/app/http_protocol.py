@@ -14,6 +14,7 @@ from typing import Any
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
+from loki_py.api.push import IDLE_KEY
 from loki_py.config.units import NS_PER_S
 from loki_py.runtime.logs import Throttle, logger_of
 
@@ -68,6 +69,7 @@ class HttpProtocol(HttpToolsProtocol):
     _ending: asyncio.TimerHandle | None = None
     _stuck: asyncio.TimerHandle | None = None
     _outdated: asyncio.TimerHandle | None = None
+    _responded_s: float | None = None
     _is_refused = False
     _around_bytes = 0
     """What came since the last head or piece of body, but for twice the latter."""
@@ -121,6 +123,14 @@ class HttpProtocol(HttpToolsProtocol):
         """Wait for the rest of a request."""
         self._end_after(self._patience.read_s_max, self._request_is_late)
         super().on_message_begin()
+        if self._responded_s is not None:
+            scope: Any = self.scope
+            scope[IDLE_KEY] = self.loop.time() - self._responded_s
+            self._responded_s = None
+
+    def on_response_complete(self) -> None:
+        self._responded_s = self.loop.time()
+        super().on_response_complete()
 
     def on_headers_complete(self) -> None:
         """Begin to answer, unless the headers are too many."""

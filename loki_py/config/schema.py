@@ -137,19 +137,24 @@ class CommonConfig(Section):
     storage: StorageConfig = StorageConfig.model_construct()
 
 
+GROUP_WAIT_NS_MAX = 200_000_000
+
+
 class DistributorConfig(Section):
-    """`distributor`: limits on the size of pushes.
+    """`distributor`: limits on the size of pushes, and on their wait for each other.
 
     Attributes:
         body_bytes_max: of a body as received.
         decoded_bytes_max: of a body after decompression.
         inflight_bytes_max: of all pushes that are in flight, decompressed; beyond it,
             pushes get 503.
+        group_wait_ns_max: how long a push may wait to be processed with others.
     """
 
     body_bytes_max: SizeBytes = Field(100 * MIB, alias="max_recv_msg_size")
     decoded_bytes_max: SizeBytes = Field(256 * MIB, alias="max_decompressed_size")
     inflight_bytes_max: SizeBytes = Field(512 * MIB, alias="max_inflight_size")
+    group_wait_ns_max: DurationNs = Field(GROUP_WAIT_NS_MAX, alias="max_group_wait")
     otlp_config: DefaultOtlpRules = DefaultOtlpRules.model_construct()
 
 

@@ -40,6 +40,10 @@ class Body(Protocol):
     @property
     def decoder(self) -> Decoder: ...
 
+    @property
+    def idle_s(self) -> float:
+        """How long its connection had been idle after a response; 0 if unknown."""
+
     def plain(self) -> PlainBody | None:
         """Return it decompressed; None if it is too large for a group. For any thread.
 

@@ -1,14 +1,15 @@
 """Collect the pushes of all tenants into groups, and prepare each group on a thread.
 
 Most of the cost of a small push is that of its calls, which a group makes only once.
-A group waits briefly if more pushes are likely to come. The evidence is how many were
-recently in progress at once, so a single client never waits
+A group waits if more pushes are likely to come. The evidence is how many were recently
+in progress at once, so a single client never waits
 (docs/decisions/0006-small-pushes-go-together.md).
 
 Owns a thread. Used on one event loop.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -21,10 +22,14 @@ from typing import Generic, TypeVar
 GROUP_PUSHES_MAX = 256
 
 WAIT_S_MAX = 0.02
-"""How long a push waits for others at most, if the thread is free."""
+"""How long a push of a busy client waits for others at most, if the thread is free."""
 
 ENOUGH_PUSHES, ENOUGH_BYTES = 12, 256 << 10
 """A group of this size does not wait: its pushes cost more than its calls."""
+
+FEW_PUSHES, IDLE_SHARE = 4, 1 / 5
+"""A smaller group waits longer if all its clients were idle before their pushes, as
+agents are that send on a timer: for this share of the shortest idle time."""
 
 PEAK_S = 1.0
 """The highest number of pushes in progress is remembered for one to two such times."""
@@ -39,6 +44,7 @@ class _Waiting(Generic[Push, Result]):
     push: Push
     size_bytes: int
     arrived_s: float
+    due_s: float
     done: "asyncio.Future[Result]"
 
 
@@ -67,16 +73,23 @@ class PushGroups(Generic[Push, Result]):
     Args:
         run: returns the outcomes of the first one or more pushes of a group. The
             others stay queued.
+        wait_s_max: limits every wait for other pushes.
     """
 
-    def __init__(self, run: Callable[[Sequence[Push]], Sequence[Result]]) -> None:
-        self._run = run
+    def __init__(
+        self,
+        run: Callable[[Sequence[Push]], Sequence[Result]],
+        *,
+        wait_s_max: float = math.inf,
+    ) -> None:
+        self._run, self._wait_s_max = run, wait_s_max
         self._thread = ThreadPoolExecutor(1, "pushes")
         self._queues: dict[str, deque[_Waiting[Push, Result]]] = {}
         self._count = self._bytes = 0
         self._concurrency = _Concurrency()
         self._running: Sequence[_Waiting[Push, Result]] = ()
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_s: float | None = None
 
     @contextmanager
     def in_progress(self) -> Iterator[None]:
@@ -88,10 +101,13 @@ class PushGroups(Generic[Push, Result]):
             self._concurrency.count -= 1
 
     def submit(
-        self, tenant: str, push: Push, size_bytes: int
+        self, tenant: str, push: Push, size_bytes: int, *, idle_s: float = 0
     ) -> "asyncio.Future[Result]":
+        """Queue a push whose client had sent nothing for `idle_s`."""
         loop = asyncio.get_running_loop()
-        waiting = _Waiting(tenant, push, size_bytes, loop.time(), loop.create_future())
+        now_s = loop.time()
+        due_s = now_s + min(idle_s * IDLE_SHARE, self._wait_s_max)
+        waiting = _Waiting(tenant, push, size_bytes, now_s, due_s, loop.create_future())
         self._queues.setdefault(tenant, deque()).append(waiting)
         self._count += 1
         self._bytes += size_bytes
@@ -114,18 +130,34 @@ class PushGroups(Generic[Push, Result]):
         peak = self._concurrency.peak(loop.time())
         if self._running or not self._count:
             return
-        # With half of the clients in each, one group is stored while the next arrives.
-        is_enough = self._count >= min(peak / 2, ENOUGH_PUSHES)
-        if is_enough or self._bytes >= ENOUGH_BYTES:
+        start_s = self._start_s(peak)
+        if start_s <= loop.time():
             self._start(loop)
-        elif self._timer is None:
-            oldest_s = min(queue[0].arrived_s for queue in self._queues.values())
-            self._timer = loop.call_at(oldest_s + WAIT_S_MAX, self._start, loop)
+        elif start_s != self._timer_s:
+            self._cancel_timer()
+            self._timer_s = start_s
+            self._timer = loop.call_at(start_s, self._start, loop)
 
-    def _start(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _start_s(self, peak: int) -> float:
+        """Return when the queued pushes become a group, unless more arrive."""
+        if self._count >= ENOUGH_PUSHES or self._bytes >= ENOUGH_BYTES:
+            return -math.inf
+        queued, start_s = [*chain.from_iterable(self._queues.values())], -math.inf
+        # With half of the clients in each, one group is stored while the next arrives.
+        if len(queued) < peak / 2:
+            oldest_s = min(each.arrived_s for each in queued)
+            start_s = oldest_s + min(WAIT_S_MAX, self._wait_s_max)
+        if peak > 1 and len(queued) < FEW_PUSHES:
+            start_s = max(start_s, min(each.due_s for each in queued))
+        return start_s
+
+    def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-            self._timer = None
+        self._timer = self._timer_s = None
+
+    def _start(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._cancel_timer()
         rounds = zip_longest(*islice(self._queues.values(), GROUP_PUSHES_MAX))
         group = [*islice(filter(None, chain.from_iterable(rounds)), GROUP_PUSHES_MAX)]
         if not group:  # all were cancelled during the wait

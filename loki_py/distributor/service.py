@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Collection, Sequence
 
 from loki_py.config.limits import Limits, Overrides
+from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
 from loki_py.distributor.group_work import Body, GroupWork, Outcome, QueuedPush
@@ -43,11 +44,13 @@ class Distributor:
         overrides: Overrides,
         metrics: DistributorMetrics,
         clock: Clock,
+        group_wait_ns_max: int = GROUP_WAIT_NS_MAX,
     ) -> None:
         self._overrides = overrides
         self._metrics = metrics
         self._clock = clock
-        self._groups = PushGroups(GroupWork().run)
+        wait_s_max = group_wait_ns_max / NS_PER_S
+        self._groups = PushGroups(GroupWork().run, wait_s_max=wait_s_max)
         # For the large pushes that cannot be split, so that no other waits for them.
         self._unsplit = PushGroups(GroupWork().run)
         self._writes = GroupedWrites(ingester)
@@ -105,10 +108,11 @@ class Distributor:
 
         def in_group(part: Body | EntryBatch, size_bytes: int) -> Awaitable[Outcome]:
             push = QueuedPush(tenant, part, limits, self._clock.now_ns())
-            is_unsplit = isinstance(part, EntryBatch) and is_large_and_unsplit(
-                part, limits
+            if not isinstance(part, EntryBatch):
+                return self._groups.submit(tenant, push, size_bytes, idle_s=part.idle_s)
+            groups = (
+                self._unsplit if is_large_and_unsplit(part, limits) else self._groups
             )
-            groups = self._unsplit if is_unsplit else self._groups
             return groups.submit(tenant, push, size_bytes)
 
         if not isinstance(source, EntryBatch):

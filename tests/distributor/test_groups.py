@@ -11,7 +11,12 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import groups, preparation
-from loki_py.distributor.groups import ENOUGH_BYTES, ENOUGH_PUSHES, PushGroups
+from loki_py.distributor.groups import (
+    ENOUGH_BYTES,
+    ENOUGH_PUSHES,
+    FEW_PUSHES,
+    PushGroups,
+)
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.errors import (
@@ -32,10 +37,10 @@ A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})
 class Recorder:
     """Groups whose work returns its pushes, at most `taken_max` of each group."""
 
-    def __init__(self, taken_max=None):
+    def __init__(self, taken_max=None, **options):
         self.seen, self.may_run = [], threading.Event()
         self.may_run.set()
-        self.groups = PushGroups(self._run)
+        self.groups = PushGroups(self._run, **options)
         self._taken_max = taken_max
 
     def _run(self, pushes):
@@ -43,9 +48,11 @@ class Recorder:
         self.seen.append(list(pushes[: self._taken_max]))
         return self.seen[-1]
 
-    def submit(self, *pushes, size_bytes=1):
+    def submit(self, *pushes, size_bytes=1, idle_s=0):
         """Submit pushes; the first letter of each is its tenant."""
-        waiting = (self.groups.submit(push[0], push, size_bytes) for push in pushes)
+        waiting = (
+            self.groups.submit(p[0], p, size_bytes, idle_s=idle_s) for p in pushes
+        )
         return asyncio.wait_for(asyncio.gather(*waiting), 10)
 
     def among(self, clients):
@@ -73,6 +80,49 @@ async def test_group_starts_once_it_has_enough(clients, count, size_bytes):
         assert await recorder.submit(*pushes, size_bytes=size_bytes) == pushes
 
     assert recorder.seen == [pushes]
+
+
+async def test_idle_clients_wait_for_a_few_others():
+    recorder, pushes = Recorder(), [f"t{n}" for n in range(FEW_PUSHES)]
+
+    with recorder.among(2):
+        first = asyncio.ensure_future(recorder.submit(pushes[0], idle_s=1e6))
+        await asyncio.sleep(3 * groups.WAIT_S_MAX)
+        await recorder.submit(*pushes[1:], idle_s=1e6)
+        await first
+
+    assert recorder.seen == [pushes]
+
+
+async def test_busy_client_ends_the_wait_of_idle_ones():
+    recorder = Recorder()
+
+    with recorder.among(2):
+        await asyncio.gather(recorder.submit("t1", idle_s=1e6), recorder.submit("u1"))
+
+    assert recorder.seen == [["t1", "u1"]]
+
+
+@pytest.mark.parametrize(
+    ("clients", "idle_s", "options"),
+    [(1, 1e6, {}), (2, 0.05, {}), (2, 1e6, {"wait_s_max": 0.01})],
+    ids=["alone", "share of the idle time", "setting"],
+)
+async def test_wait_of_an_idle_client_is_bounded(clients, idle_s, options):
+    recorder = Recorder(**options)
+
+    with recorder.among(clients):
+        assert await recorder.submit("t1", idle_s=idle_s) == ["t1"]
+
+
+@pytest.mark.usefixtures("long_wait")
+async def test_waits_can_be_turned_off():
+    recorder = Recorder(wait_s_max=0)
+
+    with recorder.among(100):
+        await recorder.submit("t1", "t2", idle_s=1e6)
+
+    assert recorder.seen == [["t1"], ["t2"]]
 
 
 async def test_cancelled_pushes_leave_their_queue():
