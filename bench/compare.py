@@ -15,13 +15,14 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 
 from bench.options import some_of
 
 RATIO_MAX = 1.25
 ROUNDS_MAX = 3
-"""A workload is repeated while something seems slower; each figure's best counts."""
+"""A figure counts only if it is slower in each round, as machines are noisy."""
 
 NOISE = {"seconds": 0.005, "cpu_s": 0.2, "cores": 0.02, "push_ms": 5, "panel_ms": 5}
 """Smaller differences of these figures are ignored."""
@@ -66,16 +67,6 @@ def figures_of(records: Sequence[Mapping]) -> Figures:
     return found
 
 
-def best_of(first: Figures, second: Figures) -> Figures:
-    """Return the better value of each figure; a wrong result stays wrong."""
-    found = first | second
-    for key in first.keys() & second.keys():
-        values = first[key], second[key]
-        choose = max if key[1].endswith("_per_s") else min
-        found[key] = math.nan if any(map(math.isnan, values)) else choose(values)
-    return found
-
-
 def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
     """Yield what is wrong in `new`, and what is worse there than in `old`."""
     for case, name in old | new:
@@ -93,6 +84,18 @@ def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
             yield {"case": case, "figure": name, **values}
 
 
+def confirmed(rounds: Sequence[Sequence[dict]]) -> list[dict]:
+    """Return what was wrong in any round, and the mildest of what was always slower."""
+    by_figure: dict[tuple, list[dict]] = {}
+    for each in chain.from_iterable(rounds):
+        by_figure.setdefault((each["case"], each.get("figure")), []).append(each)
+    return [
+        min(found, key=lambda each: each.get("ratio", 0))
+        for (_, figure), found in by_figure.items()
+        if figure is None or len(found) == len(rounds)
+    ]
+
+
 def measured(workload: Sequence[str], program: Path, seed: int) -> Figures:
     script, *options = workload
     command = [sys.executable, Path(__file__).with_name(script), *options]
@@ -106,16 +109,15 @@ def measured(workload: Sequence[str], program: Path, seed: int) -> Figures:
 
 def compare(name: str, workload: Sequence[str], args: argparse.Namespace) -> bool:
     """Print what became slower in one workload; return whether anything did."""
-    best: list[Figures] = [{}, {}]
-    programs, slower, rounds = [*enumerate((args.old, args.new))], [], 0
-    while rounds < ROUNDS_MAX and (slower or not rounds):
-        for at, program in programs:
-            best[at] = best_of(best[at], measured(workload, program, args.seed))
-        slower, rounds = [*slower_of(*best)], rounds + 1
-        programs.reverse()  # in case the machine's speed drifts
+    programs, rounds = [args.old, args.new], []
+    while len(rounds) < ROUNDS_MAX and (not rounds or confirmed(rounds)):
+        order = (1, 0) if len(rounds) % 2 else (0, 1)  # the machine's speed may drift
+        found = {at: measured(workload, programs[at], args.seed) for at in order}
+        rounds.append([*slower_of(found[0], found[1])])
+    slower = confirmed(rounds)
     for each in slower:
         print(json.dumps({"measured": "slower", "workload": name, **each}))
-    counts = {"figures": len(best[1]), "slower": len(slower), "rounds": rounds}
+    counts = {"figures": len(found[1]), "slower": len(slower), "rounds": len(rounds)}
     print(json.dumps({"measured": "workload", "workload": name, **counts}), flush=True)
     return bool(slower)
 

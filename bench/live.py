@@ -46,7 +46,7 @@ from bench.server import (
 from bench.stores import Loki, Store, request
 from bench.workload import NS_PER_S
 
-PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load")
+PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load", "merge")
 CLIENTS = 50
 """Connections of the phase `most_pushes`."""
 REFRESH_S = 5
@@ -119,7 +119,9 @@ class Run:
         yield figures
         seconds, cpu_s, loop_s = (clocks() - before).tolist()
         figures |= {"seconds": seconds, "cores": cpu_s / seconds}
-        figures["memory_mib"] = max(memory_of(p)["resident_mib_highest"] for p in pids)
+        memories = [*map(memory_of, pids)]
+        figures["memory_mib"] = max(each["resident_mib_highest"] for each in memories)
+        figures["anonymous_mib"] = max(each["anonymous_mib"] for each in memories)
         if self._nodes[0].name == Store.name:
             figures["event_loop_share"] = loop_s / cpu_s
 
@@ -246,6 +248,12 @@ class Run:
         with self._measured() as figures:
             latencies = await self._push_paced(pushes.__getitem__, len(pushes), per_s)
         return figures | latencies | {"pushes_per_s": per_s}
+
+    async def _merge_phase(self) -> dict[str, object]:
+        """Repeat `panels` during a merge, which is due only after eight flushes."""
+        merges = (asyncio.to_thread(node.flush_and_merge) for node in self._nodes)
+        figures, *_ = await asyncio.gather(self._panels_phase(), *merges)
+        return figures
 
     async def _wrong_counts(self) -> str:
         """Describe the first tenant that has other lines than were acknowledged."""

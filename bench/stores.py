@@ -88,6 +88,13 @@ class Store:
         self._compact()
         return settled_cpu_s_of(self.pid) - before_s
 
+    def flush_and_merge(self) -> None:
+        """Flush twice and merge the results, while lines keep arriving."""
+        for _ in range(2):
+            time.sleep(1)
+            self._flush()
+        self._compact()
+
     def supports(self, query: Query) -> bool:
         return bool(query.logql)
 

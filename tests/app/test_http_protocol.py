@@ -6,6 +6,7 @@ import pytest
 import uvicorn
 from uvicorn.server import ServerState
 
+from loki_py.api.push import IDLE_KEY
 from loki_py.app.http_protocol import HttpProtocol, Patience
 
 REQUEST = b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -233,3 +234,16 @@ async def test_connection_of_a_websocket_is_left_alone(protocol, loop):
     protocol.data_received(UPGRADE)
 
     assert loop.pending == []
+
+
+async def test_request_says_how_long_its_connection_was_idle(protocol, loop):
+    protocol.data_received(REQUEST)
+    first = protocol.scope
+    protocol.cycle.response_complete = True
+    protocol.on_response_complete()
+    loop.time = lambda: 3.5
+
+    protocol.data_received(REQUEST)
+
+    assert IDLE_KEY not in first
+    assert protocol.scope[IDLE_KEY] == 2.5

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import math
 import sys
 from pathlib import Path
 
@@ -43,8 +42,14 @@ def test_a_wrong_result_counts_only_against_the_new_program():
     assert slower(wrong, right) == {}
     assert slower(right, []) == {"query a hot": "wrong"}
     assert slower(right, wrong + lost) == {"query a hot": "wrong", "counts": "wrong"}
-    best = compare.best_of(*map(compare.figures_of, (right, wrong)))
-    assert math.isnan(best["query a hot", "seconds"])
+    problem = {"case": "a", "problem": "wrong or failed"}
+    assert compare.confirmed([[problem], []]) == [problem]
+
+
+def test_one_lucky_round_of_the_old_program_lists_nothing():
+    slow = {"case": "a", "figure": "seconds", "ratio": 2}
+
+    assert compare.confirmed([[slow], [], [slow]]) == []
 
 
 @pytest.mark.parametrize(("new_s", "rounds"), [([1], 1), ([3, 1], 2), ([3, 2, 3], 3)])
