@@ -127,7 +127,7 @@ FieldsParams = Annotated[FieldsRequest, Depends(fields_request)]
 
 @router.api_route("/index/stats", methods=GET_POST)
 async def stats(tenant: Tenants, index: Index, params: Selected) -> EncodedResponse:
-    """Streams, chunks, bytes and entries of a selector."""
+    """Streams, chunks, entries, and bytes of lines and metadata of a selector."""
     found, warnings = await index.stats(tenant, params)
     return json_response(with_warnings(asdict(found), warnings))
 
