@@ -21,8 +21,10 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.needles import Needles
 from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
+from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import Threads
+from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
@@ -668,6 +670,21 @@ async def test_a_small_scan_has_work_for_two_threads(bucket, reader, monkeypatch
     monkeypatch.setattr(planner, "TASK_LINE_BYTES", 3 * found.line_bytes // 2)
 
     assert run_leaf(found.fragments, scan(), Batches()).tasks_count == 2
+
+
+async def test_a_search_reserves_memory_for_its_hits_and_not_for_all_lines(
+    bucket, reader
+):
+    lines = ["a rare line", *["x" * 1_000] * 3_999]
+    bucket.flush(replace(entries(1_000), line=pa.array(lines, pa.large_string())))
+    leaf = counting_leaf('sum(count_over_time({app=~".+"} |= "rare" [1h]))')
+    packs = (await reader.select("t", leaf.scan)).fragments
+    context = QueryContext("t", memory=Reservation(QueryMemory(1 << 20), "t"))
+
+    run = run_leaf(packs, leaf.scan, leaf.evaluator, context=context)
+
+    assert run.stats.block_bytes > 3 << 20
+    assert leaf.evaluator.rows_matched == 1
 
 
 async def test_dozens_of_requests_are_in_flight(bucket, reader, monkeypatch):

@@ -11,6 +11,7 @@ import numpy as np
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.fragments import FragmentGroup
 from loki_py.model.scan import ReadStats
+from loki_py.model.views import is_viewed
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.plan.fetched_packs import decoded_together
@@ -109,7 +110,8 @@ class Evaluation:
         elif not stats.units_repeated:
             stats.units_read += 1
         # Views of a pack's lines refer to decoded buffers, not to a mapped file.
-        decoded_bytes = 0 if task.fragment.is_local else stats.block_bytes
+        has_buffers = not task.fragment.is_local and is_viewed(batch.line)
+        decoded_bytes = stats.block_bytes if has_buffers else 0
         rows_bytes = max(batch.held_bytes, decoded_bytes)
         self._context.memory.set(started, started.fetch_bytes + rows_bytes)
 
