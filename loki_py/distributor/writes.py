@@ -11,7 +11,7 @@ from typing import NamedTuple
 from loki_py.distributor.preparation import Prepared
 from loki_py.errors import LokiError
 from loki_py.model.components import Discard, EntrySink, PushAnswer
-from loki_py.runtime.tasks import Tasks
+from loki_py.runtime.tasks import Tasks, settle
 
 
 class Refused(NamedTuple):
@@ -65,12 +65,10 @@ class GroupedWrites:
             results = _refused_of(await self._sink.push(tenant, batch), pushes)
         except Exception as error:  # noqa: BLE001  # raised where the pushes wait
             for write in run:
-                if not write.done.cancelled():
-                    write.done.set_exception(error)
+                settle(write.done, error)
             return
         for write, refused in zip(run, results, strict=True):
-            if not write.done.cancelled():
-                write.done.set_result(refused)
+            settle(write.done, refused)
 
 
 def _refused_of(response: PushAnswer, pushes: Sequence[Prepared]) -> list[Refused]:

@@ -8,6 +8,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
+T = TypeVar("T")
+
 BACKOFF_S_MIN = 0.1
 BACKOFF_S_MAX = 2.0
 
@@ -37,6 +39,16 @@ async def end_task(task: "asyncio.Task[Any] | None") -> None:
         task.result()
 
 
+def settle(future: "asyncio.Future[T]", outcome: T | BaseException) -> None:
+    """Give a future its result or its exception, unless it was cancelled."""
+    if future.cancelled():
+        return
+    if isinstance(outcome, BaseException):
+        future.set_exception(outcome)
+    else:
+        future.set_result(outcome)
+
+
 class Tasks(set[asyncio.Task[None]]):
     """Running tasks that nobody awaits; the loop itself refers to them only weakly."""
 
@@ -60,9 +72,6 @@ class TaskService(ABC):
 
     @abstractmethod
     async def _run(self) -> None: ...
-
-
-T = TypeVar("T")
 
 
 async def in_own_thread(function: Callable[[], T], *, name: str) -> T:

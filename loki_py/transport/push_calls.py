@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import NamedTuple, TypeAlias
 
 from loki_py.errors import CorruptData
-from loki_py.runtime.tasks import Tasks
+from loki_py.runtime.tasks import Tasks, settle
 from loki_py.transport.grpc_calls import error_of, failures_of
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import decode_message, encode_message
@@ -72,16 +72,10 @@ class PushCalls:
                 responses = await self._responses_to([each.message for each in group])
         except Exception as error:  # noqa: BLE001  # raised where the pushes wait
             for each in group:
-                if not each.done.cancelled():
-                    each.done.set_exception(error)
+                settle(each.done, error)
             return
         for each, response in zip(group, responses, strict=True):
-            if each.done.cancelled():
-                continue
-            if response.error is None:
-                each.done.set_result(response)
-            else:
-                each.done.set_exception(error_of(response.error))
+            settle(each.done, error_of(response.error) if response.error else response)
 
     async def _responses_to(self, messages: Sequence[bytes]) -> list[wire.PushResponse]:
         if len(messages) == 1:
