@@ -70,13 +70,13 @@ def test_stored_bytes_are_those_of_the_live_packs(server):
 
 
 def test_a_stalled_process_shows_as_lag(server):
-    server.process.send_signal(signal.SIGSTOP)
-    time.sleep(1.1)
-    server.process.send_signal(signal.SIGCONT)
-
-    def stalls(found):
-        lag = "event_loop_lag_seconds"
-        return found[f"{lag}_count"] - found[f"{lag}_bucket 0.5"]
-
+    """It is stopped for 1.1 s, and a timer was due within the first 0.5 s."""
+    lag = "event_loop_lag_seconds"
     with Api(server.port, "a") as api:
-        until(lambda: stalls(values(api)) >= 1)
+        before = values(api)
+        server.process.send_signal(signal.SIGSTOP)
+        time.sleep(1.1)
+        server.process.send_signal(signal.SIGCONT)
+        until(lambda: values(api)[f"{lag}_count"] >= before[f"{lag}_count"] + 2)
+
+        assert values(api)[f"{lag}_sum"] - before[f"{lag}_sum"] > 0.5
