@@ -77,15 +77,15 @@ def push(world, rng, *, node, tenant, lines, age_hours=0, retries=0):
     send(world, node, world.tenants[tenant], entries, PUSH, retries)
 
 
-@step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3))
-def push_at_once(world, rng, *, node, clients, retries):
+@step(8, share=0.8, node=NODES, clients=(2, 5, 14), retries=(0, 3), idle_s=(0, 1))
+def push_at_once(world, rng, *, node, clients, retries, idle_s=0):
     """Clients of several tenants push at the same moment, so that they form groups."""
     world.serving(node, "distributor")
     left, finished = [clients], Signal()
 
     def client(tenant: str, entries: list[Entry]) -> None:
         with contextlib.suppress(NotPossible):
-            send(world, node, world.tenants[tenant], entries, PUSH, retries)
+            send(world, node, world.tenants[tenant], entries, PUSH, retries, idle_s)
         left[0] -= 1
         finished.notify()
 
@@ -202,8 +202,13 @@ def send(
     entries: list[Entry],
     path: str,
     retries: int,
+    idle_s: int = 0,
 ) -> None:
-    """Push to that node, and after a failure to the next."""
+    """Push to that node, and after a failure to the next.
+
+    Args:
+        idle_s: how long the connection was idle; its push then waits longer for others.
+    """
     body, is_new = push_body(entries), not tenant.sendings[entries[0]]
     for attempt in range(retries + 1):
         try:
@@ -214,7 +219,9 @@ def send(
             raise
         tenant.send(entries)
         world.pushes_count, began_s = world.pushes_count + 1, SCHEDULER.now_s
-        response = world.request(node, "POST", path, tenant.name, body=body)
+        response = world.request(
+            node, "POST", path, tenant.name, body=body, idle_s=idle_s
+        )
         world.pushes_count -= 1
         world.note(f"  {len(entries)} lines of {tenant.name} to {node}: {response}")
         refusals = _refusals_in(response, path)
