@@ -41,8 +41,8 @@ GRAM_BYTES = 6
 PARTITIONS = 64
 
 WINDOW = 7
-"""Neighbours of which one is indexed. The n-grams that a wider window chooses are among
-these, so a reader that assumes one still finds every line."""
+"""Of any so many neighbouring n-grams, at least one is indexed. A wider window chooses
+a subset of these, so earlier releases, which assume 11, still find every line."""
 
 KEYS_PER_VALUE = 3
 """At 4 bits a key, an absent key seems present in one row group of seven. So a metadata

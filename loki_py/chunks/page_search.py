@@ -7,9 +7,10 @@ into the kernel's memory, a few at a time, and searched while the CPU has them c
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import pairwise
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import zstandard
 
@@ -75,11 +76,11 @@ class _OtherPages(Exception):
 def _searched(
     pages: Rows,
     frames: bytes,
-    is_wanted: "np.typing.NDArray[np.bool_]",
+    is_wanted: npt.NDArray[np.bool_],
     needle: Needle,
     excerpt: Excerpt,
-) -> Iterator[tuple[Rows, Rows, Rows]]:
-    """Yield for some pages at a time each line's hit and size, and the hits' text."""
+) -> Iterator[tuple[npt.NDArray[Any], ...]]:
+    """Yield for some pages at a time: which lines hit, all sizes, the hits' bytes."""
     reader = zstandard.ZstdDecompressor().stream_reader(
         frames, read_size=len(frames), read_across_frames=True
     )

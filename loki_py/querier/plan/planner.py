@@ -137,7 +137,7 @@ class Planner:
         return coalesced(self._cached(tasks, stats), stops_early=self._leaf.stops_early)
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
-        """Return sorted packs for a run; neighbours together if rollups count."""
+        """Return sorted packs as items of the task queue; in groups for rollups."""
         if not getattr(self._leaf.evaluator, "takes_rollups", False):
             return [UnopenedPacks(p, partial(self._pack_tasks, p)) for p in packs]
         return [

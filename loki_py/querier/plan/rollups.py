@@ -15,7 +15,7 @@ from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import Access, ScanTask
 
 PACKS_MAX, ROWS_MAX = 16, 1 << 20
-"""What is counted together. Rows bound memory: each can have its own rollup."""
+"""The limits of a group of packs. That on rows bounds the memory for their rollups."""
 
 
 def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragment]]:
