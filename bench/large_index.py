@@ -18,7 +18,8 @@ from bench.workload import DAY_NS, HOUR_NS
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
-from loki_py.model.object_keys import index_key, pack_key, ulid_of
+from loki_py.model.object_keys import index_key, pack_key
+from loki_py.model.ulid import ulid_of
 from loki_py.storage.filesystem import FilesystemStore
 
 TENANT = "fake"

@@ -38,7 +38,7 @@ MAY_DO_IO = {
     "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
     "ring.lifecycler", "ring.watcher",
     "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
-    "deletion.in_force",
+    "wal.folders", "deletion.in_force",
     "deletion.service", "deletion.store",
     "distributor.groups", "distributor.hidden", "distributor.replicated",
     "distributor.metrics", "distributor.service", "distributor.writes",

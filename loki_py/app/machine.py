@@ -20,7 +20,7 @@ from loki_py.system import (
     cgroup_memory_limits,
     filesystem_of,
 )
-from loki_py.wal.segment_file import make_folder
+from loki_py.wal.folders import make_folder
 
 FILES_FEW = 1_024
 """With a lower limit of open files, the process logs a warning. The store needs about

@@ -21,7 +21,7 @@ from loki_py.compaction.installations import CONFIRM_COMMAND, Installations
 from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS, print_time
 from loki_py.errors import ObjectNotFound
 from loki_py.model.json_types import decoder_of
-from loki_py.model.object_keys import ULID_PATTERN, made_ns_of
+from loki_py.model.ulid import ULID_PATTERN, made_ns_of
 from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore

@@ -28,7 +28,8 @@ from loki_py.errors import (
     ObjectNotFound,
     UnknownVersion,
 )
-from loki_py.model.object_keys import made_ns_of, prefix_of
+from loki_py.model.object_keys import prefix_of
+from loki_py.model.ulid import made_ns_of
 from loki_py.runtime.clock import new_ulid
 from loki_py.storage.abc import ObjectStore
 

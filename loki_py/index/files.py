@@ -22,8 +22,9 @@ from loki_py.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.json_types import decoder_of
-from loki_py.model.object_keys import made_ns_of, parts_of_key
+from loki_py.model.object_keys import parts_of_key
 from loki_py.model.removals import Retention
+from loki_py.model.ulid import made_ns_of
 
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokiidx1"

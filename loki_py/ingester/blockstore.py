@@ -34,9 +34,9 @@ from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_re
 from loki_py.ingester.stream_table import Refs
 from loki_py.runtime.logs import logger_of
 from loki_py.system import sync_data
+from loki_py.wal.folders import make_folder, sync_folder
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.paced_writes import write_paced
-from loki_py.wal.segment_file import make_folder, sync_folder
 
 BLOCKS_SUFFIX = ".blocks"
 FLUSHED_SUFFIX = ".flushed"

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from loki_py.ingester.blockstore import write_durably
-from loki_py.model.object_keys import ULID_PATTERN
+from loki_py.model.ulid import ULID_PATTERN
 from loki_py.runtime.logs import logger_of
-from loki_py.wal.segment_file import make_folder
+from loki_py.wal.folders import make_folder
 
 NAME = "disk-id"
 _CONTENT = re.compile(rf"({ULID_PATTERN}) (\d{{1,18}})\n".encode())

@@ -54,8 +54,8 @@ from loki_py.model.components import (
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.object_keys import made_ns_of
 from loki_py.model.scan import Scan, Skipped
+from loki_py.model.ulid import made_ns_of
 from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.runtime.clock import Clock
 from loki_py.runtime.logs import logger_of

@@ -21,13 +21,10 @@ from datetime import UTC, datetime
 from typing import Literal
 from urllib.parse import quote, unquote
 
+from loki_py.model.ulid import ULID_PATTERN
+
 ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts", "lake"]
 
-ULID_RANDOM_BYTES = 10
-_ULID_CHARS = 26
-_ULID_TIME_CHARS = 10
-_CROCKFORD = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
-ULID_PATTERN = f"[0-7][{_CROCKFORD}]{{{_ULID_CHARS - 1}}}"
 _KEY_PARTS = re.compile(rf"\d{{4}}-\d\d-\d\d/{ULID_PATTERN}")
 _SUFFIX = ".parquet"
 
@@ -87,18 +84,6 @@ def prefix_of(tenant: str, kind: ObjectKind) -> str:
     return f"{_part_of(tenant)}/{kind}/"
 
 
-def ulid_of(now_ns: int, random: bytes) -> str:
-    """Return an id that sorts by time: 48 bits of milliseconds, 80 random bits.
-
-    Source: the ULID specification.
-    """
-    assert len(random) == ULID_RANDOM_BYTES
-    assert 0 <= now_ns // 1_000_000 < 1 << 48
-    number = (now_ns // 1_000_000) << 80 | int.from_bytes(random, "big")
-    places = range(5 * (_ULID_CHARS - 1), -1, -5)
-    return "".join(_CROCKFORD[number >> place & 31] for place in places)
-
-
 def parts_of_key(key: str) -> ObjectKey | None:
     """Return the parts of an object's key; None if it is not of this form."""
     match key.split("/"):
@@ -108,14 +93,6 @@ def parts_of_key(key: str) -> ObjectKey | None:
             is_key = _KEY_PARTS.fullmatch(f"{day}/{ulid}") and writer
             return found if is_key and found.text == key else None
     return None
-
-
-def made_ns_of(ulid: str) -> int:
-    """Return when an id was made, by the clock of its writer."""
-    number = 0
-    for char in ulid[:_ULID_TIME_CHARS]:
-        number = number << 5 | _CROCKFORD.index(char)
-    return number * 1_000_000
 
 
 def day_of(timestamp_ns: int) -> str:

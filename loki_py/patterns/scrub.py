@@ -13,16 +13,10 @@ from datetime import date
 
 from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
-from loki_py.model.object_keys import (
-    ULID_RANDOM_BYTES,
-    ObjectKey,
-    made_ns_of,
-    parts_of_key,
-    prefix_of,
-    ulid_of,
-)
+from loki_py.model.object_keys import ObjectKey, parts_of_key, prefix_of
 from loki_py.model.pattern_rows import texts_count, untouched_rows
 from loki_py.model.removals import Removals
+from loki_py.model.ulid import ULID_RANDOM_BYTES, made_ns_of, ulid_of
 from loki_py.patterns.store import PatternFile, decode_pattern_file, encode_pattern_file
 from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from loki_py.kv.abc import KvStore, RevisionConflict
-from loki_py.model.object_keys import ULID_PATTERN
+from loki_py.model.ulid import ULID_PATTERN
 from loki_py.ring.desc import InstanceDesc
 
 CLUSTER_KEY = "installation"

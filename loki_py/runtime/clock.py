@@ -5,7 +5,7 @@ import time
 from dataclasses import dataclass
 from typing import Protocol
 
-from loki_py.model.object_keys import ULID_RANDOM_BYTES, made_ns_of, ulid_of
+from loki_py.model.ulid import ULID_RANDOM_BYTES, made_ns_of, ulid_of
 
 
 class Clock(Protocol):

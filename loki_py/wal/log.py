@@ -31,13 +31,13 @@ from typing import Literal, NamedTuple
 from loki_py.encoding.checksum import Buffer
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
 from loki_py.model.segment_refs import SegmentRef
+from loki_py.wal.folders import make_folder
 from loki_py.wal.records import Record
 from loki_py.wal.segment import SEGMENT_HEADER_BYTES, SegmentHeader, encode_record
 from loki_py.wal.segment_file import (
     Disk,
     SegmentFile,
     delete_covered,
-    make_folder,
     segment_numbers,
     segment_path,
 )

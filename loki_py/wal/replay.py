@@ -27,15 +27,11 @@ from loki_py.model.segment_refs import SegmentRef
 from loki_py.system import (
     sync_file,
 )
+from loki_py.wal.folders import make_folder, sync_folder
 from loki_py.wal.mapped_file import MappedFile
 from loki_py.wal.records import EntriesRecord, RecordKind, SeriesRecord
 from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
-from loki_py.wal.segment_file import (
-    make_folder,
-    segment_numbers,
-    segment_path,
-    sync_folder,
-)
+from loki_py.wal.segment_file import segment_numbers, segment_path
 
 QUARANTINE_FOLDER = "quarantine"
 REASONS_MAX = 100

@@ -16,8 +16,8 @@ from loki_py.model.segment_refs import SegmentRef
 from loki_py.system import (
     drop_cached,
     sync_data,
-    sync_file,
 )
+from loki_py.wal.folders import sync_folder
 from loki_py.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
@@ -85,31 +85,6 @@ def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
         segment_path(folder, number).unlink(missing_ok=True)
     if covered:
         sync_folder(folder)
-
-
-def make_folder(folder: Path) -> None:
-    """Make the folder with its parents, and make them and the names in it durable.
-
-    What exists is synced too: a killed process may have just created it.
-    """
-    chain = [folder.absolute(), *folder.absolute().parents]
-    changed = {path.parent for path in chain if not path.exists()}
-    folder.mkdir(parents=True, exist_ok=True)
-    for path in chain:
-        try:
-            sync_folder(path)
-        except OSError:  # we may not be allowed to open a folder far above ours
-            if path in changed:
-                raise
-
-
-def sync_folder(folder: Path) -> None:
-    """Make the names in the folder durable."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        sync_file(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 class SegmentFile:

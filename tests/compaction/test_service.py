@@ -7,7 +7,8 @@ from loki_py.compaction.service import IDLE_ROUNDS
 from loki_py.compaction.verify import findings_of, rebuild_index
 from loki_py.errors import UnknownVersion
 from loki_py.index import files
-from loki_py.model.object_keys import pattern_key, ulid_of
+from loki_py.model.object_keys import pattern_key
+from loki_py.model.ulid import ulid_of
 
 
 def findings(world):

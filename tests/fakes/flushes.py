@@ -8,7 +8,8 @@ from fakes.scans import ALL, batches_of
 from loki_py.chunks.pack_writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
-from loki_py.model.object_keys import index_key, pack_key, ulid_of
+from loki_py.model.object_keys import index_key, pack_key
+from loki_py.model.ulid import ulid_of
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.runtime.clock import ManualClock
 

@@ -2,16 +2,16 @@
 
 import pytest
 
-from loki_py.wal import segment_file
+from loki_py.wal import folders
 
 
 def test_folders_left_by_a_killed_start_are_synced(tmp_path, monkeypatch):
     folder = tmp_path / "data" / "wal"
     folder.mkdir(parents=True)
     synced = []
-    monkeypatch.setattr(segment_file, "sync_folder", synced.append)
+    monkeypatch.setattr(folders, "sync_folder", synced.append)
 
-    segment_file.make_folder(folder)
+    folders.make_folder(folder)
 
     assert synced == [folder, *folder.parents]
 
@@ -21,8 +21,8 @@ def test_only_a_folder_that_changed_must_be_synced(tmp_path, monkeypatch):
         if path == tmp_path:
             raise PermissionError(path)
 
-    monkeypatch.setattr(segment_file, "sync_folder", sync_folder)
+    monkeypatch.setattr(folders, "sync_folder", sync_folder)
 
     with pytest.raises(PermissionError):
-        segment_file.make_folder(tmp_path / "data")
-    segment_file.make_folder(tmp_path / "data" / "wal")
+        folders.make_folder(tmp_path / "data")
+    folders.make_folder(tmp_path / "data" / "wal")
