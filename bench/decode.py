@@ -17,13 +17,13 @@ import push_bodies
 import pyarrow as pa
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.levels import LevelDetector
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
-from loki_py.model.components import PushAnswer
 from loki_py.model.labels import LabelSet
-from loki_py.runtime.clock import ManualClock
 from loki_py.wire.push import PushDecoder
 
 START_NS = 1_795_000_000_000_000_000

@@ -18,13 +18,13 @@ from server import Server, cpu_s_of, forget_highest_memory, memory_of, settled_c
 from bench.bodies import bodies_of
 from bench.ports import free_port
 from bench.workload import DAY_NS, Workload
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.client import Client, FlightClient
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.verify import Listing
 from loki_py.compaction.workspace import Workspace
 from loki_py.lake.publishing import write_snapshot
 from loki_py.model.object_keys import day_of
-from loki_py.runtime.clock import SystemClock
 from loki_py.storage.filesystem import FilesystemStore
 
 TENANT = "fake"

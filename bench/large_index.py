@@ -15,11 +15,11 @@ from generate import labels_of
 from server import Server, memory_of, settled_cpu_s_of
 
 from bench.workload import DAY_NS, HOUR_NS
+from loki_py.base.encoding.ulid import ulid_of
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
-from loki_py.model.ulid import ulid_of
 from loki_py.storage.filesystem import FilesystemStore
 
 TENANT = "fake"

@@ -27,7 +27,7 @@
     ├── ClientGone                 the client closed the connection        -> 499
     └── ConfigInvalid              settings that cannot be used            -> exit 2
 
-The exceptions have the HTTP status; `api.errors` turns them into responses.
+The exceptions have the HTTP status; `api.http.errors` turns them into responses.
 """
 
 

@@ -10,13 +10,13 @@ import httpx
 import pytest
 import yaml
 
-from loki_py.api.access import access_of
+from loki_py.api.auth.access import access_of
 from loki_py.app import wiring
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config import loki_keys
 from loki_py.config.limits import YAML_NAMES
 from loki_py.config.loader import known_keys, parse_config, print_config
 from loki_py.config.schema import Config
-from loki_py.runtime.logs import LogLevel
 
 ROOT = Path(__file__).parents[1]
 DOCS = ROOT / "docs"

@@ -12,17 +12,17 @@ import pytest
 from e2e.harness import Api
 
 from bench.server import Server
-from loki_py import system
 from loki_py.app.machine import raise_files_max
+from loki_py.base.system import linux as system
+from loki_py.base.system.mapped_file import MappedFile
 from loki_py.errors import TruncatedData
-from loki_py.wal.mapped_file import MappedFile
 
 FULL_SYNC = 51
 
 WITHOUT_LINUX = """
 import mmap, os
 del os.fdatasync, os.posix_fadvise, os.RWF_NOWAIT, mmap.MADV_DONTNEED
-from loki_py import system
+from loki_py.base.system import linux as system
 system.IS_LINUX = False
 system._madvise = None
 system._lines = lambda path: []
@@ -121,4 +121,4 @@ def test_no_other_module_makes_these_calls():
         path.name for path in package.rglob("*.py") if calls.search(path.read_text())
     ]
 
-    assert found == ["system.py"]
+    assert found == ["base/system/linux.py"]

@@ -6,42 +6,47 @@ from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parent.parent / "loki_py"
 
-# Low to high. A package may import packages of lower rank only; packages that
-# share a rank do not know each other.
-LAYERS = [
-    ["errors", "system"],
-    ["model", "client"],
-    ["encoding", "config", "kernels"],
-    ["wire", "chunks", "index", "wal", "logql"],
-    ["runtime"],
-    ["storage", "kv"],
-    ["ring"],
-    ["replicas"],
-    ["transport"],
-    ["deletion"],
-    ["distributor", "ingester", "querier", "compaction", "patterns", "ruler"],
-    ["importing", "insights", "lake"],
-    ["feeder"],
-    ["api"],
-    ["app"],
-    ["cli"],
-    ["__main__"],
-]
-RANK = {name: rank for rank, names in enumerate(LAYERS) for name in names}
+# The children of a package, from low to high. Each imports only lower ones; those that
+# share a row do not know each other.
+LAYERS = {
+    "": [
+        ["errors"],
+        ["base", "client"],
+        ["model"],
+        ["scan", "config"],
+        ["wire", "chunks", "index", "logql"],
+        ["storage", "ring"],
+        ["cluster", "deletion"],
+        ["distributor", "ingester", "querier", "compaction", "ruler"],
+        ["analysis", "importing", "lake"],
+        ["api"],
+        ["app"],
+        ["cli"],
+        ["__main__"],
+    ],
+    "base": [["encoding", "kernels"], ["system"], ["runtime"]],
+    "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
+    "cluster": [["protocols"], ["replicas"], ["transport"]],
+    "analysis": [["patterns"], ["insights"]],
+}
 
-# Everything is pure unless it is listed here.
+# Everything is pure unless it, or a package that it is in, is listed here.
 MAY_DO_IO = {
-    "system",
-    "__main__", "app", "api", "cli", "client", "runtime", "storage", "kv", "transport",
-    "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
+    "__main__", "app", "api", "cli", "client", "storage",
+    "base.system", "base.runtime",
+    "config.certificates", "config.overrides",
+    "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
     "ring.lifecycler", "ring.watcher",
-    "wal.log", "wal.mapped_file", "wal.paced_writes", "wal.replay", "wal.segment_file",
-    "wal.folders", "deletion.in_force",
-    "deletion.service", "deletion.store",
-    "distributor.groups", "distributor.hidden", "distributor.replicated",
-    "distributor.metrics", "distributor.service", "distributor.writes",
+    "cluster.replicas", "cluster.transport",
+    "deletion.in_force", "deletion.service", "deletion.store",
+    "distributor.backfill", "distributor.groups", "distributor.hidden",
+    "distributor.replicated", "distributor.metrics", "distributor.service",
+    "distributor.writes",
+    "ingester.wal.log", "ingester.wal.replay", "ingester.wal.segment_file",
     "ingester.blockstore", "ingester.block_fragments",
     "ingester.cutter", "ingester.range_digests",
     "ingester.flusher", "ingester.flush_scheduler", "ingester.handover",
@@ -57,23 +62,27 @@ MAY_DO_IO = {
     "compaction.process", "compaction.service",
     "querier.context", "querier.exec", "querier.export", "querier.memory",
     "querier.metadata.service", "querier.metrics", "querier.result_cache",
-    "querier.service",
-    "querier.sources", "querier.tail.replicated_feed",
+    "querier.service", "querier.sources", "querier.tail.replicated_feed",
     "querier.tail.service",
-    "distributor.backfill",
     "importing.checkpoints", "importing.files", "importing.pipeline",
     "importing.loki_bucket", "importing.loki_catalog", "importing.loki_days",
     "importing.sources",
-    "feeder.buckets", "feeder.ledger", "feeder.listing", "feeder.reader",
-    "feeder.service", "feeder.sqs", "feeder.status",
+    "importing.feeder.buckets", "importing.feeder.ledger", "importing.feeder.listing",
+    "importing.feeder.reader", "importing.feeder.service", "importing.feeder.sqs",
+    "importing.feeder.status",
     "lake.clickhouse", "lake.publishing", "lake.selection", "lake.sink",
     "lake.snapshots", "lake.sql",
-    "replicas", "insights.service",
-    "patterns.querier", "patterns.scrub", "patterns.service", "patterns.store",
+    "analysis.insights.service",
+    "analysis.patterns.querier", "analysis.patterns.scrub",
+    "analysis.patterns.service", "analysis.patterns.store",
     "ruler.alert_store", "ruler.group_run", "ruler.group_task",
     "ruler.notifier", "ruler.receivers", "ruler.remote_write", "ruler.sample_files",
     "ruler.service", "ruler.store",
     "ruler.authorizers", "ruler.catalog", "ruler.endpoints", "ruler.trial",
+}  # fmt: skip
+# Pure code may import these although their packages do I/O.
+PURE_EXCEPTIONS = {
+    "storage.abc", "ring.kv.abc", "base.runtime.lru", "base.runtime.checkpoints",
 }  # fmt: skip
 IO_MODULES = {
     "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "os", "pathlib",
@@ -82,19 +91,18 @@ IO_MODULES = {
 }  # fmt: skip
 IO_CALLS = {"open", "now", "utcnow", "today", "read_table", "memory_map"}
 ALLOWED_IMPORTS = {
-    ("storage.abc", "pathlib"),  # a type of an argument, not I/O
-    ("kernels.sandbox", "pathlib"),  # reads the compiled kernels, once
-    ("kernels.sandbox", "threading"),  # each thread has a memory for them
-    ("model.json_types", "threading"),  # only its lock
-    ("model.duplicates", "threading"),  # only its lock
-    ("model.stream_numbers", "threading"),  # the same
-    ("logql.template.template", "time"),  # a template may ask for the time: `now`
-    ("runtime.lru", "threading"),  # only its lock
-    ("runtime.lru", "time"),  # idle values are evicted
-    ("wire.label_cache", "time"),  # what is not used for minutes is forgotten
-    ("distributor.streams", "time"),  # the same
+    ("storage.abc", "pathlib"),  # only as the type of an argument
+    ("base.kernels.sandbox", "pathlib"),  # reads the compiled kernels, once
+    ("base.kernels.sandbox", "threading"),  # each thread has its own memory
+    ("base.encoding.typed_json", "threading"),  # only a lock
+    ("scan.duplicates", "threading"),  # only a lock
+    ("scan.stream_numbers", "threading"),  # only a lock
+    ("logql.template.template", "time"),  # the template function `now`
+    ("base.runtime.lru", "threading"),  # only a lock
+    ("base.runtime.lru", "time"),  # evicts idle values
+    ("wire.label_cache", "time"),  # evicts idle values
+    ("distributor.streams", "time"),  # evicts idle values
 }
-GENERATED = {"wire.logproto_pb2"}
 
 FUNCTION_LINES_MAX = 50
 
@@ -103,8 +111,7 @@ def read_modules():
     """Every module of ours by its name below the package, with its syntax tree."""
     for path in sorted(ROOT.rglob("*.py")):
         name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        if name not in GENERATED:
-            yield name.removesuffix(".__init__"), ast.parse(path.read_text())
+        yield name.removesuffix(".__init__"), ast.parse(path.read_text())
 
 
 @cache
@@ -123,22 +130,27 @@ def imports_of(tree):
 
 def does_io(name):
     parts = name.split(".")
-    listed = any(".".join(parts[:count]) in MAY_DO_IO for count in (1, 2, 3))
-    # The abc modules only describe, and any module may cache.
-    return listed and parts[1:2] not in (["abc"], ["lru"])
+    prefixes = {".".join(parts[: count + 1]) for count in range(len(parts))}
+    return bool(prefixes & MAY_DO_IO) and not prefixes & PURE_EXCEPTIONS
 
 
-def test_imports_point_down():
-    """A module imports only lower layers and its own package."""
-    wrong = []
-    for name, tree in modules().items():
-        package = name.split(".")[0]
-        for imported in imports_of(tree):
-            top, _, rest = imported.partition(".")
-            target = rest.split(".")[0]
-            ours = top == "loki_py" and target in RANK and target != package
-            if ours and RANK[target] >= RANK[package]:
-                wrong.append(f"{name} imports {imported}")
+@pytest.mark.parametrize("package", LAYERS)
+def test_imports_point_down(package):
+    """A child of the package imports only itself and children in lower layers."""
+    rank = {name: rank for rank, row in enumerate(LAYERS[package]) for name in row}
+    prefix = f"loki_py.{package}." if package else "loki_py."
+
+    def child_of(name):
+        return name.startswith(prefix) and name.removeprefix(prefix).split(".")[0]
+
+    wrong = [
+        f"{name} imports {imported}"
+        for name, tree in modules().items()
+        if (importer := child_of(f"loki_py.{name}")) and importer != "__init__"
+        for imported in imports_of(tree)
+        if (target := child_of(imported)) and target != importer
+        if rank[target] >= rank[importer]
+    ]
 
     assert wrong == []
 
@@ -211,7 +223,7 @@ def test_packages_say_in_which_order_their_modules_are_read():
             r"`(\w+)`", ast.get_docstring(ast.parse(package.read_text()))
         )
         there = {path.stem for path in package.parent.glob("*.py")} - {"__init__"}
-        missing += [f"{package.parent}: {n}" for n in there - {*named, "logproto_pb2"}]
+        missing += [f"{package.parent}: {n}" for n in there - set(named)]
 
     assert missing == []
 

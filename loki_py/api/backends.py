@@ -4,13 +4,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
+from loki_py.analysis.insights.service import InsightQuerier
+from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
-from loki_py.api.ring_pages import Rings
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
-from loki_py.insights.service import InsightQuerier
-from loki_py.patterns.querier import PatternQuerier
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier
@@ -19,7 +19,7 @@ from loki_py.ruler.trial import RuleTrials
 from loki_py.storage.abc import ObjectStore
 
 if TYPE_CHECKING:
-    from loki_py.feeder.status import FeederParts
+    from loki_py.importing.feeder.status import FeederParts
     from loki_py.lake.sink import Sink
 
 

@@ -8,19 +8,19 @@ from prometheus_client import CollectorRegistry
 from starlette.requests import HTTPConnection
 from starlette.responses import PlainTextResponse
 
-from loki_py.api.access import Access, Caller, Gate, Guard
-from loki_py.api.audit import AdminCall, AuditLog
-from loki_py.api.cookies import authorization_of
-from loki_py.api.errors import Headers
-from loki_py.api.tenants import RawHeaders, Tenancy, only_value
+from loki_py.api.auth.access import Access, Caller, Gate, Guard
+from loki_py.api.auth.audit import AdminCall, AuditLog
+from loki_py.api.auth.cookies import authorization_of
+from loki_py.api.auth.tenants import RawHeaders, Tenancy, only_value
+from loki_py.api.http.errors import Headers
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import Lifecycle
+from loki_py.base.runtime.logs import LogLevel
+from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import NotReady
 from loki_py.model.tenants import TENANT_BYTES_MAX
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lifecycle import Lifecycle
-from loki_py.runtime.logs import LogLevel
-from loki_py.runtime.metrics import RequestMetrics
 
 __all__ = ["ApiContext", "Tenancy"]
 

@@ -11,20 +11,20 @@ from typing import Annotated, TypeVar
 
 from fastapi import Depends
 
+from loki_py.analysis.insights.service import InsightQuerier
+from loki_py.analysis.patterns.querier import PatternQuerier
+from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.backends import (
     IngesterBackend,
     QuerierBackend,
     RulerBackend,
 )
 from loki_py.api.context import Process
-from loki_py.api.requests import LokiRequest
-from loki_py.api.ring_pages import Rings
+from loki_py.api.http.requests import LokiRequest
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
 from loki_py.errors import RequestRejected
-from loki_py.insights.service import InsightQuerier
-from loki_py.patterns.querier import PatternQuerier
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier

@@ -10,9 +10,9 @@ from fastapi import APIRouter
 from fastapi.openapi.docs import get_swagger_ui_html
 from starlette.responses import HTMLResponse, Response
 
-from loki_py.api.path_prefix import prefix_of
-from loki_py.api.requests import LokiRequest
-from loki_py.api.responses import EncodedResponse, json_response, not_found
+from loki_py.api.http.path_prefix import prefix_of
+from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.responses import EncodedResponse, json_response, not_found
 from loki_py.api.route import LokiRoute
 
 ASSETS = "fastapi_swagger.resources"

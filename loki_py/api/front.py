@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from loki_py.api.auth.sites import Sites, refusing
 from loki_py.api.context import ApiContext
-from loki_py.api.errors import Headers
-from loki_py.api.responses import wrong_method
-from loki_py.api.sites import Sites, refusing
-from loki_py.api.sockets import is_socket, with_sockets
+from loki_py.api.http.errors import Headers
+from loki_py.api.http.responses import wrong_method
+from loki_py.api.http.sockets import is_socket, with_sockets
 
 if TYPE_CHECKING:
     from loki_py.api.server import Server

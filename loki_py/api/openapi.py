@@ -5,11 +5,11 @@ from typing import Any
 
 from fastapi import FastAPI
 
-from loki_py.api.access import Access
-from loki_py.api.backfill import BACKFILL_ROUTES
-from loki_py.api.otlp import OTLP_ROUTES
-from loki_py.api.push import PUSH_ROUTES
-from loki_py.api.responses import METHODS
+from loki_py.api.auth.access import Access
+from loki_py.api.http.responses import METHODS
+from loki_py.api.push.backfill import BACKFILL_ROUTES
+from loki_py.api.push.handler import PUSH_ROUTES
+from loki_py.api.push.otlp import OTLP_ROUTES
 from loki_py.api.route import REFUSALS, LokiRoute
 
 

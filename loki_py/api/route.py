@@ -16,24 +16,24 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from loki_py.api.access import Gate, access_of
-from loki_py.api.bodies import Holding
+from loki_py.api.auth.access import Gate, access_of
 from loki_py.api.context import ApiContext, StandingRight
 from loki_py.api.dependencies import one_tenant, several_tenants
-from loki_py.api.errors import CLIENT_GONE_STATUS, failure_of
-from loki_py.api.requests import RESPONSES_BYTES_MAX, LokiRequest
-from loki_py.api.responses import (
+from loki_py.api.http.bodies import Holding
+from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
+from loki_py.api.http.requests import RESPONSES_BYTES_MAX, LokiRequest
+from loki_py.api.http.responses import (
     EncodedResponse,
     compress,
     not_found,
     response_of,
     wrong_method,
 )
-from loki_py.api.sending import BROKEN_OFF_STATUS, Sent, in_slices
-from loki_py.api.sockets import is_socket
+from loki_py.api.http.sending import BROKEN_OFF_STATUS, Sent, in_slices
+from loki_py.api.http.sockets import is_socket
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import Job
 from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.scheduler import Job
 
 GET_POST = ["GET", "POST"]
 
@@ -63,7 +63,7 @@ class LokiRoute(APIRoute):
     """A route whose GET changes nothing.
 
     A function that takes a `Tenant` or `Tenants` is about the logs of a tenant; one
-    that does not is about the process, and for administrators (`api.access`).
+    that does not is about the process, and for administrators (`api.auth.access`).
 
     Attributes:
         takes_text: whether the body is no form, whatever its type says.

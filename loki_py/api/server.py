@@ -13,9 +13,9 @@ from starlette.types import Receive, Scope, Send
 from loki_py.api import docs
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
+from loki_py.api.http.requests import LISTENER, Listener
+from loki_py.api.http.responses import not_found
 from loki_py.api.openapi import LokiApi
-from loki_py.api.requests import LISTENER, Listener
-from loki_py.api.responses import not_found
 from loki_py.api.route import LokiRoute
 
 

@@ -2,7 +2,7 @@
 
 Reading order: `serve` runs what `wiring` constructs for one of the `targets`, from an
 `environment`. Every process has a `base`, with `stores` (and `former_store`),
-`security`, `deletion` and `news`. The components are `ingester`, `querier`,
+`security`, `deletion` and `notifications`. The components are `ingester`, `querier`,
 `distributor`, `compactor` (with `installation` and `retention_log`), `ruler`, `feeder`
 and the optional `lake`; their `routes` are added after the start.
 

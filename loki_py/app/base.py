@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import Environment
 from loki_py.app.stores import WiredStore
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lifecycle import ReadinessCheck, Service
-from loki_py.runtime.overrides import FileOverrides
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -1,4 +1,4 @@
-"""The process that decodes large bodies; `api/large_bodies.py` starts it.
+"""The process that decodes large bodies; `api/push/large_bodies.py` starts it.
 
 It ends when its standard input does, even if the server was killed.
 """
@@ -19,7 +19,7 @@ def main() -> None:
     """Decode bodies until the end of standard input."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for the server
     keep_freed_memory()
-    from loki_py.api.large_bodies import (  # noqa: PLC0415  imports pyarrow
+    from loki_py.api.push.large_bodies import (  # noqa: PLC0415  imports pyarrow
         read_parts,
         write_object,
     )

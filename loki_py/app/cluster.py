@@ -7,7 +7,7 @@ from functools import cached_property, partial
 from importlib.metadata import version as version_of
 from pathlib import Path
 
-from loki_py.api.ring_pages import RingView
+from loki_py.api.admin.ring_pages import RingView
 from loki_py.app.base import Base
 from loki_py.app.member_settings import address_of, index_lag_ns
 from loki_py.app.membership import (
@@ -19,6 +19,16 @@ from loki_py.app.membership import (
 )
 from loki_py.app.shared_formats import READS
 from loki_py.app.stateful_set import is_scaled_away
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.lifecycle import Hooks, ReadinessCheck, Service
+from loki_py.cluster.protocols import EntrySink
+from loki_py.cluster.replicas.copies import ReplicatedCopies
+from loki_py.cluster.replicas.remote_fragments import Peer
+from loki_py.cluster.replicas.source import ReplicatedSource
+from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_server import GrpcServer
+from loki_py.cluster.transport.ingester_calls import IngesterCalls
+from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor.backfill import BackfillSink
 from loki_py.distributor.busy_streams import BusyStreams
@@ -30,25 +40,15 @@ from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.repair import Repairer
 from loki_py.ingester.service import Ingester
-from loki_py.model.components import EntrySink
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
 from loki_py.querier.tail.replicated_feed import ReplicatedFeed
-from loki_py.replicas.copies import ReplicatedCopies
-from loki_py.replicas.remote_fragments import Peer
-from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.desc import InstanceDesc, Placement, identity_of
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_in
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.lifecycle import Hooks, ReadinessCheck, Service
-from loki_py.transport.grpc_client import Caller
-from loki_py.transport.grpc_server import GrpcServer
-from loki_py.transport.ingester_calls import IngesterCalls
-from loki_py.transport.pool import IngesterPool
 
 
 class Cluster:

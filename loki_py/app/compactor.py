@@ -5,12 +5,15 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.api.backends import CompactorBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.ingester import Ingesters
 from loki_py.app.installation import id_in_directory
 from loki_py.app.merge_process import scratch_of
 from loki_py.app.querier import ReadPath
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
@@ -22,9 +25,6 @@ from loki_py.compaction.tenant import Tools
 from loki_py.config.limits import RETENTION_LIMITS
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
-from loki_py.patterns.scrub import PatternScrubber
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.lifecycle import Service
 
 if TYPE_CHECKING:
     from loki_py.lake.sink import Sink

@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
-from loki_py.app.news import news_of
+from loki_py.app.notifications import news_of
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
-from loki_py.runtime.lifecycle import Service
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster

@@ -5,24 +5,24 @@ from dataclasses import dataclass
 
 from starlette.types import ASGIApp
 
-from loki_py.api.backfill import backfill_route
-from loki_py.api.bodies import BytesInFlight
 from loki_py.api.context import ApiContext
-from loki_py.api.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
-from loki_py.api.otlp_grpc import OtlpCalls
-from loki_py.api.otlp_grpc_listener import OtlpGrpc
-from loki_py.api.push import PUSH_ROUTES, PushRoute, loki_route
-from loki_py.api.push_bodies import PushCaps
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push.backfill import backfill_route
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import PUSH_ROUTES, PushRoute, loki_route
+from loki_py.api.push.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
+from loki_py.api.push.otlp_grpc import OtlpCalls
+from loki_py.api.push.otlp_grpc_listener import OtlpGrpc
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters
+from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
+from loki_py.config.certificates import ServerCertificates
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.service import Distributor
 from loki_py.model.backfill import BACKFILL_PATH
-from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.lifecycle import ReadinessCheck, Service
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Protocol
 from prometheus_client import CollectorRegistry
 
 from loki_py.app.machine import memory_bytes
+from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.compaction.process import JobRunner, MergeProcess
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
-from loki_py.kv.abc import KvStore
-from loki_py.runtime.clock import Clock, SystemClock
+from loki_py.ring.kv.abc import KvStore
 from loki_py.storage.abc import Bucket
 from loki_py.storage.cache import CacheMetrics, SharedCache
 
 if TYPE_CHECKING:
-    from loki_py.transport.network import Network
+    from loki_py.cluster.transport.network import Network
 
 
 class Environment(Protocol):
@@ -76,12 +76,12 @@ class SystemEnvironment:
         return MemcachedCache(own, self.clock, metrics, namespace=prefix)
 
     def kv_of(self, config: Config) -> KvStore:
-        from loki_py.kv.etcd import EtcdKv
+        from loki_py.ring.kv.etcd import EtcdKv
 
         return EtcdKv(config.common.ring.kvstore.etcd)
 
     def network(self) -> "Network":
-        from loki_py.transport.network import TcpNetwork
+        from loki_py.cluster.transport.network import TcpNetwork
 
         return TcpNetwork()
 

@@ -7,12 +7,12 @@ from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.distributor import backfill_of
 from loki_py.app.ingester import Ingesters
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.runtime.lifecycle import Service
 
 if TYPE_CHECKING:
-    from loki_py.feeder.status import FeederParts
+    from loki_py.importing.feeder.status import FeederParts
 
 
 def feeder_component(
@@ -25,12 +25,12 @@ def feeder_component(
     """
     # A start without sources needs neither the decoders nor boto3.
     # ruff: disable[PLC0415]
-    from loki_py.feeder.ledger import Ledger
-    from loki_py.feeder.listing import Lister
-    from loki_py.feeder.routing import Router
-    from loki_py.feeder.service import Feeder, FeederMetrics
-    from loki_py.feeder.sqs import SqsConsumer
-    from loki_py.feeder.status import FeederParts
+    from loki_py.importing.feeder.ledger import Ledger
+    from loki_py.importing.feeder.listing import Lister
+    from loki_py.importing.feeder.routing import Router
+    from loki_py.importing.feeder.service import Feeder, FeederMetrics
+    from loki_py.importing.feeder.sqs import SqsConsumer
+    from loki_py.importing.feeder.status import FeederParts
     from loki_py.storage.s3 import new_client
     # ruff: enable[PLC0415]
 

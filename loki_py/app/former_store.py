@@ -11,10 +11,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from loki_py.app.machine import instance_id_of
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.model.object_keys import parts_of_key
-from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore, StoreRefused
 
 MARK = "uses-configured-store"

@@ -14,9 +14,9 @@ from typing import Any
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from loki_py.api.push import IDLE_KEY
+from loki_py.api.push.handler import IDLE_KEY
+from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.config.units import NS_PER_S
-from loki_py.runtime.logs import Throttle, logger_of
 
 HEADERS_BYTES_MAX = 64 << 10
 """All headers of a request; the same limit holds for trailers and chunk extensions."""

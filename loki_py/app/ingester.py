@@ -7,24 +7,24 @@ from typing import TYPE_CHECKING
 
 from prometheus_client import Counter
 
+from loki_py.analysis.patterns.querier import OneInstance
+from loki_py.analysis.patterns.service import PatternService
+from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
 from loki_py.app.base import Base, Component
 from loki_py.app.machine import with_bounded_heads
 from loki_py.app.member_settings import index_lag_ns, is_clustered
 from loki_py.app.membership import Shutdown
-from loki_py.distributor.backfill import BackfillSink
-from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.service import Ingester, IngesterSettings
-from loki_py.model.components import (
+from loki_py.base.runtime.lifecycle import Service
+from loki_py.cluster.protocols import (
     EntryFeed,
     EntrySink,
     LabelledSource,
     LocalCopies,
     PatternSources,
 )
-from loki_py.patterns.querier import OneInstance
-from loki_py.patterns.service import PatternService
-from loki_py.patterns.store import PatternStore, UnstoredCounts
-from loki_py.runtime.lifecycle import Service
+from loki_py.distributor.backfill import BackfillSink
+from loki_py.ingester.metrics import IngesterMetrics
+from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.storage.filesystem import FilesystemStore
 
 if TYPE_CHECKING:

@@ -3,9 +3,9 @@
 from contextlib import suppress
 from pathlib import Path
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.ingester.blockstore import write_durably
 from loki_py.ring.identity import id_of
-from loki_py.runtime.logs import logger_of
 
 NAME = "installation"
 """Of the file in the data directory."""

@@ -8,12 +8,12 @@ from loki_py.api.backends import QuerierBackend
 from loki_py.api.context import ApiContext
 from loki_py.app.base import Base
 from loki_py.app.distributor import DistributorBackend
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.process import JobRunner
 from loki_py.config.schema import Config
 from loki_py.lake.extra import require_extra
 from loki_py.lake.publishing import Publisher
 from loki_py.lake.sink import Sink
-from loki_py.runtime.lifecycle import Service
 
 
 def flight_of(
@@ -22,7 +22,7 @@ def flight_of(
     querier: QuerierBackend | None,
     pushes: DistributorBackend | None,
 ) -> Service:
-    from loki_py.api.flight import FlightService  # noqa: PLC0415  # loads a gRPC
+    from loki_py.api.lake.flight import FlightService  # noqa: PLC0415  # loads a gRPC
 
     return FlightService(
         api,

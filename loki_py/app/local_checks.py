@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from loki_py.chunks.block_reader import BlockFile
+from loki_py.base.encoding.framing import Damaged
+from loki_py.chunks.block.reader import BlockFile
 from loki_py.chunks.inspect import OK, block_file_rows
 from loki_py.compaction.verify import Finding, repair_of
-from loki_py.encoding.framing import Damaged
 from loki_py.errors import CorruptData, TruncatedData, Undecodable, UnknownVersion
 from loki_py.ingester.blockstore import BLOCKS_SUFFIX, DAMAGED_SUFFIX
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
-from loki_py.model.scan import Columns
-from loki_py.wal.replay import quarantined_copies
-from loki_py.wal.segment import decode, decode_header, iter_records_or_damage
-from loki_py.wal.segment_file import SEGMENT_SUFFIX
+from loki_py.ingester.wal.replay import quarantined_copies
+from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
+from loki_py.ingester.wal.segment_file import SEGMENT_SUFFIX
+from loki_py.scan.spec import Columns
 
 _RESTORE = (
     "stop the store and copy it back from a backup; otherwise the store goes on "

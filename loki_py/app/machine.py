@@ -12,15 +12,12 @@ import stat
 from dataclasses import dataclass
 from pathlib import Path
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.folders import make_folder
+from loki_py.base.system.linux import cgroup_memory_limits, filesystem_of
 from loki_py.config.schema import Config, IngesterConfig
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
-from loki_py.runtime.logs import logger_of
-from loki_py.system import (
-    cgroup_memory_limits,
-    filesystem_of,
-)
-from loki_py.wal.folders import make_folder
 
 FILES_FEW = 1_024
 """With a lower limit of open files, the process logs a warning. The store needs about

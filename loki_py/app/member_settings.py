@@ -5,10 +5,10 @@ import zlib
 from pathlib import Path
 
 from loki_py.app.machine import is_local_folder
+from loki_py.cluster.transport.grpc_names import host_port
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
 from loki_py.querier.sources.index import INDEX_REFRESH_NS
-from loki_py.transport.grpc_names import host_port
 
 INDEX_MARGIN_NS = 5_000_000_000
 """Added to the time after which queriers must know a flush, to be safe."""

@@ -12,25 +12,25 @@ from typing import Self
 
 import mmh3
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import Service
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady
 from loki_py.ingester.handover import Successors
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ingester.service import Ingester
-from loki_py.kv.abc import KvUnavailable
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.lookup import EVERYTHING, Ownership
 from loki_py.ring.repairs import running_in
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.ruler.service import Place
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lifecycle import Service
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
 
 LOOK_S = 1.0
 """How often an ingester checks its holder key."""

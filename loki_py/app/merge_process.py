@@ -41,7 +41,7 @@ def main() -> None:
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what else is printed
     config, instance_id = pickle.load(jobs)  # noqa: S301  our own process's
     from loki_py.app.environment import SYSTEM  # noqa: PLC0415  after ENVIRONMENT
-    from loki_py.runtime.logs import configure_logs  # noqa: PLC0415
+    from loki_py.base.runtime.logs import configure_logs  # noqa: PLC0415
 
     configure_logs(config.server.log_level, log_format=config.server.log_format)
     workspace = workspace_of(config, instance_id, SYSTEM)

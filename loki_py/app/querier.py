@@ -4,13 +4,14 @@ import asyncio
 import math
 from collections.abc import Mapping
 
+from loki_py.analysis.insights.service import InsightQuerier
+from loki_py.analysis.patterns.querier import PatternQuerier
 from loki_py.api.backends import QuerierBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters, Patterns
+from loki_py.base.runtime.lifecycle import Hooks, Service
 from loki_py.config.limits import Overrides
-from loki_py.insights.service import InsightQuerier
-from loki_py.patterns.querier import PatternQuerier
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.served import ServedLeaves, ShardCalls
 from loki_py.querier.exec.shards import QueryShards
@@ -23,7 +24,6 @@ from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.federation import FederatedOverrides, FederatedSources
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.querier.tail.service import TailMetrics, TailQuerier
-from loki_py.runtime.lifecycle import Hooks, Service
 
 
 class ReadPath:

@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.limits import RETENTION_LIMITS, Limits
 from loki_py.config.schema import Config
 from loki_py.config.units import DAY_NS, print_bytes, print_duration
-from loki_py.runtime.logs import logger_of
 
 TENANTS_MAX = 20
 """Tenants that get a log line each; of more, only the number is logged."""

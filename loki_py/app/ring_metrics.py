@@ -5,10 +5,10 @@ from functools import partial
 
 from prometheus_client import CollectorRegistry
 
-from loki_py.api.ring_pages import Rings, RingView
+from loki_py.api.admin.ring_pages import Rings, RingView
+from loki_py.base.runtime.metrics import Metrics
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.status import ClusterStatus
-from loki_py.runtime.metrics import Metrics
 
 UNHEALTHY = "Unhealthy"
 """Counted in place of the state if the last heartbeat is too old, as Loki does."""

@@ -7,23 +7,14 @@ from collections.abc import Collection, Mapping, Sequence
 
 from fastapi import APIRouter
 
-from loki_py.api import (
-    admin,
-    compactor,
-    deletes,
-    feeder,
-    index,
-    insights,
-    labels,
-    query,
-    ring,
-    rules,
-    tail,
-    web_page,
-)
-from loki_py.api.access import Access
+from loki_py.api import web_ui
+from loki_py.api.admin import compactor, deletes, feeder, ring, rules
+from loki_py.api.admin import process as admin
+from loki_py.api.auth.access import Access
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
+from loki_py.api.query import index, insights, labels, tail
+from loki_py.api.query import queries as query
 from loki_py.api.route import LokiRoute
 from loki_py.api.server import Server
 
@@ -42,7 +33,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "rule-changes": [rules.changes],
     "feeder": [feeder.events, feeder.actions, feeder.router],
     "process": [admin.router, ring.router],
-    "page": [web_page.router],
+    "page": [web_ui.router],
 }
 """By what a process has; those with the most requests come first."""
 
@@ -72,7 +63,7 @@ def server_of(
 
     routers = [each for name, row in ROUTERS.items() if name in has for each in row]
     if "lake" in has:
-        from loki_py.api import iceberg  # noqa: PLC0415  # rarely needed
+        from loki_py.api.lake import iceberg  # noqa: PLC0415  # rarely needed
 
         routers += [iceberg.router, iceberg.refusals]
     return Server(

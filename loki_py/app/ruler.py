@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from loki_py.api.backends import RulerBackend
 from loki_py.app.base import Base, Component
-from loki_py.app.news import news_of
+from loki_py.app.notifications import news_of
 from loki_py.app.querier import ReadPath
 from loki_py.model.results import Data
 from loki_py.querier.requests import InstantRequest, RangeRequest

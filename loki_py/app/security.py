@@ -7,21 +7,21 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from loki_py.api.access import Guard
-from loki_py.api.audit import AuditLog
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.audit import AuditLog
+from loki_py.api.auth.sites import Sites
+from loki_py.api.auth.tenants import Tenancy
+from loki_py.api.auth.tokens import JwtVerifier, TokenBook
 from loki_py.api.context import ApiContext
-from loki_py.api.errors import Headers
-from loki_py.api.sites import Sites
-from loki_py.api.tenants import Tenancy
-from loki_py.api.tokens import JwtVerifier, TokenBook
+from loki_py.api.http.errors import Headers
 from loki_py.app.member_settings import is_clustered
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lifecycle import Service
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import RequestMetrics
+from loki_py.base.runtime.reloading import Reloader
+from loki_py.config.certificates import ExpiryWatch, ServerCertificates
 from loki_py.config.schema import Config
-from loki_py.runtime.certificates import ExpiryWatch, ServerCertificates
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lifecycle import Service
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.metrics import RequestMetrics
-from loki_py.runtime.reloading import Reloader
 
 _PAGES = (
     "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self';"

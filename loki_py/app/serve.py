@@ -20,7 +20,7 @@ import polars as pl
 import uvicorn
 from starlette.concurrency import run_in_threadpool
 
-from loki_py.api.path_prefix import with_path_prefix
+from loki_py.api.http.path_prefix import with_path_prefix
 from loki_py.app.http_protocol import HttpProtocol, Patience
 from loki_py.app.machine import check_address_space, keep_private, raise_files_max
 from loki_py.app.memory import give_back_free_memory
@@ -32,14 +32,14 @@ from loki_py.app.websockets import (
     WebSocketProtocol,
 )
 from loki_py.app.wiring import Wired, wire
+from loki_py.base.kernels.sandbox import compiled, release_memories
+from loki_py.base.runtime.lifecycle import Lifecycle, State
+from loki_py.base.runtime.logs import LogLevel, logger_of
+from loki_py.base.runtime.tasks import end_task
+from loki_py.config.certificates import ServerCertificates
 from loki_py.config.schema import Config
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
-from loki_py.kernels.sandbox import compiled, release_memories
-from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.lifecycle import Lifecycle, State
-from loki_py.runtime.logs import LogLevel, logger_of
-from loki_py.runtime.tasks import end_task
 
 BACKLOG = 2_048
 GC_THRESHOLDS = (50_000, 50, 50)

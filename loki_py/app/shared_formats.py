@@ -7,14 +7,14 @@ versions are those of `f25f94c5`, and a test keeps them so.
 
 from collections.abc import Mapping
 
-from loki_py.chunks import pack_format
+from loki_py.analysis.patterns import store as pattern_store
+from loki_py.chunks.pack import format as pack_format
+from loki_py.cluster.transport import grpc_names
 from loki_py.deletion import requests
 from loki_py.index import files
-from loki_py.patterns import store as pattern_store
 from loki_py.ring import desc
 from loki_py.ruler import alert_store
 from loki_py.ruler import store as rule_store
-from loki_py.transport import grpc_names
 from loki_py.wire import messages
 
 READS: Mapping[str, int] = {

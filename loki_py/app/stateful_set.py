@@ -11,10 +11,10 @@ from pathlib import Path
 import msgspec
 import urllib3
 
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.runtime.logs import logger_of
+from loki_py.cluster.transport.grpc_names import host_port
 from loki_py.config.schema import StatefulSetConfig
-from loki_py.model.json_types import decoder_of
-from loki_py.runtime.logs import logger_of
-from loki_py.transport.grpc_names import host_port
 
 REQUEST_S_MAX = 3.0
 RETRIES_MAX = 2

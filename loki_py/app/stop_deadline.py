@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from loki_py.runtime.logs import logger_of
+from loki_py.base.runtime.logs import logger_of
 
 STOP_S_MAX = 20.0
 """How long services may take to stop, after the last request."""

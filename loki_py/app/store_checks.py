@@ -14,16 +14,16 @@ from loki_py.app.local_checks import local_findings
 from loki_py.app.machine import DataLock
 from loki_py.app.member_settings import is_clustered
 from loki_py.app.stores import WiredStore, store_of
+from loki_py.base.runtime.clock import Clock, SystemClock
 from loki_py.compaction.verify import Finding, RebuiltDay, findings_of, rebuild_index
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.schema import Config
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid, NotReady
-from loki_py.kv.etcd import EtcdKv
+from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import Clock, SystemClock
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
 

@@ -11,10 +11,10 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import Environment
 from loki_py.app.former_store import choose_store, mark_if_new
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.errors import Unavailable
-from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import Bucket, ObjectStore
 from loki_py.storage.cache import Cache, CacheMetrics, EmbeddedCache, TieredCache
 from loki_py.storage.caching import CachingStore

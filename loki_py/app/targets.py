@@ -3,9 +3,9 @@
 from collections.abc import Collection, Mapping
 
 from loki_py.app.member_settings import check_cluster, is_clustered
+from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.logs import logger_of
 
 _log = logger_of("targets")
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from prometheus_client import CollectorRegistry
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from loki_py.api.admin.ring_pages import NoCluster, Rings
 from loki_py.api.backends import (
     Backends,
     CompactorBackend,
@@ -21,7 +22,6 @@ from loki_py.api.backends import (
 )
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
-from loki_py.api.ring_pages import NoCluster, Rings
 from loki_py.app.base import Base, Component
 from loki_py.app.compactor import compactor_component
 from loki_py.app.deletion import deletion_of
@@ -39,19 +39,19 @@ from loki_py.app.ruler import ruler_component
 from loki_py.app.security import api_of, sites_of
 from loki_py.app.stores import WiredStore, store_of
 from loki_py.app.targets import roles_of
+from loki_py.base.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
+from loki_py.base.runtime.logs import LogLevel, logger_of
+from loki_py.base.runtime.loop_lag import LoopLag
+from loki_py.base.runtime.metrics import log_events_counter, new_registry
+from loki_py.config.certificates import ServerCertificates
+from loki_py.config.overrides import FileOverrides
 from loki_py.config.schema import Config
 from loki_py.deletion.retention import check_retention
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
-from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.lifecycle import Hooks, Lifecycle, ReadinessCheck, Service
-from loki_py.runtime.logs import LogLevel, logger_of
-from loki_py.runtime.loop_lag import LoopLag
-from loki_py.runtime.metrics import log_events_counter, new_registry
-from loki_py.runtime.overrides import FileOverrides
 
 if TYPE_CHECKING:
     from loki_py.api.server import Server
-    from loki_py.feeder.status import FeederParts
+    from loki_py.importing.feeder.status import FeederParts
 
 T = TypeVar("T")
 

@@ -12,11 +12,11 @@ from typing import Any, TypeAlias
 import numpy as np
 import pyarrow as pa
 
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.bloom_filters import PARTITIONS
-from loki_py.chunks.byte_ranges import ByteRange
-from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_format import FORMAT_VERSION
+from loki_py.chunks.block.reader import BlockFile
+from loki_py.chunks.pack.bloom_filters import PARTITIONS
+from loki_py.chunks.pack.byte_ranges import ByteRange
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.chunks.pack.format import FORMAT_VERSION
 from loki_py.errors import CorruptData
 
 Row: TypeAlias = Mapping[str, Any]

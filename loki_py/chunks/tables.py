@@ -10,7 +10,7 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.encoding.writer_options import ipc_options
+from loki_py.base.encoding.writer_options import ipc_options
 from loki_py.errors import Undecodable
 
 

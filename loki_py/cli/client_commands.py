@@ -13,10 +13,10 @@ from urllib.parse import quote
 import msgspec
 import typer
 
+from loki_py.cli.admin.index_commands import verify
+from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.connection import Connection
-from loki_py.cli.index_commands import verify
-from loki_py.cli.inert import read_text, say, shown, shown_json
-from loki_py.cli.insight_commands import changes, patterns, top_values
+from loki_py.cli.ingest.push import push
 from loki_py.cli.options import (
     Coloured,
     Quiet,
@@ -29,11 +29,11 @@ from loki_py.cli.options import (
     timestamp_of,
     zone_of,
 )
-from loki_py.cli.printing import Look, print_labels
-from loki_py.cli.push import push
-from loki_py.cli.query_commands import LogQuery, Output, check_output, query, tail
-from loki_py.cli.runner import QueryRunner, print_lines
-from loki_py.cli.sql_commands import sql
+from loki_py.cli.query.commands import LogQuery, Output, check_output, query, tail
+from loki_py.cli.query.insight_commands import changes, patterns, top_values
+from loki_py.cli.query.printing import Look, print_labels
+from loki_py.cli.query.runner import QueryRunner, print_lines
+from loki_py.cli.terminal import read_text, say, shown, shown_json
 from loki_py.client.connection import API, QUERY, Params, path_of
 from loki_py.querier.sizes import decimal_size_text
 

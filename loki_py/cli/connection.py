@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 import typer
 
-from loki_py.cli.inert import read_text
 from loki_py.cli.options import option, usage_errors
+from loki_py.cli.terminal import read_text
 from loki_py.client.connection import (
     AUTHORIZATION,
     BACKOFF_S_MAX,

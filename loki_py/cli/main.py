@@ -19,8 +19,8 @@ from typing import Annotated
 
 import typer
 
-from loki_py.cli.inert import say
 from loki_py.cli.loki_switches import VERSION, in_our_words
+from loki_py.cli.terminal import say
 from loki_py.errors import ConfigInvalid, LokiError
 
 HINTS = {
@@ -166,7 +166,7 @@ def token(
     ] = None,
 ) -> None:
     """Make a token: the secret for a client, and the line for the server's file."""
-    from loki_py.cli.new_token import new_token  # noqa: PLC0415  # see the module
+    from loki_py.cli.admin.new_token import new_token  # noqa: PLC0415  # see the module
 
     print(new_token(name, tenants=tenant or (), scopes=scope or ()))
 
@@ -184,7 +184,13 @@ COMMANDS: Mapping[str, Callable[..., None]] = {
     "version": version,
 }
 
-GROUPS = ["delete", "import", "inspect", "index", "rules"]
+GROUPS = {
+    "delete": "loki_py.cli.admin.delete_commands",
+    "import": "loki_py.cli.ingest.import_commands",
+    "inspect": "loki_py.cli.admin.inspect_commands",
+    "index": "loki_py.cli.admin.index_commands",
+    "rules": "loki_py.cli.admin.rules_commands",
+}
 """Commands with subcommands; each is the `app` of its module `…_commands`."""
 
 
@@ -209,9 +215,9 @@ def command_line(name: str = "") -> typer.Typer:
         commands = client_commands.COMMANDS
         for each in [name] if name in commands else commands:
             app.command(each)(options.expanded(commands[each]))
-        groups = [] if name in commands else GROUPS
+        groups = [] if name in commands else list(GROUPS)
     for each in groups:
-        app.add_typer(import_module(f"loki_py.cli.{each}_commands").app, name=each)
+        app.add_typer(import_module(GROUPS[each]).app, name=each)
     for each, command in COMMANDS.items():
         app.command(each)(command)
     return app

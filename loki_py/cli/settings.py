@@ -7,11 +7,11 @@ from typing import TypeAlias
 
 from loki_py.app.retention_log import log_retention
 from loki_py.app.targets import roles_of
-from loki_py.cli.inert import read_text
+from loki_py.base.runtime.logs import LogLevel, configure_logs, logger_of
+from loki_py.cli.terminal import read_text
 from loki_py.config.loader import parse_config
 from loki_py.config.schema import Config
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.logs import LogLevel, configure_logs, logger_of
 
 Notes: TypeAlias = Sequence[tuple[str, str]]
 """Keys of Loki that have another effect here, each with that effect."""

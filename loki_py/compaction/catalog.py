@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from loki_py.base.encoding.ulid import made_ns_of
 from loki_py.deletion.due import Due
 from loki_py.index.files import IndexFile, MergeRecord, PackRef
 from loki_py.model.object_keys import day_of
-from loki_py.model.ulid import made_ns_of
 
 _OVERLAPPING_WRITER = "repair"
 """`index rebuild` of earlier releases put packs with equal entries into one file."""

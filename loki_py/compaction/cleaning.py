@@ -26,7 +26,7 @@ from loki_py.compaction.workspace import AtStep
 from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import MergeRecord
-from loki_py.model.removals import Removals
+from loki_py.model.tombstones import Removals
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import check_pack, problem_of
 from loki_py.storage.removal import Reason, remove_object

@@ -7,14 +7,14 @@ from collections.abc import Collection, Iterable
 
 import numpy as np
 
+from loki_py.base.runtime.clock import new_ulid
 from loki_py.compaction.catalog import FileSummary, folder_of
 from loki_py.compaction.plan import stored_of
 from loki_py.compaction.workspace import Workspace
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.index.files import decode_index_file, encode_index_file
 from loki_py.model.object_keys import ObjectKey
-from loki_py.model.removals import FIRST_NS, Removals
-from loki_py.runtime.clock import new_ulid
+from loki_py.model.tombstones import FIRST_NS, Removals
 from loki_py.storage.inventory import problem_of, read_entry
 
 

@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.encoding.ulid import ULID_PATTERN, made_ns_of
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.retention_rules import InstallationRules, Rules
 from loki_py.config.units import DAY_NS, HOUR_NS, print_time
 from loki_py.errors import ObjectNotFound, Unavailable
-from loki_py.model.json_types import decoder_of
-from loki_py.model.ulid import ULID_PATTERN, made_ns_of
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 

@@ -1,6 +1,6 @@
 """The order of a merge's output, and its division into passes. Pure.
 
-The order is (service, time slice, stream, time), see `chunks/pack_order.py`. The length
+The order is (service, time slice, stream, time), see `chunks/pack/order.py`. The length
 of a service's slices follows from its rate. A *pass* is a stretch of that order which
 is small enough to be sorted on the local disk.
 """
@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.pack_order import pack_order_of
+from loki_py.chunks.pack.order import pack_order_of
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
 from loki_py.model.labels import LabelSet

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
 from loki_py.compaction.index_jobs import summarize
 from loki_py.compaction.plan import Plan, Stored, passes_of, plan_of, stored_of
@@ -26,8 +27,7 @@ from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, LokiError, ObjectNotFound
 from loki_py.index.files import MergeRecord, PackEntry
 from loki_py.model.object_keys import day_of
-from loki_py.model.removals import NO_REMOVALS, Removals, StreamRemovals
-from loki_py.runtime.logs import logger_of
+from loki_py.model.tombstones import NO_REMOVALS, Removals, StreamRemovals
 from loki_py.storage.inventory import keys_of
 from loki_py.storage.removal import Reason, remove_object
 

@@ -7,7 +7,7 @@ from typing import BinaryIO, TypeAlias
 
 import numpy as np
 
-from loki_py.chunks.pack_writer import ByteSink, PackWriter
+from loki_py.chunks.pack.writer import ByteSink, PackWriter
 from loki_py.index.files import PackEntry
 from loki_py.model.batch import EntryBatch, Rows
 

@@ -17,8 +17,8 @@ from loki_py.config.units import DAY_NS
 from loki_py.index.files import IndexFile, PackEntry, PackRef
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet, labels_of_canonical
-from loki_py.model.removals import FIRST_NS, StreamRemovals
 from loki_py.model.runs import StreamRuns
+from loki_py.model.tombstones import FIRST_NS, StreamRemovals
 
 DAYS_AT_ONCE_MAX = 32
 """Days that one pass over the packs writes; each needs memory for a row group."""

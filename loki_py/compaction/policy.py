@@ -8,6 +8,7 @@ from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Generic, TypeVar
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.size_limits import Cutoff, cutoff_of, usage_of
@@ -16,7 +17,6 @@ from loki_py.deletion.due import REMOVES, Due
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.runtime.clock import Clock
 
 K = TypeVar("K", bound=Hashable)
 

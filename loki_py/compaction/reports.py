@@ -4,11 +4,11 @@ from dataclasses import dataclass, field
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.merging import Outcome
 from loki_py.errors import LokiError
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.metrics import Metrics
 from loki_py.storage.removal import Reason
 
 log = logger_of("compactor")

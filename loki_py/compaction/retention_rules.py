@@ -7,7 +7,7 @@ import msgspec
 
 from loki_py.config.limits import RETENTION_LIMITS, Limits, Overrides
 from loki_py.deletion.retention import retention_of
-from loki_py.model.removals import FOR_EVER, Retention
+from loki_py.model.tombstones import FOR_EVER, Retention
 
 
 class Rules(msgspec.Struct, frozen=True, omit_defaults=True):

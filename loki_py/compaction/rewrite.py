@@ -16,12 +16,12 @@ import numpy as np
 import polars as pl
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import SparseFile
-from loki_py.chunks.pack_columns import PackColumns
-from loki_py.chunks.pack_order import MERGED_ROW_GROUP_BYTES
-from loki_py.chunks.pack_reader import Pack, row_read
-from loki_py.chunks.pack_selection import PackSelection
-from loki_py.chunks.pack_writer import PackWriter
+from loki_py.chunks.pack.byte_ranges import SparseFile
+from loki_py.chunks.pack.columns import PackColumns
+from loki_py.chunks.pack.order import MERGED_ROW_GROUP_BYTES
+from loki_py.chunks.pack.reader import Pack, row_read
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.compaction.external_sort import RUN_BYTES, ExternalSort
 from loki_py.compaction.merge import PASS_BYTES, InputChunks, MergeOrder, Pass
 from loki_py.compaction.output import SpanPacks, Upload
@@ -32,8 +32,8 @@ from loki_py.index.files import PackEntry
 from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.removals import StreamRemovals
-from loki_py.model.scan import TIMES_ONLY, Columns
+from loki_py.model.tombstones import StreamRemovals
+from loki_py.scan.spec import TIMES_ONLY, Columns
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import prefetched
 from loki_py.storage.packs import open_pack

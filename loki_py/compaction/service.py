@@ -17,6 +17,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import end_task
 from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.installations import RENEWAL_NS
@@ -26,8 +28,6 @@ from loki_py.compaction.reports import CompactorMetrics, Report, Work
 from loki_py.compaction.size_limits import Cutoff
 from loki_py.compaction.tenant import Round, TenantCompactor, Tools
 from loki_py.errors import LokiError, NotReady
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import end_task
 from loki_py.storage.inventory import tenants_in
 
 T = TypeVar("T")

@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 from datetime import date
 from typing import Protocol
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.cluster.protocols import LocalCopies
 from loki_py.compaction.catalog import (
     Catalog,
     FileSummary,
@@ -33,9 +35,7 @@ from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
 from loki_py.errors import CorruptData, NotReady, ObjectNotFound
-from loki_py.model.components import LocalCopies
-from loki_py.model.removals import FOR_EVER, Removals, Retention
-from loki_py.runtime.clock import Clock
+from loki_py.model.tombstones import FOR_EVER, Removals, Retention
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
 from loki_py.storage.removal import Reason

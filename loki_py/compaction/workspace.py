@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.compaction.catalog import FileSummary
 from loki_py.compaction.output import PACK_BYTES
 from loki_py.errors import CorruptData, ObjectNotFound, Unavailable
@@ -18,7 +19,6 @@ from loki_py.index.files import (
     encode_index_file,
 )
 from loki_py.model.object_keys import ObjectKey, ObjectKind
-from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import problem_of
 

@@ -123,7 +123,7 @@ class FeederS3Config(Section):
 
 
 class FeederSqsConfig(Section):
-    """`feeder.sqs`: a queue with events; none by default.
+    """`importing.feeder.sqs`: a queue with events; none by default.
 
     Attributes:
         visibility_ns: how long until a message is redelivered if its feeder fails or

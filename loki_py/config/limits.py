@@ -3,7 +3,7 @@
 The alias of a field is Loki's name; the name of the field has the unit. 0 means
 unlimited or off, unless Loki says otherwise.
 
-Pure: reading and reloading files is the job of `runtime.overrides`.
+Pure: reading and reloading files is the job of `config.overrides`.
 """
 
 import sys

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 
 from loki_py.deletion.requests import DeleteRequest, removal_of
-from loki_py.model.removals import FOR_EVER, Removals, Retention
+from loki_py.model.tombstones import FOR_EVER, Removals, Retention
 
 REMOVES = "filter-and-delete"
 """The only deletion mode in which requests remove anything from the store."""

@@ -8,13 +8,13 @@ import asyncio
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lru import Lru
 from loki_py.config.limits import Overrides
 from loki_py.deletion.requests import removal_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.model.removals import FOR_EVER, NO_REMOVALS, Removal, Removals
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lru import Lru
+from loki_py.model.tombstones import FOR_EVER, NO_REMOVALS, Removal, Removals
 
 REFRESH_NS = 30_000_000_000
 """How old a listing may be. Only requests made by another process whose message was

@@ -5,13 +5,13 @@ from enum import Enum
 
 import msgspec
 
-from loki_py.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
-from loki_py.model.json_types import decoder_of
-from loki_py.model.removals import Removal
+from loki_py.model.tombstones import Removal
 
 VERSION = 1
 

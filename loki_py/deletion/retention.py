@@ -5,7 +5,7 @@ from functools import partial
 from loki_py.config.limits import Limits
 from loki_py.errors import ConfigInvalid, QueryInvalid
 from loki_py.logql.parser import parse_selector
-from loki_py.model.removals import FOR_EVER, Retention, StreamRetention
+from loki_py.model.tombstones import FOR_EVER, Retention, StreamRetention
 
 
 def check_retention(limits: Limits) -> None:

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.config.limits import Overrides
 from loki_py.deletion.in_force import DISABLED
 from loki_py.deletion.requests import (
@@ -18,7 +19,6 @@ from loki_py.deletion.requests import (
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql.literals import print_go_duration
-from loki_py.runtime.clock import Clock
 
 NOT_AVAILABLE = "deletion is not available for this tenant"
 UNKNOWN = "could not find delete request with given id"

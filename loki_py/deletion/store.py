@@ -14,6 +14,8 @@ import os
 import re
 from collections.abc import Collection, Mapping, Sequence
 
+from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.runtime.clock import new_ulid
 from loki_py.deletion.requests import (
     DeleteRequest,
     ListedRequest,
@@ -29,8 +31,6 @@ from loki_py.errors import (
     UnknownVersion,
 )
 from loki_py.model.object_keys import prefix_of
-from loki_py.model.ulid import made_ns_of
-from loki_py.runtime.clock import new_ulid
 from loki_py.storage.abc import ObjectStore
 
 REQUESTS_MAX = 10_000

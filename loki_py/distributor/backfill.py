@@ -12,6 +12,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import lru_cache
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.metrics import TENANTS_MAX
+from loki_py.base.runtime.scheduler import FairSemaphore, FairThreadPool
+from loki_py.cluster.protocols import EntrySink, PushAnswer, ServedIngester
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.deletion.in_force import RemovalsInForce
@@ -25,12 +29,8 @@ from loki_py.distributor.refusals import Refusals
 from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.model.removals import NO_REMOVALS, Removals
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.metrics import TENANTS_MAX
-from loki_py.runtime.scheduler import FairSemaphore, FairThreadPool
+from loki_py.model.tombstones import NO_REMOVALS, Removals
 
 FORMAT = "backfill"
 """Its name in metrics."""

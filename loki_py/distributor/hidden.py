@@ -12,18 +12,18 @@ from functools import partial
 
 import numpy as np
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.metrics import TENANTS_MAX
+from loki_py.base.runtime.tasks import TaskService, in_own_thread
+from loki_py.cluster.protocols import EntrySink, PushAnswer
 from loki_py.config.units import MINUTE_NS, NS_PER_S
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.errors import LokiError
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import EntrySink, PushAnswer
-from loki_py.model.removals import Removal, Removals
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.lru import Lru
-from loki_py.runtime.metrics import TENANTS_MAX
-from loki_py.runtime.tasks import TaskService, in_own_thread
+from loki_py.model.tombstones import Removal, Removals
 
 LATE_NS = 10 * NS_PER_S
 """Only pushes with older entries make us list delete requests. No request ends in the

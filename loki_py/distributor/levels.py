@@ -9,13 +9,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.distributor.level_words import (
     AFTER_WORD,
     BEFORE_WORD,
     CODE_OF_VALUE,
     CODE_OF_WORD,
 )
-from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import bytes_of, offsets_of
 
 _WORD_BYTES_MAX = 255

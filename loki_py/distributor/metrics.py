@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, Counter
 
+from loki_py.base.runtime.metrics import TenantSeries
+from loki_py.cluster.protocols import Discard
 from loki_py.distributor.preparation import Received
 from loki_py.distributor.refusals import LINE_TOO_LONG
-from loki_py.model.components import Discard
-from loki_py.runtime.metrics import TenantSeries
 
 FORMAT = "loki"
 """The default push protocol."""

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.base.encoding.words import Bytes
 from loki_py.config.limits import Limits
 from loki_py.config.units import print_time
 from loki_py.distributor import refusals
@@ -36,7 +37,6 @@ from loki_py.model.batch import (
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import normalized_name
 from loki_py.model.results import Mask
-from loki_py.model.words import Bytes
 from loki_py.wire.text import texts_of_spans
 
 PART_ROWS_MAX = 20_000

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.runtime.lru import Lru
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S
-from loki_py.encoding.checksum import crc32c
 from loki_py.errors import IngestionRateExceeded
-from loki_py.runtime.lru import Lru
 
 TENANTS_MAX = 100_000
 """Only this many tenants, the last to push, keep a bucket; an idle one is full."""

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from loki_py.cluster.protocols import Discard
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Discard
 
 MISSING_LABELS = "missing_labels"
 MAX_LABEL_NAMES = "max_label_names_per_series"

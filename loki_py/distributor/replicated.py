@@ -11,6 +11,10 @@ from typing import Protocol
 import numpy as np
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.tasks import Tasks
+from loki_py.cluster.protocols import Discard, EntrySink, PushAnswer
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replication import (
     Outcome,
@@ -21,13 +25,9 @@ from loki_py.distributor.replication import (
 )
 from loki_py.errors import LokiError, Overloaded, Unavailable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Discard, EntrySink, PushAnswer
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable, Tokens
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.metrics import Metrics
-from loki_py.runtime.tasks import Tasks
 
 TOKENS_MAX = 200_000
 """Streams whose token is cached; beyond it, the cache is emptied."""

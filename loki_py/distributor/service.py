@@ -9,6 +9,8 @@ stop.
 import asyncio
 from collections.abc import Awaitable, Collection, Sequence
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.cluster.protocols import Discard, EntrySink
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
@@ -27,8 +29,6 @@ from loki_py.errors import (
     Unavailable,
 )
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Discard, EntrySink
-from loki_py.runtime.clock import Clock
 
 
 class Distributor:

@@ -10,13 +10,13 @@ from operator import attrgetter
 
 import numpy as np
 
+from loki_py.cluster.protocols import Discard
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S, print_time
 from loki_py.distributor import refusals
 from loki_py.distributor.refusals import Refusals
 from loki_py.distributor.streams import EVERY_POLICY, ResolvedStream
 from loki_py.model.batch import EntryBatch, Rows, null_mask_of, with_names_as_columns
-from loki_py.model.components import Discard
 from loki_py.model.results import Mask
 
 DETECTED_LEVEL = "detected_level"

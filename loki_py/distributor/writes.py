@@ -8,10 +8,10 @@ from bisect import bisect
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from loki_py.base.runtime.tasks import Tasks, settle
+from loki_py.cluster.protocols import Discard, EntrySink, PushAnswer
 from loki_py.distributor.preparation import Prepared
 from loki_py.errors import LokiError
-from loki_py.model.components import Discard, EntrySink, PushAnswer
-from loki_py.runtime.tasks import Tasks, settle
 
 
 class Refused(NamedTuple):

@@ -9,8 +9,8 @@ from typing import BinaryIO, cast
 
 import polars as pl
 
+from loki_py.base.encoding.text import in_utf8
 from loki_py.config.limits import Limits
-from loki_py.encoding.text import in_utf8
 from loki_py.importing import assembly, line_formats, otlp_files, tables
 from loki_py.importing.line_formats import LineFile
 from loki_py.importing.lines import lines_of

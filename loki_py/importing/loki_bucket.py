@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
 
-from loki_py.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import crc32c
 from loki_py.importing.loki_index import ChunkRef
 from loki_py.importing.options import Unreadable
 from loki_py.importing.sources import S3_SCHEME, open_object, s3_client, s3_errors

@@ -15,9 +15,9 @@ from functools import partial
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.encoding.compression import decompress
 from loki_py.config.storage_schema import MS_NS
 from loki_py.config.units import DAY_NS, print_time
-from loki_py.encoding.compression import decompress
 from loki_py.errors import BodyTooLarge, TenantInvalid, ValidationFailed
 from loki_py.importing.loki_bucket import OBJECT_BYTES_MAX, Objects, chunk_of_key
 from loki_py.importing.loki_index import ChunkRef, chunks_of_index

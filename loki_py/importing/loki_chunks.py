@@ -8,7 +8,7 @@
     tail    := [symbols_bytes:u64  symbols_offset:u64  table_bytes:u64] table_offset:u64
 
 Only format 4 has what is in brackets. Format 2 lacks `plain_bytes`, and format 1 also
-`codec`. What blocks and symbols hold is in `kernels/loki_entries.c`.
+`codec`. What blocks and symbols hold is in `base/kernels/loki_entries.c`.
 """
 
 from collections.abc import Iterator
@@ -19,11 +19,11 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from loki_py.encoding.compression import decompress
+from loki_py.base.encoding.compression import decompress
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.errors import BodyTooLarge, ValidationFailed
 from loki_py.importing.loki_reader import CRC_BYTES, Reader
 from loki_py.importing.options import Unreadable
-from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import EntryBatch, value_bytes_of
 from loki_py.model.labels import LabelSet
 from loki_py.wire.metadata import metadata_columns

@@ -5,7 +5,7 @@ Integers of a fixed size are big-endian. All methods raise Unreadable.
 
 from dataclasses import dataclass
 
-from loki_py.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import crc32c
 from loki_py.importing.options import Unreadable
 
 CRC_BYTES = 4

@@ -1,7 +1,7 @@
 """Index files: one row per chunk, as Parquet.
 
 Format (docs/formats/index.md, version 1): Parquet, with the check of
-`encoding.parquet_check` before its footer. Index files are read whole, so one
+`base.encoding.parquet_check` before its footer. Index files are read whole, so one
 checksum serves.
 
 Pure: bytes in, bytes out.
@@ -17,14 +17,19 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from loki_py.encoding.parquet_check import KEY_TENANT, KEY_WRITER, verify, with_check
-from loki_py.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.base.encoding.parquet_check import (
+    KEY_TENANT,
+    KEY_WRITER,
+    verify,
+    with_check,
+)
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
 from loki_py.errors import Undecodable, UnknownVersion
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.model.json_types import decoder_of
 from loki_py.model.object_keys import parts_of_key
-from loki_py.model.removals import Retention
-from loki_py.model.ulid import made_ns_of
+from loki_py.model.tombstones import Retention
 
 FORMAT_VERSION = 1
 CHECK_MAGIC = b"lokiidx1"

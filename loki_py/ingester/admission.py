@@ -12,12 +12,12 @@ from itertools import pairwise
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.cluster.protocols import Discard
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S, print_bytes, print_time
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, Rows, Timestamps
-from loki_py.model.components import Discard
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
 from loki_py.model.runs import run_starts

@@ -6,17 +6,17 @@ from typing import TypeVar
 
 import numpy as np
 
-from loki_py.chunks.block_parts import BlockPart, PartSize
-from loki_py.chunks.block_rows import BlockRows
+from loki_py.chunks.block.parts import BlockPart, PartSize
+from loki_py.chunks.block.rows import BlockRows
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.selection import Wanted
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
-from loki_py.model.fragments import Fragment, ScopedFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.model.scopes import ALWAYS, Scope
+from loki_py.scan.fragments import Fragment, ScopedFragment
+from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
 T = TypeVar("T")
 

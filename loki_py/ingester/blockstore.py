@@ -26,17 +26,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.blocks import BlockFileHeader
-from loki_py.encoding.checksum import Buffer
+from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.folders import make_folder, sync_folder
+from loki_py.base.system.linux import sync_data
+from loki_py.base.system.mapped_file import MappedFile
+from loki_py.base.system.paced_writes import write_paced
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.block.reader import BlockFile
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_record
 from loki_py.ingester.stream_table import Refs
-from loki_py.runtime.logs import logger_of
-from loki_py.system import sync_data
-from loki_py.wal.folders import make_folder, sync_folder
-from loki_py.wal.mapped_file import MappedFile
-from loki_py.wal.paced_writes import write_paced
 
 BLOCKS_SUFFIX = ".blocks"
 FLUSHED_SUFFIX = ".flushed"

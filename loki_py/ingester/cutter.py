@@ -12,11 +12,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.block_writer import encode_block_file
-from loki_py.chunks.blocks import BlockFileHeader
-from loki_py.chunks.pack_order import pack_order_of
+from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.encoding.string_views import as_views
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import BackgroundJob
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.block.writer import encode_block_file
+from loki_py.chunks.pack.order import pack_order_of
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.encoding.checksum import Buffer
 from loki_py.errors import CorruptData, Overloaded
 from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.generation import SEALED_MAX, Generation, IngesterState
@@ -24,12 +28,8 @@ from loki_py.ingester.head_rows import HeadRows
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.selection import Wanted, all_of
 from loki_py.ingester.stream_table import Refs, StreamTable
+from loki_py.ingester.wal.log import Log
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.views import as_views
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.scheduler import BackgroundJob
-from loki_py.wal.log import Log
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,8 @@ Blocking; called on worker threads.
 import threading
 from pathlib import Path
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.blockstore import (
     BLOCKS_SUFFIX,
@@ -19,9 +21,7 @@ from loki_py.ingester.blockstore import (
     open_file,
     write_durably,
 )
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.wal.replay import QUARANTINE_FOLDER, quarantined_copies
+from loki_py.ingester.wal.replay import QUARANTINE_FOLDER, quarantined_copies
 
 MARKER_SUFFIX = ".erase"
 

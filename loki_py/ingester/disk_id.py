@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from loki_py.base.encoding.ulid import ULID_PATTERN
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.system.folders import make_folder
 from loki_py.ingester.blockstore import write_durably
-from loki_py.model.ulid import ULID_PATTERN
-from loki_py.runtime.logs import logger_of
-from loki_py.wal.folders import make_folder
 
 NAME = "disk-id"
 _CONTENT = re.compile(rf"({ULID_PATTERN}) (\d{{1,18}})\n".encode())

@@ -8,15 +8,15 @@ import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.cluster.protocols import PatternCounter
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import BlockStore, LocalFile, has_entries
 from loki_py.ingester.cutter import Cutter
 from loki_py.ingester.damaged_files import DamagedFiles
 from loki_py.ingester.flush_scheduler import FlushReason, FlushScheduler
 from loki_py.ingester.hot_tier import HotTier
-from loki_py.model.components import PatternCounter
-from loki_py.model.removals import FIRST_NS
-from loki_py.runtime.logs import logger_of
+from loki_py.model.tombstones import FIRST_NS
 
 FENCES_MAX = 10_000
 """Tokens that are remembered. A forgotten one starts again, which only takes longer."""

@@ -9,9 +9,9 @@ Pure; `blockstore` has the files.
 
 import msgspec
 
-from loki_py.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadChecksum, Undecodable, UnknownVersion
-from loki_py.model.json_types import decoder_of
 
 VERSION = 2
 VERSION_OF_NUMBERS = 1

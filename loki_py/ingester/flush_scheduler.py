@@ -8,6 +8,10 @@ import asyncio
 from collections.abc import Callable, Sequence
 from enum import Enum
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import BackgroundJob
+from loki_py.base.runtime.tasks import end_task
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import LokiError, Unavailable
 from loki_py.ingester.blockstore import BlockStore, LocalFile
@@ -23,10 +27,6 @@ from loki_py.ingester.handover import (
 from loki_py.ingester.hot_tier import HotTier
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.model.labels import LabelSet
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.scheduler import BackgroundJob
-from loki_py.runtime.tasks import end_task
 
 
 class FlushReason(Enum):

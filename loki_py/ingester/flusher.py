@@ -22,9 +22,12 @@ from typing import BinaryIO
 
 import numpy as np
 
-from loki_py.chunks.block_parts import BlockPart
-from loki_py.chunks.pack_order import pack_order_of
-from loki_py.chunks.pack_writer import ByteSink, PackSummary, PackWriter
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.runtime.clock import Clock, new_ulid
+from loki_py.base.runtime.logs import logger_of
+from loki_py.chunks.block.parts import BlockPart
+from loki_py.chunks.pack.order import pack_order_of
+from loki_py.chunks.pack.writer import ByteSink, PackSummary, PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import CorruptData
 from loki_py.index.files import PackEntry, encode_index_file
@@ -32,12 +35,9 @@ from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps, concat
-from loki_py.model.checkpoints import checkpoint
 from loki_py.model.labels import LabelSet
 from loki_py.model.object_keys import index_key, pack_key
-from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
-from loki_py.runtime.clock import Clock, new_ulid
-from loki_py.runtime.logs import logger_of
+from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 from loki_py.storage.abc import ObjectStore
 
 SLICE_BYTES = 8 << 20

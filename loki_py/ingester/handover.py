@@ -13,17 +13,17 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
+from loki_py.cluster.protocols import EntrySink, PushAnswer, ServedIngester
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.metrics import TransferCounters
 from loki_py.ingester.selection import FIRST_NS, LAST_NS
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import EntrySink, PushAnswer, ServedIngester
 from loki_py.model.labels import LabelSet
-from loki_py.model.scan import Columns
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.logs import logger_of
+from loki_py.scan.spec import Columns
 
 DUPLICATES_UNCOUNTED = 1
 """Not 0, because the files were not compared and may contain duplicates."""

@@ -15,8 +15,8 @@ import numpy.typing as npt
 from loki_py.chunks.sorting import repeated_rows, rows_of_equal_times
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
-from loki_py.model.fragments import projected
-from loki_py.model.scan import Columns
+from loki_py.scan.fragments import projected
+from loki_py.scan.spec import Columns
 
 LocalOfRef = npt.NDArray[np.int32]
 """By ref, the number that a scan gives the stream; -1 if it does not want it."""

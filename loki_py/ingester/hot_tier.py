@@ -8,12 +8,12 @@ Used on the event loop.
 import asyncio
 from collections.abc import Collection, Iterable
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.config.schema import IngesterConfig
 from loki_py.config.units import DAY_NS
 from loki_py.ingester.blockstore import BlockStore, LocalFile
 from loki_py.ingester.flush_records import FlushRecord
 from loki_py.ingester.generation import IngesterState
-from loki_py.runtime.clock import Clock
 
 HOT_FILE_BYTES = 16 << 20
 """The limit on the number of hot files: the size of the hot tier divided by this."""

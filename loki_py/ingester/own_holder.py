@@ -10,17 +10,17 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import backoff_s
 from loki_py.errors import NotReady
 from loki_py.ingester.disk_id import DiskId
-from loki_py.kv.abc import KvUnavailable
 from loki_py.ring import repairs
 from loki_py.ring.desc import Holding, InstanceDesc, Placement
 from loki_py.ring.holders import DataRing
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.views import NOTICE_S
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s
 
 REFRESH_NS = 10_000_000_000
 """How often the disk's serial is raised while there are unflushed entries. A backup

@@ -1,6 +1,6 @@
 """Compute and cache the range digests of heads and block files.
 
-Queries compare replicas by them (`model/range_digests.py`). They are computed on first
+Queries compare replicas by them (`scan/range_digests.py`). They are computed on first
 use: once for a file, and for a head whenever it has new entries.
 
 Blocking, for several worker threads at once. The cache is bounded.
@@ -12,13 +12,14 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData
 from loki_py.ingester.blockstore import LocalFile, TenantPart
 from loki_py.ingester.head_rows import HeadRows
 from loki_py.ingester.selection import FIRST_NS, LAST_NS, Wanted
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.range_digests import (
+from loki_py.scan.range_digests import (
     SHIFT_MIN,
     RangeDigests,
     added,
@@ -26,8 +27,7 @@ from loki_py.model.range_digests import (
     range_digests_of,
     shift_of,
 )
-from loki_py.model.scan import Columns
-from loki_py.runtime.lru import Lru
+from loki_py.scan.spec import Columns
 
 CACHED_DIGESTS_MAX = 2_000_000
 """Digests in the cache, 28 bytes each."""

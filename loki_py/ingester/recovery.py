@@ -15,10 +15,10 @@ from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.head import runs_of
 from loki_py.ingester.stream_table import Refs, StreamTable, grown
+from loki_py.ingester.wal.records import EntriesRecord, SeriesRecord
+from loki_py.ingester.wal.replay import Replayed
+from loki_py.ingester.wal.segment_file import delete_covered, is_covered
 from loki_py.model.batch import EntryBatch
-from loki_py.wal.records import EntriesRecord, SeriesRecord
-from loki_py.wal.replay import Replayed
-from loki_py.wal.segment_file import delete_covered, is_covered
 
 UNCUT_HEADS_MAX = 2
 """A segment with more full heads than this was written with other settings; it is

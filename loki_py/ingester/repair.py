@@ -9,13 +9,13 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import TaskService
 from loki_py.errors import LokiError
 from loki_py.ingester.own_holder import OwnHolder
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.holders import DataRing
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import TaskService
 
 CHECK_S = 1.0
 """How often the ring is checked for repairs."""

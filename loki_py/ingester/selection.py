@@ -12,17 +12,17 @@ from loki_py.ingester.head import Head
 from loki_py.ingester.head_rows import Section
 from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
 from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
-from loki_py.model.fragments import (
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns, TimeRuns
+from loki_py.scan.fragments import (
     BatchFragment,
     Fragment,
     ScopedFragment,
     no_rows,
     projected,
 )
-from loki_py.model.labels import LabelSet
-from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.model.scopes import ALWAYS, Scope
+from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
 FIRST_NS = np.iinfo(np.int64).min
 LAST_NS = np.iinfo(np.int64).max

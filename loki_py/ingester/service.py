@@ -18,6 +18,18 @@ from pathlib import Path
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.encoding.ulid import made_ns_of
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import end_task
+from loki_py.cluster.protocols import (
+    Following,
+    HeldPatterns,
+    PatternCounter,
+    PushAnswer,
+    Selection,
+    Warned,
+)
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
 from loki_py.errors import NotReady, Overloaded
@@ -43,28 +55,16 @@ from loki_py.ingester.recovery import Replay, delete_cut_segments
 from loki_py.ingester.selection import select_head, wanted_of
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.ingester.tails import Tails
+from loki_py.ingester.wal.log import Log, LogSettings
+from loki_py.ingester.wal.records import encode_entries, encode_series
+from loki_py.ingester.wal.replay import ReplayStats, quarantined_copies, replay
+from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import (
-    Following,
-    HeldPatterns,
-    PatternCounter,
-    PushAnswer,
-    Selection,
-    Warned,
-)
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.scan import Scan, Skipped
-from loki_py.model.ulid import made_ns_of
 from loki_py.ring.lookup import EVERYTHING, Ownership
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import end_task
+from loki_py.scan.spec import Scan, Skipped
 from loki_py.storage.abc import ObjectStore
-from loki_py.wal.log import Log, LogSettings
-from loki_py.wal.records import encode_entries, encode_series
-from loki_py.wal.replay import ReplayStats, quarantined_copies, replay
-from loki_py.wal.segment_file import Disk
 
 BACKFILL_STREAMS_MAX = 500_000
 """Bounds a tenant's idle streams in memory; its own limit counts only active ones."""
@@ -100,7 +100,7 @@ class IngesterSettings:
 
 
 class Ingester:
-    """One ingester; implements `model.components.IngesterClient` in its process.
+    """One ingester; implements `cluster.protocols.IngesterClient` in its process.
 
     Args:
         disk: the WAL's system calls; tests pass ones that fail.
@@ -248,7 +248,7 @@ class Ingester:
         await self._wal.stop()
 
     async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
-        """Store the batch; see `model.components.IngesterClient.push`."""
+        """Store the batch; see `cluster.protocols.IngesterClient.push`."""
         response = await self._take(
             tenant, batch, self._rules(tenant), notifies_tails=True
         )
@@ -380,7 +380,7 @@ class Ingester:
         )
 
     def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        """Follow what becomes durable; see `model.components.EntryFeed`."""
+        """Follow what becomes durable; see `cluster.protocols.EntryFeed`."""
         return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
 
     async def flush(self, successors: Successors | None = None) -> None:

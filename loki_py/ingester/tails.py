@@ -13,9 +13,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.cluster.protocols import Arrivals
 from loki_py.ingester.stream_table import Refs, StreamTable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Arrivals
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType, selects
 

@@ -17,9 +17,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.chunks.pack_reader import row_read
-from loki_py.chunks.pack_schema import SERVICE
-from loki_py.chunks.pack_selection import PackSelection
+from loki_py.chunks.pack.reader import row_read
+from loki_py.chunks.pack.schema import SERVICE
+from loki_py.chunks.pack.selection import PackSelection
 from loki_py.compaction.workspace import Workspace
 from loki_py.errors import Unavailable
 from loki_py.index.files import PackRef
@@ -27,7 +27,7 @@ from loki_py.lake.snapshots import current_state
 from loki_py.lake.table import DataFile, Day, digest_of
 from loki_py.model.batch import EntryBatch, with_names_in_rest
 from loki_py.model.label_maps import MAP_TYPE, map_of_labels
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 

@@ -25,7 +25,7 @@ from pyiceberg.types import (
     TimestamptzType,
 )
 
-from loki_py.chunks.pack_schema import (
+from loki_py.chunks.pack.schema import (
     METADATA_IDS,
     NANOS_PER_TICK,
     REST,
@@ -88,7 +88,7 @@ def files_of(
 
 
 def _schema_of(table: Table) -> Schema:
-    """The field ids are those of `chunks.pack_schema`."""
+    """The field ids are those of `chunks.pack.schema`."""
     text = StringType()
 
     def map_of(key_id: int) -> MapType:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.policy import Ages
 from loki_py.compaction.process import JobRunner
@@ -26,7 +27,6 @@ from loki_py.lake.snapshots import (
     written_ns_of,
 )
 from loki_py.lake.table import Part, State, Table, digest_of
-from loki_py.runtime.clock import Clock, new_ulid
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 

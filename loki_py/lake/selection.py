@@ -15,8 +15,8 @@ from functools import partial
 
 import polars as pl
 
-from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_schema import SERVICE
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.chunks.pack.schema import SERVICE
 from loki_py.compaction.catalog import Catalog, FileSummary, folder_of
 from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound

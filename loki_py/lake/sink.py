@@ -9,11 +9,11 @@ from urllib.parse import urlsplit
 
 from prometheus_client import Counter
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import end_task
 from loki_py.compaction.process import JobRunner
 from loki_py.errors import LokiError
 from loki_py.lake.clickhouse import sync_tenant
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import end_task
 
 log = logger_of("lake")
 

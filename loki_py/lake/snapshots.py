@@ -11,11 +11,11 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.encoding.ulid import made_ns_of
 from loki_py.errors import ObjectNotFound
 from loki_py.lake.table import Part, State
-from loki_py.model.json_types import decoder_of
 from loki_py.model.object_keys import prefix_of
-from loki_py.model.ulid import made_ns_of
 from loki_py.storage.abc import ObjectStore
 
 TRIES_MAX = 3

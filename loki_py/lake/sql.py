@@ -12,7 +12,7 @@ from typing import Any
 import duckdb
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 
-from loki_py.chunks.pack_schema import REST, SERVICE
+from loki_py.chunks.pack.schema import REST, SERVICE
 from loki_py.compaction.catalog import Catalog
 from loki_py.compaction.index_jobs import summarize
 from loki_py.compaction.workspace import Superseded, Workspace

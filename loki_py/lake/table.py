@@ -7,7 +7,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from loki_py.chunks.pack_schema import REST, SERVICE, metadata_id_of
+from loki_py.chunks.pack.schema import REST, SERVICE, metadata_id_of
 from loki_py.model.rollups import ROLLUP_NAMES
 
 TABLE = "logs"

@@ -11,7 +11,7 @@ from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.stage import Wants
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.needles import LabelNeedle, Needles
+from loki_py.scan.needles import LabelNeedle, Needles
 
 _Labels = tuple[LabelNeedle, ...]
 
@@ -76,7 +76,7 @@ def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
 
 
 class _MetadataFilter:
-    """A `model.needles.RowFilter` of label filters."""
+    """A `scan.needles.RowFilter` of label filters."""
 
     def __init__(self, stages: Sequence[ast.Stage]) -> None:
         self._pipeline = Pipeline(stages, Wants(labels=frozenset(), line=False))

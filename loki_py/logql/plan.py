@@ -27,9 +27,9 @@ from loki_py.logql.exec.tree import data_of, result_range_of
 from loki_py.logql.needles import needles_of
 from loki_py.logql.stages.line_filter import literals_of
 from loki_py.model.batch import EntryBatch
-from loki_py.model.fragments import Fragment
 from loki_py.model.results import Data, Result
-from loki_py.model.scan import ReadStats, Scan
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import ReadStats, Scan
 
 LIMIT_DEFAULT = 100
 SERIES_MAX_DEFAULT = 500

@@ -12,7 +12,7 @@ from loki_py.logql import ast
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.removals import Mask, RowTest
+from loki_py.model.tombstones import Mask, RowTest
 
 
 def row_test_of(stages: Sequence[ast.Stage]) -> RowTest | None:

@@ -1,9 +1,6 @@
-"""What everything else talks about.
+"""The values that all other packages exchange.
 
-Reading order: `labels`, `matchers`, `batch`, `joined_batch`, `views`, `words`,
-`label_cells`, `needles`, `line_search`, `line_fields`, `scan`, `runs`, `scopes`,
-`digests`, `range_digests`, `fragments`, `overlaps`, `duplicates`, `stream_numbers`,
-`stream_list`, `removals`, `rollups`, `components`, `backfill`, `results`; `json_types`;
-`tenants`, `checkpoints`, `pack_digests`; `object_keys`, `chunk_refs`, `segment_refs`
-and `pattern_rows` for what is stored. `label_maps` serves exports; `ulid`.
+Entries: `tenants`, `labels`, `matchers`, `stream_list`, `batch`, `joined_batch`,
+`runs`, `label_maps`. Outcomes: `results`, `backfill`. Stored data: `object_keys`,
+`chunk_refs`, `segment_refs`, `rollups`, `pattern_rows`, `tombstones`.
 """

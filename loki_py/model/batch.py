@@ -10,7 +10,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.model import views
+from loki_py.base.encoding import string_views as views
 from loki_py.model.labels import LabelSet
 
 StreamIndex: TypeAlias = npt.NDArray[np.uint32]

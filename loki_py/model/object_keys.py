@@ -3,12 +3,12 @@
     <tenant>/packs/<yyyy-mm-dd>/<ulid>-<writer>.parquet
     <tenant>/index/<yyyy-mm-dd>/<ulid>-<writer>.parquet
     <tenant>/patterns/<yyyy-mm-dd>/<ulid>-<writer>.parquet
-    <tenant>/deletes/…                                         see `deletion.store`
-    <tenant>/rules/…                                           see `ruler.store`
-    <tenant>/alerts/…                                          see `ruler.alert_store`
-    <tenant>/lake/…                                            see `lake.snapshots`
-    @compactor/…                                               see `compaction.holds`
-    @feeder/…                                                  see `feeder.ledger`
+    <tenant>/deletes/…                               see `deletion.store`
+    <tenant>/rules/…                                 see `ruler.store`
+    <tenant>/alerts/…                                see `ruler.alert_store`
+    <tenant>/lake/…                                  see `lake.snapshots`
+    @compactor/…                                     see `compaction.holds`
+    @feeder/…                                        see `importing.feeder.ledger`
 
 Tenant and writer are percent-encoded, so that neither can add a part or hide one. The
 day (UTC) is that of the newest entry that an object is about, whatever the writer's
@@ -21,7 +21,7 @@ from datetime import UTC, datetime
 from typing import Literal
 from urllib.parse import quote, unquote
 
-from loki_py.model.ulid import ULID_PATTERN
+from loki_py.base.encoding.ulid import ULID_PATTERN
 
 ObjectKind = Literal["packs", "index", "patterns", "deletes", "rules", "alerts", "lake"]
 

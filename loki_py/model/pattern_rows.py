@@ -15,8 +15,8 @@ import pyarrow.compute as pc
 from loki_py.errors import CorruptData
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Matcher, selects
-from loki_py.model.removals import Removals, StreamRemovals
 from loki_py.model.runs import StreamRuns
+from loki_py.model.tombstones import Removals, StreamRemovals
 
 SPAN_NS = 10_000_000_000
 """Times are starts of spans of this length, counted from 1970."""

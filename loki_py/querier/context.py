@@ -4,9 +4,9 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from dataclasses import dataclass, field
 from typing import Any, Self, TypeVar
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.config.limits import Limits
 from loki_py.errors import ClientGone
-from loki_py.model.checkpoints import checkpoint
 from loki_py.querier import limits as rules
 from loki_py.querier.memory import Reservation
 

@@ -2,11 +2,11 @@
 
 from prometheus_client import CollectorRegistry
 
-from loki_py.model.scan import ReadStats
+from loki_py.base.runtime.metrics import Metrics, TenantSeries
+from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.result_cache import ResultCache
-from loki_py.runtime.metrics import Metrics, TenantSeries
-from loki_py.runtime.scheduler import FairSemaphore
+from loki_py.scan.spec import ReadStats
 
 
 class QueryMetrics:

@@ -8,9 +8,9 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Result
-from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Skipped
 from loki_py.querier.plan.explain import LeafPlan
 from loki_py.querier.shared_ranges import SharedRanges
+from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Skipped
 
 
 @dataclass(frozen=True, slots=True)

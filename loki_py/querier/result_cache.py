@@ -19,6 +19,9 @@ from zlib import crc32
 import msgspec
 import numpy as np
 
+from loki_py.base.encoding.typed_json import unpacked
+from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.cluster.replicas.partials import decode_partials, encode_partial
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import CorruptData
 from loki_py.logql.ast import LogQuery, MetricExpr
@@ -27,12 +30,9 @@ from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.exec.range_plan import ranges_of, windows_of, with_pushed_groupings
 from loki_py.logql.exec.summaries import Block, SampleSummary, summary_of
 from loki_py.logql.query_spec import QuerySpec
-from loki_py.model.fragments import Fragment
-from loki_py.model.json_types import unpacked
-from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.tasks import ScanTask
-from loki_py.replicas.partials import decode_partials, encode_partial
-from loki_py.runtime.clock import Clock, SystemClock
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import ReadStats
 from loki_py.storage.cache import (
     Cache,
     EmbeddedCache,

@@ -12,16 +12,16 @@ from typing import NamedTuple, TypeVar
 
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.cluster.protocols import Warned, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
-from loki_py.model.components import Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
-from loki_py.model.scan import ReadStats, Skipped
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -42,7 +42,7 @@ from loki_py.querier.requests import (
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.shared_ranges import KnownRange, SharedRanges
 from loki_py.querier.sources.catalog import Selected, Sources
-from loki_py.runtime.clock import Clock
+from loki_py.scan.spec import ReadStats, Skipped
 
 T = TypeVar("T")
 

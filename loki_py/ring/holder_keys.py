@@ -8,15 +8,15 @@ disks that are lost at once, the second marker knows of the first.
 from collections.abc import Callable, Collection, Mapping
 from typing import TypeAlias
 
+from loki_py.base.runtime.clock import Clock, new_ulid
+from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ValidationFailed
-from loki_py.kv.abc import KvStore, KvUnavailable, RevisionConflict
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, decode_instance, encode_instance
+from loki_py.ring.kv.abc import KvStore, KvUnavailable, RevisionConflict
 from loki_py.ring.lifecycler import InstanceSuperseded
 from loki_py.ring.repairs import Keys
 from loki_py.ring.settings import RingSettings
-from loki_py.runtime.clock import Clock, new_ulid
-from loki_py.runtime.logs import logger_of
 
 ATTEMPTS_MAX = 1_000
 """Attempts at one change; one fails only if another process has made its own."""

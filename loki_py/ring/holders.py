@@ -16,15 +16,15 @@ from dataclasses import replace
 import mmh3
 import msgspec
 
-from loki_py.kv.abc import KvStore
+from loki_py.base.runtime.clock import Clock
 from loki_py.ring import repairs
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.holder_keys import HolderKeys
+from loki_py.ring.kv.abc import KvStore
 from loki_py.ring.replication import ReadSet, read_set
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.views import Views
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import Clock
 
 _SETTLING = "etcd has just come back, and may not know all ingesters yet"
 

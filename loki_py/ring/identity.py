@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from loki_py.kv.abc import KvStore, RevisionConflict
-from loki_py.model.ulid import ULID_PATTERN
+from loki_py.base.encoding.ulid import ULID_PATTERN
 from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.kv.abc import KvStore, RevisionConflict
 
 CLUSTER_KEY = "installation"
 

@@ -14,16 +14,13 @@ from pathlib import Path
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import TaskService, backoff_s
+from loki_py.base.system.linux import sync_file
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError, Unavailable
-from loki_py.kv.abc import (
-    KvListing,
-    KvStore,
-    KvUnavailable,
-    LeaseGone,
-    RevisionConflict,
-)
-from loki_py.model.json_types import decoder_of
 from loki_py.ring.desc import (
     TOKEN_END,
     TOKENS_MAX,
@@ -33,14 +30,15 @@ from loki_py.ring.desc import (
     encode_instance,
 )
 from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.kv.abc import (
+    KvListing,
+    KvStore,
+    KvUnavailable,
+    LeaseGone,
+    RevisionConflict,
+)
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import claim_tokens, peers_of
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import TaskService, backoff_s
-from loki_py.system import (
-    sync_file,
-)
 
 VERSION = 1
 _log = logger_of("ring")

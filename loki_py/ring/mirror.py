@@ -16,12 +16,12 @@ Trouble in the store must not look like the death of instances:
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import CorruptData
-from loki_py.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc, decode_instance
+from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.settings import RingSettings
-from loki_py.runtime.clock import Clock
 
 GRACE_HEARTBEATS = 3
 """How long an ACTIVE instance outlives an entry that was deleted unannounced."""

@@ -10,21 +10,21 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import TaskService, backoff_s
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
-from loki_py.kv.abc import (
+from loki_py.ring.desc import InstanceDesc, RingDesc, encode_instance
+from loki_py.ring.kv.abc import (
     KvStore,
     KvUnavailable,
     RevisionCompacted,
     RevisionConflict,
 )
-from loki_py.ring.desc import InstanceDesc, RingDesc, encode_instance
 from loki_py.ring.lookup import ReplicaTable, TableCache
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import TaskService, backoff_s
 
 SETTLE_NS = 5 * NS_PER_S
 """How long a process that started during an outage of the store distrusts it: running

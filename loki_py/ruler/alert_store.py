@@ -15,14 +15,14 @@ from typing import TypeVar
 
 import msgspec
 
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.model.results import Labels
 from loki_py.ruler.alerts import Alert, Alerts
 from loki_py.ruler.groups import RuleId
 from loki_py.ruler.store import decode_versioned, key_prefix, newest_of
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 

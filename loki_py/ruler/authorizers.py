@@ -13,12 +13,12 @@ from urllib.parse import quote_plus, urlencode
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import coerced
+from loki_py.base.runtime.clock import Clock
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import OAuth2Config, SigV4Config
 from loki_py.config.units import NS_PER_S
-from loki_py.model.json_types import coerced
 from loki_py.ruler.endpoints import Endpoint, Target
-from loki_py.runtime.clock import Clock
 
 EXPIRY_MARGIN_S = 10
 """A token is replaced this long before it expires."""

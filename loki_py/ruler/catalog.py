@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.config.limits import Overrides
 from loki_py.errors import RequestRejected
 from loki_py.ruler.alert_store import (
@@ -23,7 +24,6 @@ from loki_py.ruler.groups import NamedGroup, RuleGroup
 from loki_py.ruler.service import Ruler
 from loki_py.ruler.store import RuleStore
 from loki_py.ruler.validation import check_counts, check_groups
-from loki_py.runtime.clock import Clock
 
 
 @dataclass(frozen=True, slots=True)

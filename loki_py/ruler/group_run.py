@@ -10,6 +10,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeAlias
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LokiError
 from loki_py.logql import ast
@@ -35,9 +38,6 @@ from loki_py.ruler.groups import NamedGroup, Rule, RuleId
 from loki_py.ruler.notifier import Notifier, link_to, notice_of
 from loki_py.ruler.remote_write import RemoteWriter
 from loki_py.ruler.templates import Surroundings, TemplateExpander
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import in_own_thread
 
 INTERVAL_NS_MIN = 1_000_000_000
 """Groups of tenants are not evaluated more often, whatever their interval."""

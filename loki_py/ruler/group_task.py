@@ -11,13 +11,13 @@ from functools import partial
 
 import mmh3
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import FairSemaphore
+from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, encode_alerts
 from loki_py.ruler.group_run import GroupRun
 from loki_py.ruler.metrics import GroupMetrics
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.scheduler import FairSemaphore
-from loki_py.runtime.tasks import backoff_s, end_task
 
 STORED_NS = 5 * 60 * 1_000_000_000
 """After so long, alerts are stored again although they did not change: their age shows

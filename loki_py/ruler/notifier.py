@@ -13,6 +13,9 @@ from urllib.parse import quote_plus
 
 import msgspec
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import AlertmanagerConfig, RulerConfig, with_own
@@ -24,9 +27,6 @@ from loki_py.ruler.alerts import Alert, labels_with
 from loki_py.ruler.metrics import NotifierMetrics
 from loki_py.ruler.receivers import Alertmanagers, Receiver, alertmanager_target
 from loki_py.ruler.relabel import relabelled
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
 
 BATCH_MAX = 256
 """Notices of one request."""

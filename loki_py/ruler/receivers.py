@@ -10,6 +10,9 @@ from urllib.parse import urlsplit
 
 from pydantic import SecretStr
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.client.connection import RequestFailed, Server, certificate_of
 from loki_py.config.ruler_schema import (
     AlertmanagerClientConfig,
@@ -21,9 +24,6 @@ from loki_py.config.ruler_schema import (
 from loki_py.config.units import NS_PER_S
 from loki_py.ruler.authorizers import OAuth2, SigV4
 from loki_py.ruler.endpoints import USER_AGENT, Authorizer, Endpoint, Target
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import in_own_thread
 
 ALERTS_PATH = "/api/v2/alerts"
 

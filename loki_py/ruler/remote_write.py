@@ -13,6 +13,9 @@ from pathlib import Path
 from typing import TypeAlias
 from urllib.parse import quote, unquote
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import backoff_s, end_task
 from loki_py.client.connection import RequestFailed
 from loki_py.config.limits import Limits
 from loki_py.config.ruler_schema import (
@@ -27,9 +30,6 @@ from loki_py.ruler.metrics import WriterMetrics
 from loki_py.ruler.receivers import Receiver, RemoteWriteTargets
 from loki_py.ruler.relabel import relabelled
 from loki_py.ruler.sample_files import Closed, Part, SampleFiles, read_parts
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.tasks import backoff_s, end_task
 from loki_py.wire.remote_write import compressed, decompressed, encode_samples
 
 REFRESH_NS = 10 * NS_PER_S

@@ -5,7 +5,7 @@ Format (docs/formats/samples.md):
     <folder>/<number>.open                      samples are still added
     <folder>/<number>-<count>-<time>.samples    complete: samples, newest time in ms
 
-    file    := frame*                  frames as in `encoding.framing`, seed 0
+    file    := frame*                  frames as in `base.encoding.framing`, seed 0
     payload := time:u64le count:u32le request:u8[*]
 
 `request` is that of `wire.remote_write`, compressed. A file is always sent as the
@@ -26,9 +26,9 @@ from errno import ENOSPC
 from pathlib import Path
 from typing import BinaryIO
 
-from loki_py.encoding.framing import Frame, encode_frame, iter_frames_or_damage
+from loki_py.base.encoding.framing import Frame, encode_frame, iter_frames_or_damage
+from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import UnknownVersion
-from loki_py.runtime.logs import logger_of
 
 FILE_BYTES_MAX = 16 * 1024 * 1024
 """A file of this size is closed, however few samples it has."""

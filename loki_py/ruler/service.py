@@ -10,6 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.scheduler import FairSemaphore
+from loki_py.base.runtime.tasks import end_task
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, alerts_prefix
 from loki_py.ruler.group_run import Evaluator, GroupRun
@@ -17,9 +20,6 @@ from loki_py.ruler.group_task import GroupTask
 from loki_py.ruler.groups import NamedGroup
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.store import RuleStore
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.scheduler import FairSemaphore
-from loki_py.runtime.tasks import end_task
 from loki_py.storage.abc import ObjectStore
 
 GROUPS_AT_ONCE = 16

@@ -17,6 +17,9 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import (
     CorruptData,
     ObjectNotFound,
@@ -26,14 +29,11 @@ from loki_py.errors import (
     UnknownVersion,
     ValidationFailed,
 )
-from loki_py.model.json_types import decoder_of
 from loki_py.model.object_keys import prefix_of
 from loki_py.model.tenants import check_tenant
 from loki_py.ruler.groups import NamedGroup, RuleGroup, in_order
 from loki_py.ruler.validation import check_groups
 from loki_py.ruler.yaml_reading import read_file
-from loki_py.runtime.clock import new_ulid
-from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import tenants_in
 from loki_py.storage.removal import Reason, remove_object

@@ -12,6 +12,7 @@ from typing import Protocol, TypeAlias
 
 import numpy as np
 
+from loki_py.base.runtime.tasks import in_own_thread
 from loki_py.errors import RequestRejected, ValidationFailed
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
@@ -25,7 +26,6 @@ from loki_py.ruler.evaluation import (
 )
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.templates import Surroundings, TemplateExpander
-from loki_py.runtime.tasks import in_own_thread
 
 EVALUATIONS_MAX = 11_000
 """The most evaluations of a rule."""

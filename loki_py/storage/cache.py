@@ -14,9 +14,9 @@ from typing import Protocol
 
 from prometheus_client import CollectorRegistry, Histogram
 
-from loki_py.encoding.checksum import crc32c, crc32c_of_all
-from loki_py.runtime.lru import Lru
-from loki_py.runtime.metrics import Metrics
+from loki_py.base.encoding.checksum import crc32c, crc32c_of_all
+from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.metrics import Metrics
 
 FORMAT_VERSION = 1
 """Part of frames and keys, so that a new version ignores the values of older ones."""

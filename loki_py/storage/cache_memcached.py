@@ -22,10 +22,10 @@ from pymemcache import Client
 from pymemcache.client.rendezvous import RendezvousHash
 from pymemcache.exceptions import MemcacheServerError
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import Throttle, logger_of
 from loki_py.config.storage_schema import MemcachedConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import Throttle, logger_of
 from loki_py.storage.cache import CacheMetrics
 
 Address: TypeAlias = tuple[str, int]

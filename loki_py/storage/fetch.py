@@ -11,7 +11,7 @@ from typing import TypeAlias, TypeVar
 
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import ByteRange, coalesce
+from loki_py.chunks.pack.byte_ranges import ByteRange, coalesce
 from loki_py.errors import TruncatedData
 
 T = TypeVar("T")

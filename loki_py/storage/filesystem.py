@@ -14,12 +14,12 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from loki_py.base.system.folders import make_folder, sync_folder
+from loki_py.base.system.linux import is_cached
+from loki_py.base.system.paced_writes import write_paced
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import check_key, check_prefix, is_key
 from loki_py.storage.ranges import RangeInput
-from loki_py.system import is_cached
-from loki_py.wal.folders import make_folder, sync_folder
-from loki_py.wal.paced_writes import write_paced
 
 UNFINISHED_FOLDER = ".unfinished"
 """Objects are written here before they are renamed; no key starts with a dot."""

@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterator
 
 import pyarrow as pa
 
-from loki_py.chunks.pack_check import check_decoding
-from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack.check import check_decoding
+from loki_py.chunks.pack.reader import Pack
 from loki_py.errors import CorruptData, ObjectNotFound, Undecodable
 from loki_py.index.files import PackEntry, PackRef
 from loki_py.model.object_keys import ObjectKind, parts_of_key, prefix_of, tenant_of

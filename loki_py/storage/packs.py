@@ -2,8 +2,8 @@
 
 import pyarrow as pa
 
-from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.chunks.pack.reader import Pack
 from loki_py.errors import TruncatedData
 from loki_py.index.files import PackRef
 from loki_py.storage.abc import ObjectStore

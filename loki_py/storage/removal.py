@@ -8,8 +8,8 @@ Blocking; called on threads.
 
 from enum import Enum
 
+from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import ObjectNotFound
-from loki_py.runtime.logs import logger_of
 from loki_py.storage.abc import ObjectStore
 
 log = logger_of("storage")

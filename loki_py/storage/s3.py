@@ -26,13 +26,13 @@ from botocore.exceptions import BotoCoreError, ClientError
 from prometheus_client import CollectorRegistry, Histogram
 from urllib3.exceptions import HTTPError
 
+from loki_py.base.encoding.checksum import crc32c, crc32c_of_all
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.tasks import backoff_s
 from loki_py.config.storage_schema import S3BackoffConfig, S3Config, S3SseConfig
 from loki_py.config.units import NS_PER_S
-from loki_py.encoding.checksum import crc32c, crc32c_of_all
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.metrics import Metrics
-from loki_py.runtime.tasks import backoff_s
 from loki_py.storage.abc import StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.ranges import RangeInput

@@ -18,11 +18,11 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
-from loki_py.model.json_types import decoder_of
 from loki_py.model.matchers import Matcher
-from loki_py.model.scan import Columns, Scan
-from loki_py.model.scopes import Spans
+from loki_py.scan.scopes import Spans
+from loki_py.scan.spec import Columns, Scan
 
 MAGIC = b"LP"
 VERSION = 1

@@ -5,8 +5,8 @@ from functools import cached_property
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from loki_py.base.encoding.compression import decompress
 from loki_py.config.otlp import OtlpRules
-from loki_py.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody

@@ -22,7 +22,7 @@ from loki_py.model.batch import (
 )
 from loki_py.model.joined_batch import JoinedBatch, check_distinct_names
 from loki_py.model.labels import LabelSet, normalized_name
-from loki_py.model.scopes import Flags
+from loki_py.scan.scopes import Flags
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.otlp_values import flattened
 

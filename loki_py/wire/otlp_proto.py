@@ -16,11 +16,11 @@ from google.protobuf.message import DecodeError
 from opentelemetry.proto.common.v1 import common_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
 
+from loki_py.base.encoding.words import words_of
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.config.otlp import OtlpRules
 from loki_py.errors import ValidationFailed
-from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import Rows, bytes_of, value_bytes_of
-from loki_py.model.words import words_of
 from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
     SEVERITY_TEXT,

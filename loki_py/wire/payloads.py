@@ -22,8 +22,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.encoding.decbuf import Decbuf
-from loki_py.encoding.writer_options import ipc_options
+from loki_py.base.encoding.decbuf import Decbuf
+from loki_py.base.encoding.writer_options import ipc_options
 from loki_py.errors import CorruptData, RequestRejected
 from loki_py.model.batch import (
     METADATA_COLUMNS_MAX,
@@ -32,11 +32,11 @@ from loki_py.model.batch import (
     array_of,
     within_columns_max,
 )
-from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.pattern_rows import PatternRows, check_rows
-from loki_py.model.range_digests import RangeDigests
 from loki_py.model.runs import StreamRuns
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.range_digests import RangeDigests
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 from loki_py.wire.messages import (

@@ -5,7 +5,7 @@ from enum import Enum
 from itertools import pairwise
 from typing import Any
 
-from loki_py.encoding.compression import decompress
+from loki_py.base.encoding.compression import decompress
 from loki_py.errors import ValidationFailed
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.wire.bodies import NO_STREAMS, Decoder, PlainBody

@@ -8,12 +8,12 @@ from typing import Literal, NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.words import Bytes
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.errors import ValidationFailed
-from loki_py.kernels.sandbox import Output, run
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex, Timestamps
 from loki_py.model.joined_batch import JoinedBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.words import Bytes
 from loki_py.wire.label_text import LABELS_BYTES_MAX, check_count
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.text import texts_of

@@ -17,10 +17,10 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import ValidationFailed
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.model.json_types import decoder_of
 from loki_py.model.labels import LabelSet
 from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import (

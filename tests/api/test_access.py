@@ -5,15 +5,15 @@ from hashlib import sha256
 
 import pytest
 
-from loki_py.api.access import (
+from loki_py.api.auth.access import (
     AUTHORIZATION_CHARS_MAX,
     Access,
     Gate,
     Guard,
     access_of,
 )
-from loki_py.api.tenants import Tenancy
-from loki_py.api.tokens import TokenBook
+from loki_py.api.auth.tenants import Tenancy
+from loki_py.api.auth.tokens import TokenBook
 from loki_py.config.security_schema import TokenConfig
 from loki_py.errors import AccessDenied, TenantInvalid
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from loki_py.api.audit import CALLERS_MAX, QUERY_CHARS_MAX, AdminCall, AuditLog
-from loki_py.runtime.clock import ManualClock
+from loki_py.api.auth.audit import CALLERS_MAX, QUERY_CHARS_MAX, AdminCall, AuditLog
+from loki_py.base.runtime.clock import ManualClock
 
 CALL = {
     "who": "bob",

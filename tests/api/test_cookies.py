@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.api.cookies import NAME, authorization_of, cookie_of, fits_cookie
+from loki_py.api.auth.cookies import NAME, authorization_of, cookie_of, fits_cookie
 
 COOKIE = (b"cookie", f"theme=dark; {NAME}=secret; other=1".encode())
 

@@ -6,14 +6,14 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from loki_py.api.encode import (
+from loki_py.api.query.encode import (
     encode_json,
     encode_names,
     encode_result,
     encode_series,
 )
-from loki_py.api.numbers import seconds_of, strings_of
-from loki_py.api.stats import stats_of
+from loki_py.api.query.numbers import seconds_of, strings_of
+from loki_py.api.query.stats import stats_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import (
     Categories,
@@ -22,8 +22,8 @@ from loki_py.model.results import (
     Streams,
     Vector,
 )
-from loki_py.model.scan import ReadStats, Skipped
 from loki_py.querier.requests import QueryCost
+from loki_py.scan.spec import ReadStats, Skipped
 
 S = 1_000_000_000
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.api.encode import encode_batches, encode_json, encode_result
-from loki_py.api.responses import EncodedResponse, compress
+from loki_py.api.http.responses import EncodedResponse, compress
+from loki_py.api.query.encode import encode_batches, encode_json, encode_result
 from loki_py.model.results import Categories, Streams
 
 STATS = {"summary": {"x": 1}}

@@ -7,17 +7,17 @@ import numpy as np
 import pytest
 from fakes.listener import new_server
 
-from loki_py.api import index as module
+from loki_py.analysis.patterns.querier import Pattern, PatternAnswer
 from loki_py.api.context import ApiContext, Tenancy
+from loki_py.api.query import index as module
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
+from loki_py.cluster.protocols import Warned
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.model.components import Warned
 from loki_py.model.results import Result, Vector
-from loki_py.patterns.querier import Pattern, PatternAnswer
 from loki_py.querier.metadata.detected_fields import Field
 from loki_py.querier.metadata.service import FieldsRequest, IndexStats, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost, QueryResponse
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
 
 S = 1_000_000_000
 NOW_S = 1_700_000_000

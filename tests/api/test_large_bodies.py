@@ -6,10 +6,10 @@ import json
 import pytest
 from fakes.push_bodies import push_body_of
 
-from loki_py.api import large_bodies
-from loki_py.api.bodies import BytesInFlight
-from loki_py.api.large_bodies import LargeBodies
-from loki_py.api.push_bodies import SMALL_BYTES_MAX, PushCaps
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push import large_bodies
+from loki_py.api.push.bodies import SMALL_BYTES_MAX, PushCaps
+from loki_py.api.push.large_bodies import LargeBodies
 from loki_py.errors import BodyTooLarge, Overloaded, ValidationFailed
 from loki_py.wire.bodies import DecodedPush
 from loki_py.wire.push import PushDecoder

@@ -7,11 +7,11 @@ from hashlib import sha256
 import httpx
 import pytest
 
-from loki_py.api.stats import stats_of
+from loki_py.api.query.stats import stats_of
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.querier.requests import QueryCost
-from loki_py.runtime.logs import LogLevel
 
 
 @pytest.fixture(scope="module")

@@ -20,15 +20,18 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs, ScopeLogs
 from structlog.testing import capture_logs
 
-from loki_py.api import otlp_grpc_server
-from loki_py.api.access import Guard
-from loki_py.api.bodies import BytesInFlight
+from loki_py.api.auth.access import Guard
+from loki_py.api.auth.tokens import TokenBook
 from loki_py.api.context import ApiContext, Tenancy
-from loki_py.api.otlp import otlp_acceptor
-from loki_py.api.otlp_grpc import ROUTE, OtlpCalls, cut_for_trailers
-from loki_py.api.otlp_grpc_listener import OtlpGrpc
-from loki_py.api.push_bodies import PushCaps
-from loki_py.api.tokens import TokenBook
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push import otlp_grpc_server
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.otlp import otlp_acceptor
+from loki_py.api.push.otlp_grpc import ROUTE, OtlpCalls, cut_for_trailers
+from loki_py.api.push.otlp_grpc_listener import OtlpGrpc
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
+from loki_py.config.certificates import ServerCertificates
 from loki_py.config.grpc_schema import ServerTlsConfig
 from loki_py.config.limits import StaticOverrides
 from loki_py.config.schema import OtlpConfig, ServerConfig
@@ -40,9 +43,6 @@ from loki_py.errors import (
     NotReady,
     ValidationFailed,
 )
-from loki_py.runtime.certificates import ServerCertificates
-from loki_py.runtime.clock import SystemClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
 
 MIB = 1 << 20
 TENANT = ("x-scope-orgid", "t1")

@@ -6,16 +6,16 @@ import json
 import pytest
 from fakes.pushes import Pushes
 
-from loki_py.api.bodies import BytesInFlight
 from loki_py.api.context import ApiContext, Tenancy
-from loki_py.api.otlp import OTLP, otlp_acceptor
-from loki_py.api.push import PushRoute
-from loki_py.api.push_bodies import PushCaps
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import PushRoute
+from loki_py.api.push.otlp import OTLP, otlp_acceptor
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 from loki_py.config.limits import StaticOverrides
 from loki_py.errors import DurabilityFailed, LimitExceeded, ValidationFailed
-from loki_py.runtime.clock import SystemClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
-from loki_py.wire.otlp_answers import encode_status
+from loki_py.wire.otlp_responses import encode_status
 
 ONE_RECORD = json.dumps(
     {"resourceLogs": [{"scopeLogs": [{"logRecords": [{"timeUnixNano": "1"}]}]}]}

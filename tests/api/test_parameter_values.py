@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.api.parameters import (
+from loki_py.api.http.parameters import (
     INT64_MAX,
     INT64_MIN,
     parse_duration,

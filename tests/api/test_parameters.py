@@ -5,10 +5,11 @@ import pytest
 from fakes.listener import new_server
 from fakes.queries import FakeQueries
 
-from loki_py.api import labels, query
 from loki_py.api.context import ApiContext, Tenancy
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
+from loki_py.api.query import labels
+from loki_py.api.query import queries as query
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 
 S = 1_000_000_000
 NOW_NS = 1_767_229_200 * S

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.api.encode import encode_result
-from loki_py.api.numbers import points_of, seconds_of, text_of
+from loki_py.api.query.encode import encode_result
+from loki_py.api.query.numbers import points_of, seconds_of, text_of
 from loki_py.model.results import Matrix
 
 S = 1_000_000_000
@@ -88,7 +88,7 @@ def test_labels_of_a_matrix_are_escaped_and_points_are_not_looked_at():
 
 
 def test_series_beyond_one_call_of_the_kernel_follow_in_order(monkeypatch):
-    monkeypatch.setattr("loki_py.api.numbers.POINTS_AT_ONCE", 7)
+    monkeypatch.setattr("loki_py.api.query.numbers.POINTS_AT_ONCE", 7)
     values = np.arange(15.0).reshape(5, 3) - 2
     matrix = matrix_of(values, values != 7, 1_767_225_600 * S, S)
 

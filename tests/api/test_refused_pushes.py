@@ -9,10 +9,10 @@ import pytest
 from fakes.pushes import Pushes
 
 from bench.server import Server
-from loki_py.api import push
-from loki_py.api.bodies import BytesInFlight
-from loki_py.api.push import Acceptor, PushedBody
-from loki_py.api.push_bodies import PushCaps
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push import handler as push
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import Acceptor, PushedBody
 from loki_py.errors import IngestionRateExceeded
 from loki_py.wire.push import PushDecoder
 

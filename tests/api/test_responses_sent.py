@@ -8,11 +8,11 @@ from fastapi import APIRouter
 from structlog.testing import capture_logs
 
 from loki_py.api.context import ApiContext, Tenancy
-from loki_py.api.responses import EncodedResponse
+from loki_py.api.http.responses import EncodedResponse
+from loki_py.api.http.sending import SLICE_BYTES_MAX
 from loki_py.api.route import LokiRoute
-from loki_py.api.sending import SLICE_BYTES_MAX
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 
 COUNT = "loki_request_duration_seconds_count"
 SUM = "loki_request_duration_seconds_sum"

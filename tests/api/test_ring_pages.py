@@ -5,7 +5,7 @@ import json
 import pytest
 from fakes.rings import NS_PER_S, instance, ring_of
 
-from loki_py.api.ring_pages import ring_html, ring_json
+from loki_py.api.admin.ring_pages import ring_html, ring_json
 from loki_py.ring.desc import InstanceState
 from loki_py.ring.status import ClusterStatus, PossibleLoss, Release, RunningRepair
 

@@ -6,10 +6,10 @@ from hashlib import sha256
 import httpx
 import pytest
 
-from loki_py.api.rules import GROUP_BYTES_MAX
+from loki_py.api.admin.rules import GROUP_BYTES_MAX
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 RULES = "/loki/api/v1/rules"
 GROUP = "name: g\nrules: [{record: a, expr: vector(1)}]\n"

@@ -11,13 +11,22 @@ from fakes.listener import new_server
 from fakes.queries import FakeQueries
 from fakes.rings import instance, ring_of
 
-from loki_py.api import admin, labels, query, requests, ring, route
-from loki_py.api.bodies import BytesInFlight
+from loki_py.api import route
+from loki_py.api.admin import process as admin
+from loki_py.api.admin import ring
+from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import ApiContext, Process, Tenancy
-from loki_py.api.push import PUSH_ROUTES, loki_route
-from loki_py.api.push_bodies import PushCaps
-from loki_py.api.ring_pages import Rings
+from loki_py.api.http import requests
+from loki_py.api.http.bodies import BytesInFlight
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import PUSH_ROUTES, loki_route
+from loki_py.api.query import labels
+from loki_py.api.query import queries as query
 from loki_py.api.server import clean_path
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.lifecycle import Lifecycle
+from loki_py.base.runtime.logs import LogLevel
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.errors import (
@@ -28,10 +37,6 @@ from loki_py.errors import (
     QueryTimeout,
     ValidationFailed,
 )
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.lifecycle import Lifecycle
-from loki_py.runtime.logs import LogLevel
-from loki_py.runtime.metrics import RequestMetrics, new_registry
 
 PUSH = "/loki/api/v1/push"
 JSON = {"Content-Type": "application/json"}

@@ -3,8 +3,8 @@
 import httpx
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 
 async def test_a_token_that_no_cookie_can_hold_is_not_kept(tmp_path):

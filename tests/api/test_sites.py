@@ -6,7 +6,7 @@ localhost alone, and sends `Origin` with everything but links, frames and images
 
 import pytest
 
-from loki_py.api.sites import Sites, is_from_browser
+from loki_py.api.auth.sites import Sites, is_from_browser
 from loki_py.errors import AccessDenied
 
 HERE = "localhost:3100"

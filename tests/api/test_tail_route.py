@@ -10,16 +10,16 @@ import pyarrow as pa
 import pytest
 from fakes.listener import new_server
 
-from loki_py.api import tail as module
 from loki_py.api.context import ApiContext, Tenancy
-from loki_py.api.tail import encode_frame, encode_legacy_frame
+from loki_py.api.query import tail as module
+from loki_py.api.query.tail import encode_frame, encode_legacy_frame
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 from loki_py.errors import DataUnreadable, QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Categories
 from loki_py.querier.limits import LimitBroken
 from loki_py.querier.tail.service import Dropped, TailEnded, TailFrame
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.metrics import RequestMetrics, new_registry
 
 T = 1_700_000_000_000_000_000
 A, B = (("app", "a"),), (("app", "b"),)

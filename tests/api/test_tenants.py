@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.api.tenants import Tenancy, only_value, parse_tenant, parse_tenants
+from loki_py.api.auth.tenants import Tenancy, only_value, parse_tenant, parse_tenants
 from loki_py.errors import TenantInvalid, ValidationFailed
 
 

@@ -7,12 +7,12 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from loki_py.api.access import Access, Gate, Guard
-from loki_py.api.tenants import Tenancy
-from loki_py.api.tokens import JwtVerifier, TokenBook
+from loki_py.api.auth.access import Access, Gate, Guard
+from loki_py.api.auth.tenants import Tenancy
+from loki_py.api.auth.tokens import JwtVerifier, TokenBook
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.security_schema import JwtConfig
 from loki_py.errors import AccessDenied, ConfigInvalid
-from loki_py.runtime.clock import SystemClock
 
 FAR_S = 4_000_000_000
 CLAIMS = {

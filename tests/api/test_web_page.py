@@ -4,10 +4,10 @@ import re
 
 import httpx
 
-from loki_py.api.web_page import page_files
+from loki_py.api.web_ui import page_files
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 FILES_BYTES_MAX = 300_000
 

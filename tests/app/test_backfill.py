@@ -8,11 +8,11 @@ from fakes.entry_batches import batch_of
 from prometheus_client import CollectorRegistry
 from test_deleted_for_good import API, HOUR, Store
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import backfill
 from loki_py.distributor.metrics import DistributorMetrics
-from loki_py.model.components import PushAnswer
-from loki_py.runtime.clock import ManualClock
 
 TIGHT = [
     "limits_config.ingestion_rate_mb=0.001",

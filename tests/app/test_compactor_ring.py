@@ -5,10 +5,10 @@ import asyncio
 from fakes.memory_kv import MemoryKv
 
 from loki_py.app.membership import CompactorRing
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.schema import Config
 from loki_py.ring.identity import OwnIdentity
 from loki_py.ring.settings import OwnInstance
-from loki_py.runtime.clock import SystemClock
 
 
 async def until(condition):

@@ -10,8 +10,8 @@ from fakes.compactors import InProcess
 from loki_py.app.environment import SystemEnvironment
 from loki_py.app.merge_process import workspace_of
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 S = 1_000_000_000
 HOUR = 3_600 * S

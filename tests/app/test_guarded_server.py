@@ -10,12 +10,12 @@ from typing import get_args
 import httpx
 import pytest
 
-from loki_py.api.access import Access
+from loki_py.api.auth.access import Access
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.config.security_schema import ScopeName
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.logs import LogLevel
 
 CONFIG = """
 auth_enabled: true

@@ -6,7 +6,7 @@ import pytest
 import uvicorn
 from uvicorn.server import ServerState
 
-from loki_py.api.push import IDLE_KEY
+from loki_py.api.push.handler import IDLE_KEY
 from loki_py.app.http_protocol import HttpProtocol, Patience
 
 REQUEST = b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n"

@@ -49,7 +49,10 @@ def test_plain_server_starts_without_what_others_need():
         ("serve", {"http", "loki_py.client", "loki_py.cli.options", "pydantic"}),
         ("delete", {"loki_py.cli.client_commands", "yaml", "numpy"}),
         ("rules", {"loki_py.cli.client_commands", "pydantic", "numpy"}),
-        ("query", {"loki_py.cli.delete_commands", "loki_py.config.schema", "numpy"}),
+        (
+            "query",
+            {"loki_py.cli.admin.delete_commands", "loki_py.config.schema", "numpy"},
+        ),
     ],
 )
 def test_a_command_starts_without_the_others(name, without):

@@ -13,8 +13,8 @@ from fakes.certificates import Authority
 from bench.ports import free_port
 from loki_py.app.serve import _serve
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 TLS = "server.http_tls_config"
 DAY_S, SOON_S = 86_400, 5

@@ -10,21 +10,21 @@ from fakes.rings import instance
 
 from loki_py.app import membership
 from loki_py.app.membership import IngesterMembership
+from loki_py.base.runtime.clock import ManualClock, new_ulid
 from loki_py.errors import NotReady, Unavailable, ValidationFailed
 from loki_py.ingester import disk_id, own_holder
 from loki_py.ingester.disk_id import DiskId
 from loki_py.ingester.own_holder import REFRESH_NS, OwnHolder
 from loki_py.ingester.repair import Repairer
-from loki_py.kv.abc import KvUnavailable
 from loki_py.ring import repairs
 from loki_py.ring.desc import Placement, encode_instance
 from loki_py.ring.holders import DataRing
 from loki_py.ring.identity import OwnIdentity
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
 from loki_py.ring.replication import ReadTracker
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import CORRECTING_NS, SETTLE_NS
-from loki_py.runtime.clock import ManualClock, new_ulid
 
 
 class FakeIngester:

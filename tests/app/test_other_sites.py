@@ -6,9 +6,9 @@ import httpx
 import pytest
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.logs import LogLevel
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE")
 CHANGED_BY_GET = {

@@ -9,9 +9,9 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.app.environment import SYSTEM
 from loki_py.app.stores import store_of
+from loki_py.base.encoding.ulid import ulid_of
 from loki_py.config.loader import parse_config
 from loki_py.model.object_keys import pack_key
-from loki_py.model.ulid import ulid_of
 from loki_py.storage.abc import StoreRefused
 from loki_py.storage.s3 import S3Metrics, S3Store, new_client
 

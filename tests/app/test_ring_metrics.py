@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
-from loki_py.api.ring_pages import Rings
+from loki_py.api.admin.ring_pages import Rings
 from loki_py.app.ring_metrics import register_ring_metrics
 from loki_py.app.wiring import AloneView
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc

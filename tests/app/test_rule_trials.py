@@ -4,8 +4,8 @@ import httpx
 import pytest
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 MINUTE_NS = 60_000_000_000
 START_NS = 29_000_000 * MINUTE_NS

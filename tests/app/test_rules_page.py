@@ -8,9 +8,9 @@ import pytest
 import yaml
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.cli.main import command_line
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 PAGE = (Path(__file__).parents[2] / "docs" / "rules.md").read_text()
 MINUTE_NS = 60_000_000_000

@@ -6,10 +6,10 @@ import httpx
 import pytest
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.limits import Limits
 from loki_py.config.loader import parse_config
 from loki_py.querier.sources.federation import strictest
-from loki_py.runtime.logs import LogLevel
 
 NOW_NS = time.time_ns() // 10**9 * 10**9
 BOTH = "b|a|a"

@@ -5,7 +5,7 @@ from fakes.flushes import flush, rows_stored
 from fakes.memory_store import MemoryStore
 
 from loki_py.app.shared_formats import READS
-from loki_py.chunks import pack_format
+from loki_py.chunks.pack import format as pack_format
 from loki_py.deletion import requests
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import DataUnreadable

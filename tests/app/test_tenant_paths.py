@@ -6,9 +6,9 @@ import httpx
 import pytest
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.clock import SystemClock
-from loki_py.runtime.logs import LogLevel
 
 PUSH = "/loki/api/v1/push"
 JSON = {"Content-Type": "application/json"}

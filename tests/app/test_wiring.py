@@ -5,9 +5,9 @@ import pytest
 from bench.ports import free_port
 from loki_py.app.machine import DataLock
 from loki_py.app.wiring import instance_id_of, wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.errors import ConfigInvalid, NotReady
-from loki_py.runtime.logs import LogLevel
 
 
 def test_unknown_target_is_refused():

@@ -8,11 +8,13 @@ from fakes.entry_batches import batch_of, entry_rows, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.chunks import block_rows, blocks, line_checks
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.block_sections import InMemory
-from loki_py.chunks.block_writer import encode_block_file
-from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.chunks.block import format as blocks
+from loki_py.chunks.block import line_checks
+from loki_py.chunks.block import rows as block_rows
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.block.reader import BlockFile
+from loki_py.chunks.block.sections import InMemory
+from loki_py.chunks.block.writer import encode_block_file
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import (
     BadChecksum,
@@ -23,7 +25,7 @@ from loki_py.errors import (
 )
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 
 HEADER = BlockFileHeader("ingester-0", generation=7, segment_max=42)
 A, B = {"app": "a"}, {"app": "b"}

@@ -4,8 +4,9 @@ import numpy as np
 import pyarrow as pa
 from fakes.format_pages import hex_example
 
-from loki_py.chunks import blocks, pack_format
-from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.chunks.block import format as blocks
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.pack import format as pack_format
 from loki_py.model.segment_refs import SegmentRef
 
 HEADER = BlockFileHeader(

@@ -7,14 +7,15 @@ from fakes.entry_batches import batch_of, entry_rows, rows_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.chunks import block_parts, block_rows
-from loki_py.chunks.block_parts import PartSize
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.block_writer import encode_block_file
-from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.chunks.block import parts as block_parts
+from loki_py.chunks.block import rows as block_rows
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.block.parts import PartSize
+from loki_py.chunks.block.reader import BlockFile
+from loki_py.chunks.block.writer import encode_block_file
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import BadChecksum
-from loki_py.model.scan import Columns, ReadStats
+from loki_py.scan.spec import Columns, ReadStats
 
 TIMES = Columns(line=False, metadata=frozenset())
 ALL_TIME = {"start_ns": -(2**63), "end_ns": 2**63}

@@ -11,18 +11,18 @@ from fakes.entry_batches import batch_of
 from fakes.packs import released_packs, selection_of, stored_packs
 from test_packs import opened, written
 
-from loki_py.chunks.bloom_filters import (
+from loki_py.chunks.pack.bloom_filters import (
     ESCAPED,
     BloomQuery,
     _value_keys,
     bloom_read,
     ngram_keys,
 )
-from loki_py.chunks.pack_footer import UNNAMED_WINDOW
-from loki_py.chunks.pack_reader import row_read
+from loki_py.chunks.pack.footer import UNNAMED_WINDOW
+from loki_py.chunks.pack.reader import row_read
 from loki_py.model.batch import with_names_in_rest
-from loki_py.model.needles import LabelNeedle, Needles
-from loki_py.model.scan import Columns
+from loki_py.scan.needles import LabelNeedle, Needles
+from loki_py.scan.spec import Columns
 
 WORDS = ("GET", "status=500", "trace_id=", "ÄÖ", "level=Error", " ", '"', "/api/v1/")
 

@@ -9,16 +9,18 @@ from fakes.entry_batches import rows_of
 from fakes.packs import selection_of, stored_packs
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import pack_check, pack_columns, pack_decoding
-from loki_py.chunks.byte_ranges import SparseFile
-from loki_py.chunks.pack_check import check_decoding
-from loki_py.chunks.pack_decoding import FetchedRows
-from loki_py.chunks.pack_reader import row_read
-from loki_py.chunks.pack_scan import scanned
-from loki_py.chunks.pack_writer import _CheckedSink
+from loki_py.chunks.pack import check as pack_check
+from loki_py.chunks.pack import columns as pack_columns
+from loki_py.chunks.pack import decoding as pack_decoding
+from loki_py.chunks.pack.byte_ranges import SparseFile
+from loki_py.chunks.pack.check import check_decoding
+from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.reader import row_read
+from loki_py.chunks.pack.scan import scanned
+from loki_py.chunks.pack.writer import _CheckedSink
 from loki_py.errors import BadChecksum, Undecodable
 from loki_py.index.files import PackEntry, encode_index_file
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 
 NAMES = ("area", "id", "zone")
 

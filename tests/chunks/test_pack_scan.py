@@ -11,16 +11,18 @@ from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of, stored_packs
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import pack_decoding, pack_scan, page_search
-from loki_py.chunks.pack_decoding import FetchedRows
-from loki_py.chunks.pack_reader import row_read
-from loki_py.chunks.pack_scan import scanned
+from loki_py.base.encoding.string_views import is_viewed
+from loki_py.chunks.pack import decoding as pack_decoding
+from loki_py.chunks.pack import page_search
+from loki_py.chunks.pack import scan as pack_scan
+from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.reader import row_read
+from loki_py.chunks.pack.scan import scanned
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
-from loki_py.model.scan import Columns
-from loki_py.model.views import is_viewed
+from loki_py.scan.spec import Columns
 
 ROWS = 3_000
 IS_WEB = pl.col("labels").str.contains('app="web"')

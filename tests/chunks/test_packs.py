@@ -17,19 +17,20 @@ from fakes.packs import selection_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.chunks import pack_format, pack_order
-from loki_py.chunks.pack_footer import PackFooter
-from loki_py.chunks.pack_reader import Pack, filter_read, row_read
-from loki_py.chunks.pack_selection import PackSelection
-from loki_py.chunks.pack_writer import PackWriter
-from loki_py.chunks.parquet_footer import ParquetFooter
+from loki_py.chunks.pack import format as pack_format
+from loki_py.chunks.pack import order as pack_order
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.chunks.pack.parquet_footer import ParquetFooter
+from loki_py.chunks.pack.reader import Pack, filter_read, row_read
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.logql.needles import needles_of
 from loki_py.logql.parser import parse
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 
 A, B = {"app": "a"}, {"app": "b"}
 

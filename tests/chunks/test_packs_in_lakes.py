@@ -10,9 +10,9 @@ import pytest
 from fakes.entry_batches import batch_of
 from test_packs import opened, rows_read, written
 
-from loki_py.chunks import pack_schema
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.chunks.pack import schema as pack_schema
 from loki_py.chunks.sorting import sort_and_deduplicate
-from loki_py.encoding.checksum import crc32c
 from loki_py.logql.stages.promoted import parse_lines
 
 AT = 1_767_225_600_123_456_789

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from loki_py.chunks.parquet_footer import ParquetFooter
+from loki_py.chunks.pack.parquet_footer import ParquetFooter
 from loki_py.errors import Undecodable
 
 ROWS = 400

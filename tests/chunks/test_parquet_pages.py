@@ -7,9 +7,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from loki_py.chunks.parquet_footer import ParquetFooter
-from loki_py.chunks.parquet_pages import texts_of
-from loki_py.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.chunks.pack.parquet_footer import ParquetFooter
+from loki_py.chunks.pack.parquet_pages import texts_of
 
 
 def column_of(rng, rows):

@@ -11,8 +11,8 @@ from fakes.packs import selection_of
 from fakes.sums import points_of
 from test_packs import opened, sorted_batch, written
 
-from loki_py.chunks import promoted_fields
-from loki_py.chunks.pack_reader import promoted_share, row_read
+from loki_py.chunks.pack import promoted_fields
+from loki_py.chunks.pack.reader import promoted_share, row_read
 from loki_py.errors import QueryInvalid
 from loki_py.logql.exec import range_leaf
 from loki_py.logql.parser import parse

@@ -4,12 +4,12 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from loki_py.cli.inspect_wal import wal_rows
+from loki_py.cli.admin.inspect_wal import wal_rows
 from loki_py.errors import CorruptData
+from loki_py.ingester.wal.records import encode_entries, encode_series
+from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.wal.records import encode_entries, encode_series
-from loki_py.wal.segment import SegmentHeader, encode_header, encode_record
 
 T = 1_767_225_600_000_000_000
 STREAM = LabelSet.of({"app": "a"})

@@ -6,8 +6,8 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
-from loki_py.cli.live import LiveScreen, level_of
-from loki_py.cli.printing import Look, Row
+from loki_py.cli.query.live import LiveScreen, level_of
+from loki_py.cli.query.printing import Look, Row
 from loki_py.cli.times import UTC
 from loki_py.client.answers import DroppedEntry
 

@@ -4,7 +4,7 @@ from datetime import UTC
 
 import pytest
 
-from loki_py.cli.printing import (
+from loki_py.cli.query.printing import (
     Look,
     Row,
     common_labels,

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from loki_py.cli.push import BatchSize, LineClock, cut
+from loki_py.cli.ingest.push import BatchSize, LineClock, cut
 
 NOW_NS = 1_767_225_600_000_000_000
 

@@ -2,7 +2,7 @@
 
 import json
 
-from loki_py.cli.inspect_commands import ROWS_MEASURED, aligned_lines, json_lines
+from loki_py.cli.admin.inspect_commands import ROWS_MEASURED, aligned_lines, json_lines
 
 
 def test_numbers_stand_to_the_right_and_texts_to_the_left():

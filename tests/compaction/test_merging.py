@@ -10,7 +10,7 @@ from fakes.compactors import DAY, HOUR, NOON, S, rows
 from fakes.flushes import flush
 from fakes.format_pages import json_example
 
-from loki_py.chunks.pack_reader import Pack
+from loki_py.chunks.pack.reader import Pack
 from loki_py.compaction import schedule
 from loki_py.compaction.merging import MergeJob, merge_files
 from loki_py.compaction.workspace import Superseded
@@ -19,7 +19,7 @@ from loki_py.index.files import MergeRecord, decode_index_file, encode_index_fil
 from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.object_keys import day_of
-from loki_py.model.removals import Retention, StreamRetention
+from loki_py.model.tombstones import Retention, StreamRetention
 
 
 async def test_replicas_that_flushed_differently_have_each_line_once(world):

@@ -5,9 +5,9 @@ from fakes.compactors import DELAY
 from fakes.flushes import ALL
 
 from loki_py.errors import PackGone
-from loki_py.model.scan import Columns, ReadStats
 from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.packs import StoreReader
+from loki_py.scan.spec import Columns, ReadStats
 
 
 async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(world):

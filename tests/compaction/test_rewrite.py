@@ -11,15 +11,15 @@ from fakes.flushes import flush
 from fakes.memory_store import MemoryStore
 from fakes.packs import released_packs, selection_of
 
-from loki_py.chunks.pack_reader import Pack, row_read
+from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.compaction import external_sort, merge, output, rewrite
 from loki_py.compaction.plan import Merge, stored_of
 from loki_py.compaction.rewrite import Rewriter
 from loki_py.config.units import DAY_NS
 from loki_py.index.files import PackEntry, decode_index_file, encode_index_file
 from loki_py.model.batch import METADATA_COLUMNS_MAX
-from loki_py.model.removals import NO_REMOVALS
-from loki_py.model.scan import Columns
+from loki_py.model.tombstones import NO_REMOVALS
+from loki_py.scan.spec import Columns
 
 HOUR = DAY_NS // 24
 START = 20_000 * DAY_NS

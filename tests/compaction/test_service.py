@@ -3,12 +3,12 @@
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON
 
+from loki_py.base.encoding.ulid import ulid_of
 from loki_py.compaction.service import IDLE_ROUNDS
 from loki_py.compaction.verify import findings_of, rebuild_index
 from loki_py.errors import UnknownVersion
 from loki_py.index import files
 from loki_py.model.object_keys import pattern_key
-from loki_py.model.ulid import ulid_of
 
 
 def findings(world):

@@ -9,8 +9,8 @@ import pyarrow as pa
 from fakes.entry_batches import selected
 
 from loki_py.model.batch import EntryBatch
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
+from loki_py.scan.fragments import BatchFragment
 
 HERE = Path(__file__).parent
 MORE = HERE / "more"

@@ -7,8 +7,8 @@ import httpx
 from conformance import replay_steps
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
-from loki_py.runtime.logs import LogLevel
 
 
 @asynccontextmanager

@@ -9,6 +9,8 @@ import pytest
 from fakes.push_bodies import push_body_of
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import Discard, PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
@@ -21,9 +23,7 @@ from loki_py.errors import (
     ValidationFailed,
 )
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Discard, PushAnswer
 from loki_py.model.labels import LabelSet
-from loki_py.runtime.clock import ManualClock
 from loki_py.wire.metadata import metadata_columns
 from loki_py.wire.push import PushDecoder
 

@@ -9,6 +9,8 @@ import pyarrow as pa
 import pytest
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import Discard, PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import groups, preparation
 from loki_py.distributor.groups import (
@@ -26,9 +28,7 @@ from loki_py.errors import (
     ValidationFailed,
 )
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Discard, PushAnswer
 from loki_py.model.labels import LabelSet
-from loki_py.runtime.clock import ManualClock
 
 NOW_NS = 1_795_210_753_000_000_000  # 2026-11-20T21:39:13Z
 A, B = LabelSet.of({"service_name": "a"}), LabelSet.of({"service_name": "b"})

@@ -9,6 +9,7 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.units import DAY_NS, HOUR_NS
 from loki_py.deletion.in_force import RemovalsInForce
@@ -17,7 +18,6 @@ from loki_py.distributor import hidden
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.errors import Unavailable
-from loki_py.runtime.clock import ManualClock
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 
+from loki_py.cluster.protocols import Discard, PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replicated import (
@@ -15,7 +16,6 @@ from loki_py.distributor.replicated import (
     TokenCache,
 )
 from loki_py.errors import LimitExceeded, QuorumNotReached, Unavailable
-from loki_py.model.components import Discard, PushAnswer
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.lookup import build_table
 

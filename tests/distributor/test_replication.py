@@ -7,6 +7,7 @@ import pyarrow as pa
 import pytest
 from fakes.rings import instance, joined
 
+from loki_py.cluster.protocols import InstanceLost
 from loki_py.distributor.replication import (
     Outcome,
     QuorumTracker,
@@ -20,7 +21,6 @@ from loki_py.errors import (
     ValidationFailed,
 )
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import InstanceLost
 from loki_py.model.labels import LabelSet
 from loki_py.ring.lookup import build_table
 

@@ -8,7 +8,7 @@ from loki_py.distributor import metrics, rate_limits
 
 def test_metrics_show_the_tenants_that_pushed_last(monkeypatch):
     """One that comes back counts from 0 again."""
-    monkeypatch.setattr("loki_py.runtime.metrics.TENANTS_MAX", 2)
+    monkeypatch.setattr("loki_py.base.runtime.metrics.TENANTS_MAX", 2)
     registry = CollectorRegistry()
     counted = metrics.DistributorMetrics(registry)
 

@@ -14,9 +14,9 @@ from schemathesis.generation import GenerationMode
 from schemathesis.specs.openapi.checks import status_code_conformance
 
 from bench.server import cpu_ms_of
-from loki_py.api.access import Access, access_of
-from loki_py.api.otlp import OTLP_ROUTES
-from loki_py.api.push import PUSH_ROUTES
+from loki_py.api.auth.access import Access, access_of
+from loki_py.api.push.handler import PUSH_ROUTES
+from loki_py.api.push.otlp import OTLP_ROUTES
 
 EXAMPLES = 12
 """For each route and method, of good requests and of bad ones."""

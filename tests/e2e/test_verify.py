@@ -9,8 +9,8 @@ import time
 from harness import Api, Server
 
 from loki_py.app.local_checks import local_findings
-from loki_py.wal.records import Record, RecordKind
-from loki_py.wal.segment import SegmentHeader, encode_header, encode_record
+from loki_py.ingester.wal.records import Record, RecordKind
+from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
 
 DAY_NS = 86_400 * 10**9
 SETTINGS = {

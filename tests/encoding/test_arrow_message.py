@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from loki_py.encoding.arrow_message import message_of, pieces_of
+from loki_py.base.encoding.arrow_message import message_of, pieces_of
 
 
 @pytest.mark.parametrize("count", [0, 3, 50_000])

@@ -8,7 +8,7 @@ import cramjam
 import pytest
 import zstandard
 
-from loki_py.encoding.compression import decompress
+from loki_py.base.encoding.compression import decompress
 from loki_py.errors import BodyTooLarge, ValidationFailed
 
 TEXT = b"level=info msg=hello " * 100

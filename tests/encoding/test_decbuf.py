@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.encoding.decbuf import Decbuf
+from loki_py.base.encoding.decbuf import Decbuf
 from loki_py.errors import CorruptData, TruncatedData
 
 BYTES = bytes(range(1, 33))

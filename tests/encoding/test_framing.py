@@ -11,8 +11,8 @@ from fakes.attack import (
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.encoding import framing
-from loki_py.encoding.framing import (
+from loki_py.base.encoding import framing
+from loki_py.base.encoding.framing import (
     FRAME_HEADER_BYTES,
     Damaged,
     Frame,

@@ -4,7 +4,7 @@ import codecs
 
 import pytest
 
-from loki_py.encoding.text import in_utf8, text_of
+from loki_py.base.encoding.text import in_utf8, text_of
 
 TEXT = "name: Grüße\nnext: 日本\n"
 

@@ -4,11 +4,11 @@ import io
 
 from fakes.memory_store import MemoryStore
 
-from loki_py.chunks.pack_writer import PackWriter
+from loki_py.base.encoding.ulid import ulid_of
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.object_keys import index_key, pack_key
-from loki_py.model.ulid import ulid_of
 
 NOW = 1_700_000_000_000_000_000
 

@@ -8,6 +8,7 @@ from fakes.flushes import flush, rows_stored
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
+from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
 from loki_py.compaction.policy import Policy
@@ -20,7 +21,6 @@ from loki_py.compaction.workspace import Workspace
 from loki_py.config.limits import Limits
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
-from loki_py.patterns.scrub import PatternScrubber
 
 S = 1_000_000_000
 HOUR = 3_600 * S

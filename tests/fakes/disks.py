@@ -4,7 +4,7 @@ import errno
 import os
 import threading
 
-from loki_py.wal.segment_file import Disk
+from loki_py.ingester.wal.segment_file import Disk
 
 
 class FakeDisk:

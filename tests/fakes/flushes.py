@@ -5,13 +5,13 @@ import io
 from fakes.entry_batches import batch_of, rows_of
 from fakes.scans import ALL, batches_of
 
-from loki_py.chunks.pack_writer import PackWriter
+from loki_py.base.encoding.ulid import ulid_of
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.model.object_keys import index_key, pack_key
-from loki_py.model.ulid import ulid_of
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
 
 
 def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from loki_py.model.digests import digests_of
-from loki_py.model.fragments import BatchFragment, PeerFragment
+from loki_py.scan.digests import digests_of
+from loki_py.scan.fragments import BatchFragment, PeerFragment
 
 
 @dataclass(frozen=True, slots=True)

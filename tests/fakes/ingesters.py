@@ -5,12 +5,12 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
+from loki_py.cluster.protocols import Arrivals, PushAnswer, Selection, Warned
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Arrivals, PushAnswer, Selection, Warned
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
-from loki_py.model.scan import NOTHING_SKIPPED
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.spec import NOTHING_SKIPPED
 
 
 def batch_of(rows, *, metadata=None):

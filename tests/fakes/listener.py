@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
+from loki_py.api.auth.sites import Sites
 from loki_py.api.front import Front
 from loki_py.api.server import Server
-from loki_py.api.sites import Sites
 
 
 def new_server(routers, pushes, context, *, version, querier=(), **backends):

@@ -5,9 +5,9 @@ from itertools import pairwise
 import numpy as np
 
 from loki_py.logql.plan import plan_of, run
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import selects
 from loki_py.model.results import Matrix, Scalar, Streams
+from loki_py.scan.fragments import BatchFragment
 
 
 def units_of(batches):

@@ -7,8 +7,9 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from operator import itemgetter
 
+from loki_py.base.runtime.clock import Clock
 from loki_py.config.units import NS_PER_S
-from loki_py.kv.abc import (
+from loki_py.ring.kv.abc import (
     KvChange,
     KvEntry,
     KvListing,
@@ -17,7 +18,6 @@ from loki_py.kv.abc import (
     RevisionCompacted,
     RevisionConflict,
 )
-from loki_py.runtime.clock import Clock
 
 HISTORY_MAX = 10_000
 """Changes kept for watches that start in the past."""

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from loki_py.chunks.pack_reader import Pack
-from loki_py.chunks.pack_selection import PackSelection
+from loki_py.chunks.pack.reader import Pack
+from loki_py.chunks.pack.selection import PackSelection
 from loki_py.model.labels import labels_of_canonical
 
 

@@ -1,7 +1,7 @@
 """Bodies as the routes hand them to a distributor."""
 
-from loki_py.api.bodies import BytesInFlight, Holding
-from loki_py.api.push_bodies import PushBody, PushCaps
+from loki_py.api.http.bodies import BytesInFlight, Holding
+from loki_py.api.push.bodies import PushBody, PushCaps
 
 DECODED_MAX = 16 << 20
 

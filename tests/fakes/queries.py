@@ -5,7 +5,7 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
-from loki_py.model.components import Warned
+from loki_py.cluster.protocols import Warned
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
 from loki_py.querier.requests import QueryCost, QueryResponse

@@ -2,13 +2,13 @@
 
 from concurrent.futures import Executor, Future
 
-from loki_py.model.removals import NO_REMOVALS
-from loki_py.model.scan import ReadStats, Scan
+from loki_py.model.tombstones import NO_REMOVALS
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.leaf_run import LeafRun, Threads
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.scan.spec import ReadStats, Scan
 
 ALL = Scan((), -(1 << 63), (1 << 63) - 1)
 

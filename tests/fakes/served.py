@@ -2,16 +2,16 @@
 
 import contextlib
 
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_server import GrpcServer
+from loki_py.cluster.transport.ingester_calls import IngesterCalls
+from loki_py.cluster.transport.network import TcpNetwork
+from loki_py.cluster.transport.pool import IngesterPool
 from loki_py.config.grpc_schema import IngesterClientConfig
 from loki_py.config.schema import ServerConfig
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
-from loki_py.runtime.clock import SystemClock
-from loki_py.transport.grpc_client import Caller
-from loki_py.transport.grpc_server import GrpcServer
-from loki_py.transport.ingester_calls import IngesterCalls
-from loki_py.transport.network import TcpNetwork
-from loki_py.transport.pool import IngesterPool
 
 
 @contextlib.asynccontextmanager

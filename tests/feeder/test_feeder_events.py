@@ -6,7 +6,7 @@ import pytest
 from fakes.feeders import event_of
 
 from loki_py.errors import ValidationFailed
-from loki_py.feeder.events import ObjectRef, notification_of
+from loki_py.importing.feeder.events import ObjectRef, notification_of
 
 KEY = "a b/ü+%41=.log"
 

@@ -9,8 +9,8 @@ import pytest
 from loki_py.config.feeder_schema import FeederSource
 from loki_py.config.loader import parse_config, print_config
 from loki_py.errors import ConfigInvalid
-from loki_py.feeder.events import ObjectRef
-from loki_py.feeder.routing import Router
+from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.routing import Router
 from loki_py.importing.options import DateOrder, FileOptions, Format
 from loki_py.model.object_keys import pack_key
 

@@ -19,12 +19,12 @@ from fakes.minio_server import ACCESS_KEY, REGION, SECRET_KEY, MinioServer
 from fakes.s3_servers import MotoServer
 
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.logs import LogLevel
 from loki_py.config.loader import parse_config
 from loki_py.distributor.backfill import Backfill
 from loki_py.errors import NotReady
-from loki_py.feeder import buckets, reader, service, sqs
-from loki_py.feeder.routing import Prefix
-from loki_py.runtime.logs import LogLevel
+from loki_py.importing.feeder import buckets, reader, service, sqs
+from loki_py.importing.feeder.routing import Prefix
 
 pytestmark = pytest.mark.slow
 
@@ -175,7 +175,7 @@ async def test_keys_give_tenants_and_labels_of_any_format(tmp_path, bucket):
 async def test_listing_adds_only_what_is_new_even_in_our_own_bucket(
     tmp_path, bucket, monkeypatch
 ):
-    monkeypatch.setattr("loki_py.feeder.listing.RECEIPTS_MAX", 2)
+    monkeypatch.setattr("loki_py.importing.feeder.listing.RECEIPTS_MAX", 2)
     sources = {"feeder.sources": json.dumps([{"bucket": bucket.name}])}
     settings = bucket.store_settings | sources | NO_LISTING
 

@@ -18,7 +18,7 @@ from chart_cases import (
 )
 from helm_program import merged, notes, rendered
 
-from loki_py.api.access import Access, access_of
+from loki_py.api.auth.access import Access, access_of
 
 
 def test_etcd_forgets_old_revisions_and_knows_its_members():

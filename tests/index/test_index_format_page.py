@@ -3,7 +3,7 @@
 import pyarrow as pa
 from fakes.format_pages import hex_example
 
-from loki_py.encoding.parquet_check import verify, with_check
+from loki_py.base.encoding.parquet_check import verify, with_check
 from loki_py.index.files import CHECK_MAGIC, WHAT
 
 END = bytes(4) + b"PAR1"

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
+from loki_py.base.system.paced_writes import UNSYNCED_BYTES_MAX
 from loki_py.ingester.blockstore import write_durably
-from loki_py.wal.paced_writes import UNSYNCED_BYTES_MAX
 
 BUFFER = bytes(UNSYNCED_BYTES_MAX // 4 + 1)
 

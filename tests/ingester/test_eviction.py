@@ -10,13 +10,13 @@ from test_failing_flushes import AwayStore
 from test_hot_files import entries_flushed
 from test_ingester_service import SECOND, THREE, Cell, expected, rows_of
 
-from loki_py.chunks import blocks
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.runtime.tasks import end_task
+from loki_py.chunks.block import format as blocks
 from loki_py.config.units import DAY_NS
-from loki_py.encoding.checksum import crc32c
 from loki_py.errors import UnknownVersion
 from loki_py.ingester import blockstore
 from loki_py.model.object_keys import parts_of_key
-from loki_py.runtime.tasks import end_task
 
 SECRET = (0, 0, "card=4111111111111111")
 ALWAYS = {"start_ns": 0, "end_ns": 1 << 62}

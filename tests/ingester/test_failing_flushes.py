@@ -10,7 +10,7 @@ import pytest
 from fakes.memory_store import MemoryStore
 from test_ingester_service import ALL, THREE, A, Cell, expected, rows_of
 
-from loki_py.chunks.pack_writer import PackWriter
+from loki_py.chunks.pack.writer import PackWriter
 from loki_py.errors import Unavailable
 from loki_py.ingester.flusher import (
     PACK_BYTES_MAX,

@@ -5,7 +5,7 @@ import re
 import pytest
 from fakes.format_pages import FORMATS
 
-from loki_py.encoding.checksum import crc32c
+from loki_py.base.encoding.checksum import crc32c
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.flush_records import FlushRecord, decode_record, encode_record
 

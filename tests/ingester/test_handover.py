@@ -8,13 +8,13 @@ from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
 from test_ingester_service import THREE, A, B, Cell, expected, rows_of
 
+from loki_py.cluster.protocols import PushAnswer
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
 from loki_py.errors import LimitExceeded, QuorumNotReached, Unavailable
 from loki_py.index.files import decode_index_file
 from loki_py.ingester.handover import NextOwner
 from loki_py.ingester.metrics import TransferCounters
-from loki_py.model.components import PushAnswer
 from loki_py.ring.lookup import build_table
 
 MANY = ((1, 1, "other"), *((0, n, "lines") for n in range(4)))

@@ -13,8 +13,8 @@ from loki_py.ingester.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.scopes import FIRST_NS, Scope
+from loki_py.scan.scopes import FIRST_NS, Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan
 
 APPS = 4
 

@@ -8,15 +8,15 @@ from fakes.ingesters import batch_of
 from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.ingester import range_digests as module
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.range_digests import DIGESTS_MAX, SHIFT_MIN, range_digests_of
-from loki_py.model.scan import Scan
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.range_digests import DIGESTS_MAX, SHIFT_MIN, range_digests_of
+from loki_py.scan.spec import Scan
 
 CLOCK = ManualClock()
 A, B = {"app": "a"}, {"app": "b"}

@@ -13,18 +13,18 @@ from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.errors import DataUnreadable, DurabilityFailed, NotReady
 from loki_py.index.files import decode_index_file
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
+from loki_py.ingester.wal.segment_file import Disk
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
-from loki_py.runtime.clock import ManualClock
-from loki_py.wal.segment_file import Disk
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 
 SECOND = 10**9
 A, B = LabelSet.of({"app": "a"}), LabelSet.of({"app": "b"})

@@ -5,8 +5,8 @@ import pyarrow as pa
 
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.recovery import UNCUT_HEADS_MAX, Replay
+from loki_py.ingester.wal.records import EntriesRecord, SeriesRecord
 from loki_py.model.segment_refs import SegmentRef
-from loki_py.wal.records import EntriesRecord, SeriesRecord
 
 LINE_BYTES = 1_000
 HEAD_BYTES_MAX = 2 * LINE_BYTES

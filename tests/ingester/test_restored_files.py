@@ -6,11 +6,11 @@ import pyarrow as pa
 import pytest
 from test_ingester_service import ALL, Cell, rows_of
 
-from loki_py.chunks.pack_reader import Pack, row_read
-from loki_py.chunks.pack_selection import PackSelection
+from loki_py.chunks.pack.reader import Pack, row_read
+from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import DataUnreadable
 from loki_py.ingester.flush_scheduler import FlushReason
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 
 
 async def push(cell, ingester, line, tenant="t"):

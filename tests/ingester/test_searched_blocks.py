@@ -8,9 +8,9 @@ import pyarrow as pa
 import pytest
 from fakes.entry_batches import rows_of
 
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.chunks.block_writer import encode_block_file
-from loki_py.chunks.blocks import BlockFileHeader
+from loki_py.chunks.block.format import BlockFileHeader
+from loki_py.chunks.block.reader import BlockFile
+from loki_py.chunks.block.writer import encode_block_file
 from loki_py.errors import DataUnreadable
 from loki_py.ingester.block_fragments import SIZE_FOR_LINES, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore, TenantPart
@@ -18,8 +18,8 @@ from loki_py.ingester.selection import Wanted
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.scan import Columns, ReadStats
-from loki_py.model.scopes import ALWAYS, Scope
+from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.spec import Columns, ReadStats
 
 STREAMS = tuple(
     sorted(

@@ -8,10 +8,10 @@ import pytest
 from fakes.served import served
 from test_ingester_service import SECOND, Cell
 
-from loki_py.model.components import InstanceLost
+from loki_py.cluster.protocols import InstanceLost
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.model.scopes import Scope
+from loki_py.scan.scopes import Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan
 
 
 @pytest.fixture

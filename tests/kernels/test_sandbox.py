@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 import wasmtime
 
-from loki_py.kernels import sandbox as module
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.kernels import sandbox as module
+from loki_py.base.kernels.sandbox import Output, run
 
 ROOT = Path(__file__).parents[2]
 
@@ -20,7 +20,9 @@ def test_the_compiled_file_is_what_the_source_gives(tmp_path):
     made = tmp_path / "kernels.wasm"
     subprocess.run([ROOT / "scripts" / "kernels", made], check=True)
 
-    assert made.read_bytes() == (ROOT / "loki_py/kernels/kernels.wasm").read_bytes()
+    assert (
+        made.read_bytes() == (ROOT / "loki_py/base/kernels/kernels.wasm").read_bytes()
+    )
 
 
 def number_of(digit, *, spare_bytes=0):

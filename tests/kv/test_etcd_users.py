@@ -5,7 +5,7 @@ from aetcd import rpc
 from fakes.etcd_server import EtcdServer
 
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.kv.etcd import EtcdKv
+from loki_py.ring.kv.etcd import EtcdKv
 
 pytestmark = pytest.mark.slow
 

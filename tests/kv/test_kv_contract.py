@@ -8,10 +8,10 @@ import pytest_asyncio
 from fakes.etcd_server import EtcdServer
 from fakes.memory_kv import MemoryKv
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.kv.abc import LeaseGone, RevisionCompacted, RevisionConflict
-from loki_py.kv.etcd import EtcdKv
-from loki_py.runtime.clock import ManualClock
+from loki_py.ring.kv.abc import LeaseGone, RevisionCompacted, RevisionConflict
+from loki_py.ring.kv.etcd import EtcdKv
 
 NS_PER_S = 1_000_000_000
 ANSWER_S_MAX = 10

@@ -4,8 +4,8 @@ import pytest
 from fakes import memory_kv as memory
 from fakes.memory_kv import MemoryKv
 
-from loki_py.kv.abc import KvUnavailable
-from loki_py.runtime.clock import ManualClock
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.ring.kv.abc import KvUnavailable
 
 
 async def test_store_out_of_reach_answers_nothing_and_forgets_nothing():

@@ -10,7 +10,7 @@ from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
 from fakes.flushes import flush
 from fakes.lakes import LakeWorld, lines_of
 
-from loki_py.chunks.pack_schema import metadata_id_of
+from loki_py.chunks.pack.schema import metadata_id_of
 from loki_py.compaction.catalog import pack_keys_of
 from loki_py.errors import ConfigInvalid, Unavailable
 from loki_py.lake import table as tables

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from logql_exec.engine import ask, batch
 from naive.stream_hash import stream_hash, xxh64
 
-from loki_py.api.encode import encode_result
+from loki_py.api.query.encode import encode_result
 from loki_py.logql.exec import series
 from loki_py.logql.exec.label_keys import (
     Part,

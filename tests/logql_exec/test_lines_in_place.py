@@ -12,9 +12,9 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from engine import ask, lines, points
 
+from loki_py.base.encoding.string_views import viewed_in
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.views import viewed_in
 
 STREAMS = tuple(LabelSet((("app", f"a{i}"),)) for i in range(2))
 ROWS = 5_000

@@ -14,7 +14,7 @@ from loki_py.errors import QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEvaluator
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
-from loki_py.model.fragments import BatchFragment
+from loki_py.scan.fragments import BatchFragment
 
 A, B = {"app": "a"}, {"app": "b"}
 ALL = '{app=~".+"}'

@@ -14,7 +14,7 @@ from naive import evaluate
 from naive.compare import alike
 from naive.rows import Entry
 
-from loki_py.api.encode import encode_result
+from loki_py.api.query.encode import encode_result
 from loki_py.errors import LimitExceeded, QueryInvalid
 from loki_py.logql.exec import range_leaf, series, summaries
 from loki_py.logql.exec.grid import Grid

@@ -14,7 +14,7 @@ from loki_py.logql.stages.pipeline import required_values
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_search import SEARCHED_ROWS_MIN
+from loki_py.scan.line_search import SEARCHED_ROWS_MIN
 
 TEXTS = st.lists(st.sampled_from([*'abé"\\\ufffd', "a" * 40]), max_size=5).map("".join)
 

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.model.batch import METADATA_COLUMNS_MAX, concat, with_names_in_rest
-from loki_py.model.digests import Digests, digests_of, keys_of
+from loki_py.scan.digests import Digests, digests_of, keys_of
 
 A = {"app": "a"}
 

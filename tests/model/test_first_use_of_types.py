@@ -10,7 +10,7 @@ import loki_py
 RACE = """
 import dataclasses, sys, threading, msgspec
 from concurrent.futures import ThreadPoolExecutor
-from loki_py.model.json_types import unpacked
+from loki_py.base.encoding.typed_json import unpacked
 
 sys.setswitchinterval(1e-6)
 fields = {f"f{n}": list[dict[str, tuple[int, ...]]] for n in range(30)}

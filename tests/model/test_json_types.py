@@ -6,7 +6,7 @@ import sys
 PROGRAM = """
 import sys, threading
 import msgspec
-from loki_py.model.json_types import converted, decoder_of
+from loki_py.base.encoding.typed_json import converted, decoder_of
 
 THREADS, TYPES = 4, 300
 sys.setswitchinterval(1e-6)

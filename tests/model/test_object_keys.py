@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from loki_py.base.encoding.ulid import ulid_of
 from loki_py.model.object_keys import index_key, pack_key, prefix_of
-from loki_py.model.ulid import ulid_of
 from loki_py.storage.abc import check_key
 
 NOON_NS = 1_700_049_600_123_456_789  # 2023-11-15T12:00:00.123Z

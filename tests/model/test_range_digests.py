@@ -5,7 +5,7 @@ from fakes.ingesters import batch_of
 from hypothesis import given
 from hypothesis import strategies as st
 
-from loki_py.model.range_digests import (
+from loki_py.scan.range_digests import (
     SHIFT_MAX,
     SHIFT_MIN,
     added,

@@ -7,14 +7,14 @@ import pyarrow.compute as pc
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.removals import (
+from loki_py.model.runs import StreamRuns
+from loki_py.model.tombstones import (
     NO_REMOVALS,
     Removal,
     Removals,
     Retention,
     StreamRetention,
 )
-from loki_py.model.runs import StreamRuns
 
 API, DEV, DEV_X = (
     LabelSet((("app", "api"),)),

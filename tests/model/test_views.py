@@ -4,7 +4,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from loki_py.model import views
+from loki_py.base.encoding import string_views as views
 from loki_py.model.batch import EntryBatch, concat, value_bytes_of
 
 TEXTS = ["", "a", "exactly twel", "thirteen byte", "x" * 400, "späte Zeile über alles"]

@@ -7,10 +7,10 @@ from itertools import product
 import pytest
 from fakes.entry_batches import batch_of
 
+from loki_py.analysis.patterns.drain import CLUSTERS_MAX, Drain
+from loki_py.analysis.patterns.tokens import tokens_of
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
-from loki_py.patterns.drain import CLUSTERS_MAX, Drain
-from loki_py.patterns.tokens import tokens_of
 
 
 def patterns_of(*lines):

@@ -5,7 +5,13 @@ import pyarrow.parquet as pq
 import pytest
 from fakes.format_pages import hex_example
 
-from loki_py.encoding.parquet_check import verify, with_check
+from loki_py.analysis.patterns import store as files
+from loki_py.analysis.patterns.store import (
+    PatternFile,
+    decode_pattern_file,
+    encode_pattern_file,
+)
+from loki_py.base.encoding.parquet_check import verify, with_check
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -15,12 +21,6 @@ from loki_py.model.pattern_rows import (
     RowsBuilder,
     check_rows,
     selected_rows,
-)
-from loki_py.patterns import store as files
-from loki_py.patterns.store import (
-    PatternFile,
-    decode_pattern_file,
-    encode_pattern_file,
 )
 from loki_py.wire.payloads import decode_patterns, encode_patterns
 

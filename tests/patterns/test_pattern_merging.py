@@ -2,12 +2,16 @@
 
 import pytest
 
+from loki_py.analysis.patterns.querier import (
+    PATTERNS_MAX,
+    merged_patterns,
+    without_deleted,
+)
 from loki_py.deletion.requests import DeleteRequest, removal_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import NO_ROWS, SPAN_NS, RowsBuilder, kept_rows
-from loki_py.model.removals import Removal, Removals, Retention
-from loki_py.patterns.querier import PATTERNS_MAX, merged_patterns, without_deleted
+from loki_py.model.tombstones import Removal, Removals, Retention
 
 API, WEB = LabelSet.of({"app": "api"}), LabelSet.of({"app": "web"})
 

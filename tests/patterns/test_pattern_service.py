@@ -6,17 +6,17 @@ import pytest
 from fakes.entry_batches import batch_of
 from fakes.memory_store import MemoryStore
 
+from loki_py.analysis.patterns import service as service_module
+from loki_py.analysis.patterns import table as table_module
+from loki_py.analysis.patterns.querier import OneInstance, PatternQuerier
+from loki_py.analysis.patterns.service import LINES_BURST, PatternService
+from loki_py.analysis.patterns.store import PatternStore, UnstoredCounts
+from loki_py.analysis.patterns.table import PatternTable
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.errors import RequestRejected, Unavailable
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import SPAN_NS
-from loki_py.patterns import service as service_module
-from loki_py.patterns import table as table_module
-from loki_py.patterns.querier import OneInstance, PatternQuerier
-from loki_py.patterns.service import LINES_BURST, PatternService
-from loki_py.patterns.store import PatternStore, UnstoredCounts
-from loki_py.patterns.table import PatternTable
-from loki_py.runtime.clock import ManualClock
 
 S = 1_000_000_000
 API = LabelSet.of({"app": "api"})

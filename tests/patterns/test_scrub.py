@@ -6,15 +6,15 @@ import pytest
 from fakes.memory_store import MemoryStore
 from test_pattern_service import Patterns, Refusing, S, lines
 
+from loki_py.analysis.patterns import store as store_module
+from loki_py.analysis.patterns.scrub import PatternScrubber
+from loki_py.analysis.patterns.store import encode_pattern_file, files_of
 from loki_py.config.units import DAY_NS
 from loki_py.errors import Unavailable, UnknownVersion
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import SPAN_NS, RowsBuilder
-from loki_py.model.removals import Removal, Removals, Retention, StreamRetention
-from loki_py.patterns import store as store_module
-from loki_py.patterns.scrub import PatternScrubber
-from loki_py.patterns.store import encode_pattern_file, files_of
+from loki_py.model.tombstones import Removal, Removals, Retention, StreamRetention
 from loki_py.storage.removal import Reason
 
 API = (Matcher("app", MatchType.EQUAL, "api"),)

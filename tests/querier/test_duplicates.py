@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.overlaps import Overlaps
-from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats, Scan
+from loki_py.scan.overlaps import Overlaps
+from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats, Scan
 
 STREAMS = [LabelSet.of({"app": name}) for name in ("api", "db", "web")]
 NEWEST = Scan((), 0, 1000)

@@ -5,9 +5,10 @@ import pytest
 from fakes.flushes import flush
 from fakes.memory_store import MemoryStore
 
-from loki_py.api.stats import stats_of
-from loki_py.chunks import promoted_fields
-from loki_py.cli.explain import plan_lines
+from loki_py.api.query.stats import stats_of
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.chunks.pack import promoted_fields
+from loki_py.cli.query.explain import plan_lines
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.logql.stages.promoted import parse_lines
 from loki_py.querier.exec.executor import QueryExecutor
@@ -15,7 +16,6 @@ from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
 
 S = 10**9
 START = 472_220 * 3600 * S

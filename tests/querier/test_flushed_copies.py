@@ -11,20 +11,20 @@ from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of, run_leaf
 from fakes.sums import points_of
 
-from loki_py.chunks import pack_order
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.chunks.pack import order as pack_order
 from loki_py.errors import DataUnreadable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.removals import Removal, Removals
-from loki_py.model.scan import ReadStats, Scan
+from loki_py.model.tombstones import Removal, Removals
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan import planner as planner_module
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.spec import ReadStats, Scan
 
 S = 10**9
 HOUR = 3600 * S

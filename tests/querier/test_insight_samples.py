@@ -7,15 +7,15 @@ import pytest
 from fakes.entry_batches import batch_of
 from test_store_reader import NOW, Bucket, S
 
+from loki_py.analysis.insights import reservoir, service
+from loki_py.analysis.insights.patterns import top_patterns
+from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.insights import reservoir, service
-from loki_py.insights.patterns import top_patterns
-from loki_py.insights.service import InsightQuerier, SampleRequest
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
 
 LINES = 4_000
 SPAN_NS = LINES * S

@@ -16,7 +16,6 @@ from loki_py.config.limits import Limits
 from loki_py.errors import ClientGone, DataUnreadable, LimitExceeded
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.scan import TIMES_ONLY, ReadStats, Scan
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import BATCH_ROWS_FIRST_BY_LINE
 from loki_py.querier.exec.executor import CALLS_MIN, QueryExecutor
@@ -29,6 +28,7 @@ from loki_py.querier.exec.leaf_run import (
 from loki_py.querier.limits import LimitBroken
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan.coalesce import LOCAL_ROWS
+from loki_py.scan.spec import TIMES_ONLY, ReadStats, Scan
 
 STREAMS = [LabelSet.of({"app": "api"})]
 NEWEST = Scan((), 0, 10**7, TIMES_ONLY)

@@ -7,11 +7,11 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import Selection, Warned
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Selection, Warned
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
 from loki_py.querier.exec.executor import QueryExecutor
@@ -20,7 +20,7 @@ from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.querier.sources.catalog import Sources, labels_in
 from loki_py.querier.sources.packs import StoreSelection
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.fragments import BatchFragment
 
 S = 1_000_000_000
 NOW = 1_700_000_040 * S

@@ -7,18 +7,18 @@ import pyarrow as pa
 import pytest
 from test_querier import FakeStore
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import Selection
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import LimitExceeded
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Selection
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.memory import QueryMemory
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.fragments import BatchFragment
 
 S = 1_000_000_000
 

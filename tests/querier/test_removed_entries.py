@@ -4,15 +4,15 @@ import numpy as np
 import pytest
 from fakes.scans import Batches, batches_of, run_leaf
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, Scan
 from loki_py.querier.sources.catalog import Sources
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.spec import Columns, Scan
 from tests.fakes.memory_store import MemoryStore
 from tests.querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 

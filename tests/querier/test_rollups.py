@@ -7,17 +7,17 @@ from fakes.buckets import Bucket
 from fakes.scans import run_leaf
 from fakes.sums import points_of
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.removals import NO_REMOVALS, Removal, Removals
-from loki_py.model.scan import Scan
+from loki_py.model.tombstones import NO_REMOVALS, Removal, Removals
 from loki_py.querier.metadata.volume import VolumeCounter
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.spec import Scan
 
 S = 1_000_000_000
 HOUR = 3600 * S

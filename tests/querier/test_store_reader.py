@@ -9,9 +9,10 @@ import pytest
 from fakes.buckets import Bucket
 from fakes.scans import Batches, Inline, batches_of, run_leaf
 
-from loki_py.chunks import pack_order
-from loki_py.chunks.bloom_filters import PARTITIONS
-from loki_py.chunks.pack_reader import Pack, row_read
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.chunks.pack import order as pack_order
+from loki_py.chunks.pack.bloom_filters import PARTITIONS
+from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.errors import DataUnreadable, Unavailable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
@@ -19,8 +20,6 @@ from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.needles import Needles
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import Threads
@@ -29,7 +28,8 @@ from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.needles import Needles
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 from loki_py.storage.fetch import REQUESTS_MAX
 
 S = 1_000_000_000

@@ -7,9 +7,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 from test_querier import API, NOW, WEB, FakeIngester, FakeStore, S, entries
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import Arrivals
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
-from loki_py.model.components import Arrivals
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
@@ -20,7 +21,6 @@ from loki_py.querier.tail.service import (
     TailQuerier,
     TailRequest,
 )
-from loki_py.runtime.clock import ManualClock
 
 
 class FakeFeed:

@@ -6,10 +6,10 @@ import pytest
 from fakes.entry_batches import batch_of, selected
 from test_store_reader import NOW, Bucket, S
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.cluster.protocols import InstanceLost, Selection, Warned
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
-from loki_py.model.components import InstanceLost, Selection, Warned
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import selects
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.limits import LimitBroken
@@ -26,7 +26,7 @@ from loki_py.querier.requests import MetadataRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.sources.catalog import Sources
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.fragments import BatchFragment
 
 API = {"app": "api", "env": "prod"}
 WEB = {"app": "web"}

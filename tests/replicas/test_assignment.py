@@ -9,12 +9,12 @@ from fakes.scans import batches_of
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.model.fragments import BatchFragment
+from loki_py.cluster.replicas import assignment as shares
+from loki_py.cluster.replicas.assignment import SPANS_MAX, Replica, assigned
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.range_digests import SHIFT_MIN, added, range_digests_of
-from loki_py.model.scan import Columns, ReadStats, Scan
-from loki_py.replicas import assignment as shares
-from loki_py.replicas.assignment import SPANS_MAX, Replica, assigned
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.range_digests import SHIFT_MIN, added, range_digests_of
+from loki_py.scan.spec import Columns, ReadStats, Scan
 
 SLICE_NS = 1 << SHIFT_MIN
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), -(2**62), 2**62)

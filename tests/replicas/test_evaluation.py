@@ -9,26 +9,26 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.served import served
 
-from loki_py.errors import CorruptData, QueryInvalid
-from loki_py.logql.exec.range_leaf import RangePartial
-from loki_py.logql.exec.summaries import Block
-from loki_py.logql.parser import parse
-from loki_py.logql.query_spec import LeafSpec, QuerySpec
-from loki_py.model.fragments import BatchFragment
-from loki_py.model.results import Streams
-from loki_py.model.scan import ReadStats
-from loki_py.model.scopes import ALWAYS, Scope
-from loki_py.querier.exec.served import ServedLeaves
-from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
-from loki_py.querier.plan.tasks import Access, ScanTask
-from loki_py.replicas.outbox import Outbox
-from loki_py.replicas.partials import (
+from loki_py.cluster.replicas.outbox import Outbox
+from loki_py.cluster.replicas.partials import (
     decode_partials,
     encode_partial,
     leaf_desc_of,
     leaf_spec_of,
 )
-from loki_py.replicas.serving import Scoped, scope_of
+from loki_py.cluster.replicas.serving import Scoped, scope_of
+from loki_py.errors import CorruptData, QueryInvalid
+from loki_py.logql.exec.range_leaf import RangePartial
+from loki_py.logql.exec.summaries import Block
+from loki_py.logql.parser import parse
+from loki_py.logql.query_spec import LeafSpec, QuerySpec
+from loki_py.model.results import Streams
+from loki_py.querier.exec.served import ServedLeaves
+from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
+from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.scopes import ALWAYS, Scope
+from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import MapResponse, ScopeDesc, decode_message
 
 S = 1_000_000_000

@@ -9,15 +9,15 @@ from fakes.memory_store import MemoryStore
 from fakes.scans import batches_of, run_leaf
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.schema import Config
 from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.service import Ingester, IngesterSettings
 from loki_py.logql.parser import parse
 from loki_py.logql.query_spec import QuerySpec
-from loki_py.model.scan import Columns
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.runtime.clock import ManualClock
+from loki_py.scan.spec import Columns
 
 S = 10**9
 NAMES = ("ingester-0", "ingester-1", "ingester-2")

@@ -7,17 +7,17 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from test_evaluation import ROWS, question_about
 
-from loki_py.logql.exec.log_leaf import LogPartial
-from loki_py.replicas.outbox import (
+from loki_py.base.runtime.scheduler import FairSemaphore
+from loki_py.cluster.replicas.outbox import (
     MESSAGE_BYTES,
     WAITING_BYTES_MAX,
     Outbox,
     ReaderStalled,
     responses,
 )
-from loki_py.replicas.partials import leaf_desc_of
-from loki_py.replicas.serving import ReadCalls, Session
-from loki_py.runtime.scheduler import FairSemaphore
+from loki_py.cluster.replicas.partials import leaf_desc_of
+from loki_py.cluster.replicas.serving import ReadCalls, Session
+from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import MapResponse, decode_message
 

@@ -1,9 +1,6 @@
 """What is remembered of replicas is bounded, and forgotten in time."""
 
-from loki_py.replicas.source import (
-    SUSPECT_NS,
-    Suspects,
-)
+from loki_py.cluster.replicas.source import SUSPECT_NS, Suspects
 
 
 def test_suspects_are_forgotten_in_time():

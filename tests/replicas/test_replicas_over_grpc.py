@@ -9,17 +9,17 @@ from fakes.rings import joined
 from fakes.scans import run_leaf
 from fakes.served import served
 
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.protocols import Selection
+from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.batch import concat
-from loki_py.model.components import Selection
-from loki_py.model.fragments import BatchFragment
-from loki_py.model.range_digests import NO_DIGESTS, range_digests_of
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
-from loki_py.runtime.clock import SystemClock
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.range_digests import NO_DIGESTS, range_digests_of
 
 S = 1_000_000_000
 ROWS = [

@@ -7,15 +7,15 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from fakes.scans import batches_of
 
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.protocols import Selection
+from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.errors import QuorumNotReached, Unavailable, ValidationFailed
-from loki_py.model.components import Selection
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.range_digests import range_digests_of
-from loki_py.model.scan import Scan, Skipped
-from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
-from loki_py.runtime.clock import SystemClock
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.range_digests import range_digests_of
+from loki_py.scan.spec import Scan, Skipped
 
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 1_000)
 DOWN = Unavailable("down")

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
+from loki_py.cluster.replicas.serving import READS_MAX, ReadCalls, Session
 from loki_py.model.batch import EntryBatch
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.scan import Scan
-from loki_py.replicas.serving import READS_MAX, ReadCalls, Session
+from loki_py.scan.fragments import BatchFragment
+from loki_py.scan.spec import Scan
 from loki_py.wire import messages as wire
 from loki_py.wire.messages import decode_message
 

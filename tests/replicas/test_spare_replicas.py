@@ -6,12 +6,12 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.cluster.replicas.source import ReplicatedSource
 from loki_py.errors import Unavailable
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Scan
-from loki_py.replicas.source import ReplicatedSource
 from loki_py.ring.replication import ReadSet
-from loki_py.runtime.clock import SystemClock
+from loki_py.scan.spec import Scan
 
 SCAN = Scan((Matcher("app", MatchType.REGEXP, ".+"),), 0, 1_000)
 

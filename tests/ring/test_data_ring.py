@@ -6,10 +6,10 @@ import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.rings import instance
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState, encode_instance
 from loki_py.ring.holders import DataRing
 from loki_py.ring.settings import RingSettings
-from loki_py.runtime.clock import ManualClock
 
 SETTINGS = RingSettings("ingester")
 

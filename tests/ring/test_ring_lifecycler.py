@@ -6,12 +6,12 @@ import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.rings import NS_PER_S
 
-from loki_py.kv.abc import KvUnavailable
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState, decode_instance, encode_instance
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.ring.lifecycler import InstanceSuperseded, Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import shares_of
-from loki_py.runtime.clock import ManualClock
 
 SETTINGS = RingSettings("ingester")
 TOKENS_COUNT = 8

@@ -5,11 +5,11 @@ from dataclasses import replace
 import pytest
 from fakes.rings import NS_PER_S, instance
 
-from loki_py.kv.abc import KvChange, KvEntry, KvListing
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.ring.desc import InstanceState, Repair, encode_instance
+from loki_py.ring.kv.abc import KvChange, KvEntry, KvListing
 from loki_py.ring.mirror import RingMirror
 from loki_py.ring.settings import RingSettings
-from loki_py.runtime.clock import ManualClock
 
 SETTINGS = RingSettings("ingester", heartbeat_timeout_ns=60 * NS_PER_S)
 

@@ -11,15 +11,15 @@ from fakes.etcd_server import EtcdServer
 from fakes.forwarder import Forwarder
 from fakes.required import require
 
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.ring_schema import EtcdConfig
-from loki_py.kv.abc import KvUnavailable
-from loki_py.kv.etcd import EtcdKv
 from loki_py.ring.desc import InstanceState
+from loki_py.ring.kv.abc import KvUnavailable
+from loki_py.ring.kv.etcd import EtcdKv
 from loki_py.ring.lifecycler import Lifecycler
 from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.tokens import shares_of
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import SystemClock
 
 pytestmark = pytest.mark.slow
 

@@ -6,11 +6,11 @@ import pytest
 from fakes.memory_kv import MemoryKv
 from fakes.rings import NS_PER_S, instance
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.tasks import BACKOFF_S_MAX, backoff_s
 from loki_py.ring.desc import encode_instance
 from loki_py.ring.settings import RingSettings
 from loki_py.ring.watcher import RingWatcher
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.tasks import BACKOFF_S_MAX, backoff_s
 
 SETTINGS = RingSettings("ingester", replication_factor=2)
 

@@ -9,6 +9,7 @@ from urllib.parse import parse_qs
 import pytest
 from test_remote_writer import S, Writing, arrived, names, until
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.client.connection import RequestFailed
 from loki_py.config.ruler_schema import (
     AlertmanagerClientConfig,
@@ -22,7 +23,6 @@ from loki_py.ruler.endpoints import (
     retry_after_s,
 )
 from loki_py.ruler.receivers import RemoteWriteTargets, alertmanager_target
-from loki_py.runtime.clock import ManualClock
 from tests.fakes.http_receiver import HttpReceiver
 
 KEYS = {"region": "eu-west-1", "access_key": "made-up", "secret_key": "not-secret"}

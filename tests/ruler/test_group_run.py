@@ -5,6 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LimitExceeded
 from loki_py.model.results import Vector
@@ -12,7 +13,6 @@ from loki_py.ruler.alert_store import decode_alerts, encode_alerts
 from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.group_run import Evaluator, GroupRun
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
-from loki_py.runtime.clock import ManualClock
 
 S = 1_000_000_000
 T0 = 1_700_000_000 * S

@@ -6,12 +6,12 @@ import json
 import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 
+from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ruler_schema import AlertmanagerConfig
 from loki_py.ruler import notifier as notifiers
 from loki_py.ruler.metrics import NotifierMetrics
 from loki_py.ruler.notifier import Notice, Notifier
 from loki_py.ruler.receivers import Alertmanagers
-from loki_py.runtime.clock import ManualClock
 from tests.fakes.certificates import Authority
 from tests.fakes.http_receiver import HttpReceiver
 

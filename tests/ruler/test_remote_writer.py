@@ -6,12 +6,12 @@ import re
 import pytest
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.base.runtime.tasks import end_task
 from loki_py.config.ruler_schema import RemoteWriteClientConfig
 from loki_py.ruler import remote_write, sample_files
 from loki_py.ruler.metrics import WriterMetrics
 from loki_py.ruler.remote_write import RemoteWriter, WriterSettings
-from loki_py.runtime.clock import ManualClock
-from loki_py.runtime.tasks import end_task
 from loki_py.wire.remote_write import decompressed, encode_samples
 from tests.fakes.format_pages import hex_example
 from tests.fakes.http_receiver import HttpReceiver

@@ -9,6 +9,7 @@ import pytest
 from prometheus_client import CollectorRegistry, generate_latest
 from test_group_run import SHOP, World, named
 
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.ruler_schema import RulerConfig
 from loki_py.errors import LimitExceeded, Unavailable
 from loki_py.ruler import service as services
@@ -26,7 +27,6 @@ from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.service import IDLE_POLLS, Ruler
 from loki_py.ruler.store import RuleStore
-from loki_py.runtime.clock import SystemClock
 from tests.fakes.memory_store import MemoryStore
 
 MS = 1_000_000

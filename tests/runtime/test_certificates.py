@@ -9,10 +9,10 @@ from fakes.certificates import Authority
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.config.certificates import ExpiryWatch, ServerCertificates
 from loki_py.config.grpc_schema import ServerTlsConfig
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.certificates import ExpiryWatch, ServerCertificates
-from loki_py.runtime.clock import ManualClock
 
 
 class Files:

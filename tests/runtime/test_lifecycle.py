@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.runtime.lifecycle import Lifecycle, State
+from loki_py.base.runtime.lifecycle import Lifecycle, State
 
 
 class Recorder:

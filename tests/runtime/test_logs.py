@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from loki_py.runtime.logs import Throttle, configure_logs, logger_of
+from loki_py.base.runtime.logs import Throttle, configure_logs, logger_of
 
 
 def test_event_is_one_logfmt_line(capsys):

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from loki_py.runtime.lru import Lru
+from loki_py.base.runtime.lru import Lru
 
 
 def test_least_recently_used_value_goes_first():
@@ -26,7 +26,7 @@ def test_value_that_is_too_large_drops_only_the_one_it_replaces():
 
 def test_idle_value_goes_when_another_comes(monkeypatch):
     now = SimpleNamespace(monotonic=lambda: 0)
-    monkeypatch.setattr("loki_py.runtime.lru.time", now)
+    monkeypatch.setattr("loki_py.base.runtime.lru.time", now)
     cache = Lru(9, idle_s_max=10)
     cache.put("idle", 1)
     cache.put("used", 2)

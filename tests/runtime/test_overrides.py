@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from loki_py.config.limits import Limits
+from loki_py.config.overrides import FileOverrides
 from loki_py.config.yaml_text import parse_yaml
 from loki_py.deletion.retention import check_retention
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.overrides import FileOverrides
 
 GOOD = "overrides: {t1: {max_query_series: 7}}"
 MILLISECOND_NS = 1_000_000

@@ -7,8 +7,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
+from loki_py.base.runtime.reloading import Reloader
 from loki_py.errors import ConfigInvalid
-from loki_py.runtime.reloading import Reloader
 
 MILLISECOND_NS = 1_000_000
 

@@ -4,8 +4,8 @@ import logging
 
 import pytest
 
-from loki_py.runtime.logs import configure_logs, logger_of
-from loki_py.runtime.metrics import (
+from loki_py.base.runtime.logs import configure_logs, logger_of
+from loki_py.base.runtime.metrics import (
     RequestMetrics,
     log_events_counter,
     new_registry,

@@ -7,9 +7,8 @@ from contextvars import copy_context
 
 import pytest
 
-from loki_py.errors import ClientGone, LimitExceeded, NotReady
-from loki_py.model.checkpoints import checkpoint
-from loki_py.runtime.scheduler import (
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.base.runtime.scheduler import (
     PAUSE_S_MAX,
     PRIORITY_S,
     USAGE_HALF_LIFE_S,
@@ -21,6 +20,7 @@ from loki_py.runtime.scheduler import (
     Quota,
     Scheduler,
 )
+from loki_py.errors import ClientGone, LimitExceeded, NotReady
 
 
 def test_the_next_tenant_always_finds_something_free():

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from loki_py.runtime.tasks import end_task
+from loki_py.base.runtime.tasks import end_task
 
 
 async def test_task_has_ended_when_its_end_returns():

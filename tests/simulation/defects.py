@@ -6,8 +6,8 @@ They show that random histories find real bugs. None has a scenario written for 
 from pathlib import Path
 from unittest.mock import patch
 
-from loki_py.chunks.block_reader import BlockFile
-from loki_py.wal.segment_file import segment_numbers, segment_path
+from loki_py.chunks.block.reader import BlockFile
+from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 
 _open_block_file = BlockFile.__init__
 
@@ -34,7 +34,7 @@ class _Anybody(str):
 DEFECTS: dict[str, dict[str, object]] = {
     # Flush records name block files by numbers, which start again.
     "reused-block-number": {
-        "chunks.block_reader.BlockFile.__init__": _name_by_generation
+        "chunks.block.reader.BlockFile.__init__": _name_by_generation
     },
     # A start deletes the segments up to a block file's last one, read or not.
     "unread-wal-segments": {"ingester.service.delete_cut_segments": _delete_by_number},
@@ -52,7 +52,7 @@ DEFECTS: dict[str, dict[str, object]] = {
     },
     # A process serves calls that are meant for the one that had its address.
     "reused-address": {"app.cluster._Callee.identity": property(lambda _: _Anybody())},
-    "no-wal-fsync": {"wal.log.SegmentWriter._sync_now": lambda *_: None},
+    "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
 }
 """By name: what is replaced in `loki_py`, and by what."""

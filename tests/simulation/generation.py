@@ -53,14 +53,14 @@ BUCKET_SETTINGS = {
 }
 
 THRESHOLDS = {
-    "chunks.block_rows.SEARCHED_ROWS_MIN": (2,),
-    "chunks.blocks.BLOCK_ROWS_MAX": (16, 200),
-    "chunks.pack_scan.SEARCHED_ROWS_MIN": (2,),
+    "chunks.block.rows.SEARCHED_ROWS_MIN": (2,),
+    "chunks.block.format.BLOCK_ROWS_MAX": (16, 200),
+    "chunks.pack.scan.SEARCHED_ROWS_MIN": (2,),
     "logql.stages.search.SEARCHED_ROWS_MIN": (2,),
-    "chunks.pack_order.ROW_GROUP_ROWS_MAX": (50, 300),
-    "chunks.page_search.SLICE_BYTES": (2_000,),
-    "chunks.promoted_fields.FIELDS_SHARE": (1,),
-    "chunks.promoted_fields.ROWS_MIN": (4,),
+    "chunks.pack.order.ROW_GROUP_ROWS_MAX": (50, 300),
+    "chunks.pack.page_search.SLICE_BYTES": (2_000,),
+    "chunks.pack.promoted_fields.FIELDS_SHARE": (1,),
+    "chunks.pack.promoted_fields.ROWS_MIN": (4,),
     "compaction.external_sort.RUN_BYTES": (32 << 10,),
     "compaction.external_sort.STEP_BYTES": (32 << 10,),
     "compaction.merge.CHUNK_BYTES_MIN": (256,),
@@ -76,8 +76,8 @@ THRESHOLDS = {
     "querier.plan.planner.TASK_LINE_BYTES": (16 << 10,),
     "querier.plan.rollups.PACKS_MAX": (2,),
     "querier.sources.packs.INLINE_CHUNKS_MAX": (0,),
-    "replicas.assignment.INLINE_RUNS_MAX": (0,),
-    "replicas.assignment.SPREAD_ROWS_MIN": (5,),
+    "cluster.replicas.assignment.INLINE_RUNS_MAX": (0,),
+    "cluster.replicas.assignment.SPREAD_ROWS_MIN": (5,),
     "wire.payloads.MESSAGE_BYTES": (4 << 10,),
 }
 """With these, a few hundred lines take the paths that are meant for millions."""

@@ -13,7 +13,7 @@ from simulation.platform.loop import Loop
 from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Process, Signal
 
-from loki_py.transport.network import TcpNetwork
+from loki_py.cluster.transport.network import TcpNetwork
 
 
 class Service:

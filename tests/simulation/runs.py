@@ -35,10 +35,10 @@ from simulation.recovery import end_steps, heal, note_calm
 from simulation.steps import KINDS, NotPossible
 from simulation.world import Violation, World
 
+from loki_py.base.kernels.sandbox import compiled
+from loki_py.base.runtime import scheduler
 from loki_py.config.loader import parse_config
 from loki_py.errors import CorruptData, LokiError
-from loki_py.kernels.sandbox import compiled
-from loki_py.runtime import scheduler
 
 FIRST_DAY_NS = 1_749_513_600 * SECOND_NS  # 2025-06-10
 STEP_S_MAX = 2.0

@@ -16,16 +16,16 @@ from simulation.platform.network import Network
 from simulation.platform.scheduler import SCHEDULER, Process, Signal
 from simulation.platform.services import BucketClient, EtcdClient, Memcached
 
-from loki_py.api.push import IDLE_KEY
+from loki_py.api.push.handler import IDLE_KEY
 from loki_py.app.merge_process import workspace_of
 from loki_py.app.stop_deadline import STOP_S_MAX
 from loki_py.app.wiring import wire
+from loki_py.base.runtime.clock import SystemClock
+from loki_py.base.runtime.logs import LogLevel
+from loki_py.base.runtime.tasks import end_task
 from loki_py.compaction import output
 from loki_py.config.schema import Config
 from loki_py.errors import LokiError, NotReady, Unavailable
-from loki_py.runtime.clock import SystemClock
-from loki_py.runtime.logs import LogLevel
-from loki_py.runtime.tasks import end_task
 
 NO_RESPONSE, BROKEN_OFF = 0, -1
 """The status before the response begins, and once it has ended unfinished."""

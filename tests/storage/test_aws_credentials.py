@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.config.ruler_schema import SigV4Config
 from loki_py.config.storage_schema import S3Config
 from loki_py.errors import Unavailable
-from loki_py.feeder import sqs
+from loki_py.importing.feeder import sqs
 from loki_py.ruler.authorizers import SigV4
 from loki_py.storage import aws_credentials
 from loki_py.storage.s3 import S3Metrics, S3Store

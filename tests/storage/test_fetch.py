@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.chunks.byte_ranges import REQUEST_BYTES_MAX, coalesce
+from loki_py.chunks.pack.byte_ranges import REQUEST_BYTES_MAX, coalesce
 from loki_py.errors import TruncatedData
 from loki_py.storage.fetch import Fetch, prefetched
 

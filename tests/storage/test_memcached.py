@@ -13,8 +13,8 @@ from prometheus_client import CollectorRegistry
 from pymemcache import Client
 
 from bench.ports import free_port
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.storage_schema import MemcachedConfig
-from loki_py.runtime.clock import SystemClock
 from loki_py.storage import cache_memcached
 from loki_py.storage.cache import CacheMetrics, cache_key, encode_value
 from loki_py.storage.cache_memcached import Breaker, MemcachedCache

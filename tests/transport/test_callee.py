@@ -6,11 +6,11 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of
 from fakes.served import served
 
+from loki_py.cluster.protocols import InstanceLost
+from loki_py.cluster.transport import grpc_names as names
+from loki_py.cluster.transport import grpc_server
 from loki_py.errors import NotReady
-from loki_py.model.components import InstanceLost
 from loki_py.ring.desc import Placement
-from loki_py.transport import grpc_names as names
-from loki_py.transport import grpc_server
 
 ENTRY = {"name": "i-1", "cluster_id": "c", "disk_id": "d", "reads": {"calls": 2}}
 BATCH = batch_of([({"app": "a"}, 1, "one")])

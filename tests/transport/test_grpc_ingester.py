@@ -14,6 +14,18 @@ from fakes.ingesters import FakeIngester, batch_of, read_all, rows_of
 from fakes.served import served
 from fakes.wires import Wire
 
+from loki_py.base.runtime.clock import ManualClock, SystemClock
+from loki_py.base.runtime.tasks import end_task
+from loki_py.cluster.protocols import Discard, InstanceLost, PushAnswer
+from loki_py.cluster.replicas.partials import counts_of
+from loki_py.cluster.transport import grpc_names as names
+from loki_py.cluster.transport import pool as pool_module
+from loki_py.cluster.transport.grpc_calls import error_of_call
+from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_names import RECONNECT_MS_MIN
+from loki_py.cluster.transport.ingester_calls import IngesterCalls
+from loki_py.cluster.transport.network import TcpNetwork
+from loki_py.cluster.transport.pool import LOOK_NS, IngesterPool
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.errors import (
     LimitExceeded,
@@ -23,23 +35,11 @@ from loki_py.errors import (
     UnknownVersion,
     ValidationFailed,
 )
-from loki_py.model.components import Discard, InstanceLost, PushAnswer
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns, ReadStats, Scan, Skipped
 from loki_py.querier.exec.served import ServedLeaves
-from loki_py.replicas.partials import counts_of
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
-from loki_py.runtime.clock import ManualClock, SystemClock
-from loki_py.runtime.tasks import end_task
-from loki_py.transport import grpc_names as names
-from loki_py.transport import pool as pool_module
-from loki_py.transport.grpc_calls import error_of_call
-from loki_py.transport.grpc_client import Caller
-from loki_py.transport.grpc_names import RECONNECT_MS_MIN
-from loki_py.transport.ingester_calls import IngesterCalls
-from loki_py.transport.network import TcpNetwork
-from loki_py.transport.pool import LOOK_NS, IngesterPool
+from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 from loki_py.wire.messages import ColumnsDesc, FlushRequest, ReadRequest
 
 A, B = {"app": "a"}, {"app": "b", "env": 'x"\n'}

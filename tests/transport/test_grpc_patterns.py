@@ -4,8 +4,8 @@ import pytest
 from fakes.ingesters import FakeIngester
 from fakes.served import served
 
+from loki_py.cluster.protocols import HeldPatterns, InstanceLost
 from loki_py.errors import TenantInvalid
-from loki_py.model.components import HeldPatterns, InstanceLost
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import NO_ROWS, RowsBuilder

@@ -6,9 +6,9 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of, rows_of
 from fakes.served import served
 
+from loki_py.cluster.protocols import InstanceLost, PushAnswer
+from loki_py.cluster.transport import push_calls
 from loki_py.errors import RequestRejected, Unavailable
-from loki_py.model.components import InstanceLost, PushAnswer
-from loki_py.transport import push_calls
 from loki_py.wire import messages as wire
 
 

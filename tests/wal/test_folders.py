@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.wal import folders
+from loki_py.base.system import folders
 
 
 def test_folders_left_by_a_killed_start_are_synced(tmp_path, monkeypatch):

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from loki_py.base.system.mapped_file import MappedFile
 from loki_py.errors import TruncatedData
-from loki_py.wal.mapped_file import MappedFile
 
 PAGE = 4096
 DATA = bytes(range(256)) * 64

@@ -5,11 +5,9 @@ import pyarrow as pa
 import pytest
 from fakes.format_pages import hex_example
 
-from loki_py.encoding.framing import FRAME_HEADER_BYTES
-from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet
-from loki_py.wal.records import encode_entries, encode_series
-from loki_py.wal.segment import (
+from loki_py.base.encoding.framing import FRAME_HEADER_BYTES
+from loki_py.ingester.wal.records import encode_entries, encode_series
+from loki_py.ingester.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
     decode,
@@ -18,6 +16,8 @@ from loki_py.wal.segment import (
     encode_record,
     iter_records_or_damage,
 )
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
 
 HEADER = SegmentHeader(number=1, seed=0x01020304, ingester="ingester-0")
 API = LabelSet.of({"app": "api"})

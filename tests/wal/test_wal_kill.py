@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from fakes.entry_batches import batch_of
 
+from loki_py.ingester.wal.log import Log, LogSettings
+from loki_py.ingester.wal.records import encode_entries
+from loki_py.ingester.wal.replay import ReplayStats, replay
 from loki_py.model.segment_refs import SegmentRef
-from loki_py.wal.log import Log, LogSettings
-from loki_py.wal.records import encode_entries
-from loki_py.wal.replay import ReplayStats, replay
 
 TESTS = Path(__file__).parent.parent
 WRITERS = 4

@@ -8,11 +8,11 @@ from fakes.disks import FakeDisk
 from fakes.entry_batches import batch_of
 
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
+from loki_py.ingester.wal.log import RETRY_NS_MIN, Log, LogSettings
+from loki_py.ingester.wal.records import EntriesRecord, encode_entries
+from loki_py.ingester.wal.replay import ReplayStats, replay
+from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
 from loki_py.model.segment_refs import SegmentRef
-from loki_py.wal.log import RETRY_NS_MIN, Log, LogSettings
-from loki_py.wal.records import EntriesRecord, encode_entries
-from loki_py.wal.replay import ReplayStats, replay
-from loki_py.wal.segment_file import segment_numbers, segment_path
 
 IO_ERROR = OSError(errno.EIO, "Input/output error")
 

@@ -11,10 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from loki_py.errors import BodyTooLarge, CorruptData, TruncatedData
-from loki_py.model.batch import EntryBatch
-from loki_py.model.labels import LabelSet
-from loki_py.wal import records
-from loki_py.wal.records import (
+from loki_py.ingester.wal import records
+from loki_py.ingester.wal.records import (
     RecordKind,
     decode_entries,
     decode_old_series,
@@ -22,6 +20,8 @@ from loki_py.wal.records import (
     encode_entries,
     encode_series,
 )
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
 
 refs = st.integers(0, 2**32 - 1)
 

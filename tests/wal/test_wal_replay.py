@@ -5,30 +5,30 @@ import pytest
 from fakes.attack import byte_flips, cuts
 from fakes.entry_batches import batch_of
 
-from loki_py.encoding.framing import encode_frame
+from loki_py.base.encoding.framing import encode_frame
 from loki_py.errors import UnknownVersion
-from loki_py.model.labels import LabelSet
-from loki_py.wal.records import (
+from loki_py.ingester.wal.records import (
     EntriesRecord,
     RecordKind,
     SeriesRecord,
     encode_entries,
     encode_series,
 )
-from loki_py.wal.replay import QUARANTINE_FOLDER, ReplayStats, replay
-from loki_py.wal.segment import (
+from loki_py.ingester.wal.replay import QUARANTINE_FOLDER, ReplayStats, replay
+from loki_py.ingester.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
     encode_header,
     encode_record,
 )
-from loki_py.wal.segment_file import segment_path
+from loki_py.ingester.wal.segment_file import segment_path
+from loki_py.model.labels import LabelSet
 
 APP = LabelSet.of({"app": "a"})
 
 
 def some(changes):
-    """Return every 23rd: each costs fsyncs; `wal.segment` is tested with all."""
+    """Return every 23rd: each costs fsyncs; the segment tests try all."""
     return list(changes)[::23]
 
 

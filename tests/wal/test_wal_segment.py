@@ -5,15 +5,14 @@ import pytest
 from fakes.attack import bit_flips, byte_flips, cuts
 from fakes.entry_batches import batch_of
 
-from loki_py.encoding.checksum import crc32c
-from loki_py.encoding.framing import Damaged, Frame, encode_frame
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.framing import Damaged, Frame, encode_frame
 from loki_py.errors import (
     BadMagic,
     UnknownVersion,
 )
-from loki_py.model.labels import LabelSet
-from loki_py.wal.records import encode_entries, encode_series
-from loki_py.wal.segment import (
+from loki_py.ingester.wal.records import encode_entries, encode_series
+from loki_py.ingester.wal.segment import (
     INGESTER_BYTES_MAX,
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
@@ -23,6 +22,7 @@ from loki_py.wal.segment import (
     encode_record,
     iter_records_or_damage,
 )
+from loki_py.model.labels import LabelSet
 
 HEADER = SegmentHeader(number=7, seed=0xC0FFEE, ingester="ingester-0")
 APP = LabelSet.of({"app": "a"})

@@ -6,9 +6,9 @@ import pytest
 from fakes.disks import FakeDisk
 
 from loki_py.errors import DurabilityFailed
-from loki_py.wal.log import RETRY_NS_MAX, LogSettings, SegmentWriter
-from loki_py.wal.segment import SegmentHeader
-from loki_py.wal.segment_file import segment_path
+from loki_py.ingester.wal.log import RETRY_NS_MAX, LogSettings, SegmentWriter
+from loki_py.ingester.wal.segment import SegmentHeader
+from loki_py.ingester.wal.segment_file import segment_path
 
 INTERVAL_NS = 100
 

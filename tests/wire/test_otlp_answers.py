@@ -7,7 +7,7 @@ from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceResponse,
 )
 
-from loki_py.wire.otlp_answers import encode_export_response, encode_status
+from loki_py.wire.otlp_responses import encode_export_response, encode_status
 
 
 @pytest.mark.parametrize("size", [0, 1, 127, 128, 20_000])

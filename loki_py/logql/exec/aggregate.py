@@ -5,6 +5,7 @@ from functools import partial
 
 import numpy as np
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.ast import Grouping, VectorFunction
 from loki_py.logql.exec.empty_labels import ignores_empty
@@ -12,7 +13,6 @@ from loki_py.logql.exec.grid import Fields, Ints
 from loki_py.logql.exec.label_keys import Key, grouped_keys, numbered
 from loki_py.logql.exec.reductions import AGGREGATIONS
 from loki_py.logql.exec.table import Table, check_size, stacked
-from loki_py.model.checkpoints import checkpoint
 
 TOPS = {VectorFunction.TOPK, VectorFunction.APPROX_TOPK, VectorFunction.BOTTOMK}
 SORTS = {VectorFunction.SORT, VectorFunction.SORT_DESC}

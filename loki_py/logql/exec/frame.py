@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.stages.label_cells import Cells
 from loki_py.logql.template import bounds
 from loki_py.model.batch import (
     EntryBatch,
@@ -19,7 +20,6 @@ from loki_py.model.batch import (
     has_empty,
     null_mask_of,
 )
-from loki_py.model.label_cells import Cells
 
 Mask: TypeAlias = npt.NDArray[np.bool_]
 Rows: TypeAlias = npt.NDArray[np.int64]

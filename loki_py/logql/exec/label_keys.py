@@ -21,10 +21,10 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.ast import Grouping
+from loki_py.logql.stages.label_cells import Cells, Numbers
 from loki_py.model.batch import bytes_of, offsets_of
-from loki_py.model.label_cells import Cells, Numbers
 from loki_py.model.results import Indices, Labels
 
 Key: TypeAlias = bytes

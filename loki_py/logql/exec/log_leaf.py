@@ -9,6 +9,8 @@ import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from loki_py.base.encoding import string_views as views
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, Mask, Rows
 from loki_py.logql.exec.label_keys import Hashes, keys_of, labels_of, numbered, ranks_of
@@ -23,7 +25,6 @@ from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
-from loki_py.model import views
 from loki_py.model.batch import (
     EntryBatch,
     StreamIndex,
@@ -32,11 +33,10 @@ from loki_py.model.batch import (
     joined,
     joined_arrays,
 )
-from loki_py.model.checkpoints import checkpoint
-from loki_py.model.fragments import no_rows
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Categories, Labels, Streams
-from loki_py.model.scan import Columns
+from loki_py.scan.fragments import no_rows
+from loki_py.scan.spec import Columns
 
 _SLACK = 8
 """Rows are cut back to the limit once this many times the limit are held."""

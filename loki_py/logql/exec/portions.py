@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.template.bounds import TemplatesTooLarge
 from loki_py.model.batch import EntryBatch
-from loki_py.model.checkpoints import checkpoint
 
 T = TypeVar("T")
 

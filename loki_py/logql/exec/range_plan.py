@@ -22,7 +22,7 @@ from loki_py.logql.stages.line_filter import literals_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
-from loki_py.model.scan import Scan
+from loki_py.scan.spec import Scan
 
 _SUMMABLE = {
     RangeFunction.COUNT_OVER_TIME,

@@ -19,7 +19,7 @@ from loki_py.logql.exec.label_keys import (
     row_hashes,
     row_keys,
 )
-from loki_py.model.label_cells import Cells
+from loki_py.logql.stages.label_cells import Cells
 from loki_py.model.results import Labels
 
 _ROWS_PER_GROUP = 16

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.errors import LimitExceeded
 from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction
@@ -17,7 +18,6 @@ from loki_py.logql.exec.label_keys import Hashes, Key, ranks_of
 from loki_py.logql.exec.reductions import COUNT, FUNCTIONS, RATE_OF_ENTRIES, Function
 from loki_py.logql.exec.table import SlicedTable, Table, expanded
 from loki_py.logql.exec.whole_windows import counter_rates, quantiles
-from loki_py.model.checkpoints import checkpoint
 from loki_py.model.results import Floats
 
 SLICE_CELLS = 250_000

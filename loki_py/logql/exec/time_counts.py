@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.exec.grid import Windows
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.exec.summaries import Block

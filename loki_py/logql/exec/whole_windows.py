@@ -5,9 +5,9 @@ Pure numpy on sorted samples; a window is a run of them.
 
 import numpy as np
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.grid import Ints
 from loki_py.logql.exec.reductions import COUNT
-from loki_py.model.checkpoints import checkpoint
 from loki_py.model.results import Floats
 
 _EXPANDED_MAX = 1_000_000

@@ -5,5 +5,5 @@ that readers skip); filters: `line_filter`, `label_filter`, with `regex`, `addre
 and `conversions`; parsers: `fields` (the kernels), `extraction` (from fields to
 labels), `parsers` (json, logfmt, unpack), `captures` (regexp, pattern), `promoted`
 (fields that packs store as columns); the rest: `formats` (templates), `drop_keep`,
-`unwrap`.
+`unwrap`. `label_cells` holds extracted labels.
 """

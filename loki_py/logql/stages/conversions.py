@@ -11,7 +11,8 @@ from dataclasses import dataclass
 import numpy as np
 import polars as pl
 
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.encoding.string_views import views_of
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.exec.frame import Mask, present_in, true_in
 from loki_py.logql.literals import (
     NS_PER,
@@ -23,7 +24,6 @@ from loki_py.logql.literals import (
 )
 from loki_py.model.labels import quote
 from loki_py.model.results import Floats
-from loki_py.model.views import views_of
 
 _BETWEEN_DIGITS = re.compile(r"(?<=[0-9])_(?=[0-9])")
 _NUMBER_CHARS = "0123456789.+-eE"

@@ -18,8 +18,8 @@ from loki_py.logql.exec.frame import (
     present_in,
     with_nulls,
 )
+from loki_py.logql.stages.label_cells import Cells
 from loki_py.logql.stages.stage import Wants
-from loki_py.model.label_cells import Cells
 
 
 def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None:

@@ -15,12 +15,18 @@ import numpy.typing as npt
 import polars as pl
 import pyarrow as pa
 
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.encoding.string_views import (
+    INLINE_BYTES,
+    Views,
+    as_views,
+    lengths_of,
+    views_of,
+)
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.patterns import Capture, PatternPart
+from loki_py.logql.stages.label_cells import Cells, Mask
 from loki_py.logql.template.bounds import check_labels
 from loki_py.model.batch import joined_arrays
-from loki_py.model.label_cells import Cells, Mask
-from loki_py.model.views import INLINE_BYTES, Views, as_views, lengths_of, views_of
 
 Lines: TypeAlias = "pl.Series | pa.Array"
 Path: TypeAlias = tuple[str | int, ...]

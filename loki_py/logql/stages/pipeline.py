@@ -45,7 +45,7 @@ from loki_py.logql.stages.search import LabelValues, LiteralSearch
 from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, common, union
 from loki_py.model.batch import EntryBatch
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.scan import Columns
+from loki_py.scan.spec import Columns
 
 Build = Callable[[Any, Wants], Apply]
 

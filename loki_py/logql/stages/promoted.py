@@ -30,7 +30,7 @@ JSON, LOGFMT = "json", "logfmt"
 
 @dataclass(frozen=True)
 class _ParsedLines:
-    """A `model.line_fields.ParsedLines`."""
+    """A `scan.line_fields.ParsedLines`."""
 
     parser: str
     lines: "pa.LargeStringArray"
@@ -59,7 +59,7 @@ class _ParsedLines:
 
 
 def parse_lines(lines: "pa.LargeStringArray") -> _ParsedLines | None:
-    """Return all fields of the lines; a `model.line_fields.LineParser`."""
+    """Return all fields of the lines; a `scan.line_fields.LineParser`."""
     is_json = 2 * pc.starts_with(lines, "{").true_count > len(lines)
     parser = JSON if is_json else LOGFMT
     fields = _all_fields(parser, lines)
@@ -130,7 +130,7 @@ class PromotedFields:
 
 @dataclass(frozen=True, slots=True)
 class QueryFields:
-    """What a query needs of lines; see `model.line_fields.WantedFields`."""
+    """What a query needs of lines; see `scan.line_fields.WantedFields`."""
 
     stage: PromotedFields
     tables: StreamTables

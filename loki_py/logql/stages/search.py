@@ -7,14 +7,14 @@ from typing import TypeAlias
 import numpy as np
 import pyarrow as pa
 
-from loki_py.kernels.sandbox import Output, run
+from loki_py.base.encoding.string_views import is_viewed
+from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.exec.frame import metadata_sources
 from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.required_strings import Clause
 from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_search import SEARCHED_ROWS_MIN, Hits, Span
-from loki_py.model.views import is_viewed
+from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits, Span
 
 LabelValues: TypeAlias = tuple[tuple[str, str], ...]
 """Pairs of a label's name and its value."""
@@ -37,7 +37,7 @@ COMMON_RATIO = 0.5
 
 @dataclass(slots=True)
 class _Needle:
-    """A `model.line_search.Needle`.
+    """A `scan.line_search.Needle`.
 
     Attributes:
         strings: of which a line must contain one.
@@ -118,7 +118,7 @@ def _slices(spans: Sequence[Span]) -> Iterator[list[Span]]:
 
 
 class LiteralSearch:
-    """A `model.line_search.LineSearch` for the longest needle that is not common.
+    """A `scan.line_search.LineSearch` for the longest needle that is not common.
 
     It is false if it has no needle.
 

@@ -8,15 +8,15 @@ from typing import Any
 
 import numpy as np
 
+from loki_py.base.encoding.string_views import is_viewed
 from loki_py.model.batch import EntryBatch, concat
-from loki_py.model.fragments import FragmentGroup
-from loki_py.model.scan import ReadStats
-from loki_py.model.views import is_viewed
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.plan.fetched_packs import decoded_together
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.scan.fragments import FragmentGroup
+from loki_py.scan.spec import ReadStats
 
 BATCH_NS = 25_000_000
 """How long evaluating one batch should take: a query stops only between two."""

@@ -11,8 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
-from loki_py.querier.exec.leaf_run import Threads
-from loki_py.runtime.scheduler import (
+from loki_py.base.runtime.scheduler import (
     TENANTS_AT_ONCE,
     WORKER_NICENESS,
     FairSemaphore,
@@ -20,6 +19,7 @@ from loki_py.runtime.scheduler import (
     Job,
     LoopExecutor,
 )
+from loki_py.querier.exec.leaf_run import Threads
 from loki_py.storage.fetch import REQUESTS_MAX
 
 T = TypeVar("T")

@@ -16,9 +16,6 @@ from concurrent.futures import Executor, Future
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
-from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.fragments import Fragment, FragmentGroup, PeerFragment
-from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
@@ -26,6 +23,9 @@ from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPacks, UnsplitRows
+from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.fragments import Fragment, FragmentGroup, PeerFragment
+from loki_py.scan.spec import ReadStats
 from loki_py.storage.fetch import REQUESTS_MAX
 
 FETCHING_FIRST = 8

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch
-from loki_py.model.fragments import PeerFragment, no_rows, projected
-from loki_py.model.scan import Columns, ReadStats
 from loki_py.querier.plan.tasks import ScanTask
+from loki_py.scan.fragments import PeerFragment, no_rows, projected
+from loki_py.scan.spec import Columns, ReadStats
 
 
 class TaskRows(NamedTuple):

@@ -7,12 +7,14 @@ queries of this process wait for other processes in turn.
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Any
 
+from loki_py.base.runtime.scheduler import FairSemaphore
+from loki_py.cluster.replicas.outbox import Take, responses
+from loki_py.cluster.replicas.partials import leaf_spec_of
+from loki_py.cluster.replicas.serving import Scoped
 from loki_py.logql.exec.log_leaf import LogEvaluator
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.parser import parse
 from loki_py.logql.query_spec import LeafSpec
-from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.exec.leaf_run import LeafRun
@@ -20,10 +22,8 @@ from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.result_cache import ResultCache
 from loki_py.querier.sources.catalog import Sources
-from loki_py.replicas.outbox import Take, responses
-from loki_py.replicas.partials import leaf_spec_of
-from loki_py.replicas.serving import Scoped
-from loki_py.runtime.scheduler import FairSemaphore
+from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
 
 SENT_SAMPLES = 50_000
@@ -34,7 +34,7 @@ SHARDS_MAX = 8
 
 
 class ServedLeaves:
-    """Evaluates the leaves that others request; a `replicas.serving.LeafRunner`."""
+    """Evaluates the leaves that other processes request; a `LeafRunner`."""
 
     def __init__(self, results: ResultCache | None = None) -> None:
         self._results = results or ResultCache()

@@ -8,15 +8,15 @@ import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.cluster.replicas.partials import decoded_partials, leaf_desc_of
+from loki_py.cluster.replicas.remote_fragments import Peer
+from loki_py.cluster.replicas.source import Suspects
 from loki_py.errors import CorruptData, Unavailable
-from loki_py.model.scan import ReadStats
 from loki_py.querier.exec.leaf_run import LeafRun
 from loki_py.querier.plan.planner import Planner
 from loki_py.querier.plan.shards import shards_of
-from loki_py.replicas.partials import decoded_partials, leaf_desc_of
-from loki_py.replicas.remote_fragments import Peer
-from loki_py.replicas.source import Suspects
-from loki_py.runtime.clock import Clock
+from loki_py.scan.spec import ReadStats
 from loki_py.wire.messages import PacksRequest
 
 

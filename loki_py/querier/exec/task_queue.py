@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from itertools import count
 from operator import attrgetter
 
-from loki_py.model.fragments import Fragment
-from loki_py.model.scan import ReadStats
 from loki_py.querier.context import QueryContext
 from loki_py.querier.plan.planner import LeafScan
 from loki_py.querier.plan.tasks import Planned, ScanTask, UnopenedPacks, UnsplitRows
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import ReadStats
 
 PACKS_AHEAD_MAX = 16
 """Packs whose footers, filters and rollups are fetched at once."""

@@ -13,16 +13,16 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.errors import LokiError
 from loki_py.logql.exec.frame import Rows
 from loki_py.logql.literals import parse_go_duration, parse_size
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
 from loki_py.model.batch import EntryBatch
-from loki_py.model.checkpoints import checkpoint
-from loki_py.model.fragments import BatchFragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Labels, Streams
+from loki_py.scan.fragments import BatchFragment
 
 JSON, LOGFMT = "json", "logfmt"
 EXTRACTED = "_extracted"

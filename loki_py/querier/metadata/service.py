@@ -9,17 +9,17 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.cluster.protocols import Warned
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.literals import TextInvalid, parse_float
 from loki_py.logql.parser import parse
-from loki_py.model.components import Warned
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.results import Matrix, Result, Streams, Vector
-from loki_py.model.scan import Columns, Scan
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -40,7 +40,7 @@ from loki_py.querier.requests import (
     matcher_groups,
 )
 from loki_py.querier.service import LeafOutcome, Querier
-from loki_py.runtime.clock import Clock
+from loki_py.scan.spec import Columns, Scan
 
 SPLIT_GAP_NS = 1_000_000
 """The timestamp of an interval is this long before the next interval, as in Loki."""

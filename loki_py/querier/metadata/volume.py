@@ -10,16 +10,16 @@ from typing import NamedTuple, TypeAlias
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.model.batch import EntryBatch, StreamIndex, Timestamps
-from loki_py.model.checkpoints import checkpoint
-from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Labels
 from loki_py.model.rollups import Rollups
-from loki_py.model.stream_numbers import StreamNumbers
 from loki_py.querier.limits import LimitBroken
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.stream_numbers import StreamNumbers
 
 DENSE_MAX = 1 << 18
 """Up to this many pairs of stream and interval, or with one interval, sums are arrays

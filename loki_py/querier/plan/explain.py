@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from loki_py.model.scan import ReadStats, Scan, Skipped
+from loki_py.scan.spec import ReadStats, Scan, Skipped
 
 TASKS_LISTED_MAX = 200
 

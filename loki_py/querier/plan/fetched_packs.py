@@ -5,12 +5,12 @@ from dataclasses import dataclass
 from itertools import groupby
 from typing import cast
 
-from loki_py.chunks.pack_decoding import FetchedRows
-from loki_py.chunks.pack_scan import Scanned, scanned
+from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.scan import Scanned, scanned
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.model.batch import EntryBatch
-from loki_py.model.line_fields import WantedFields
-from loki_py.model.scan import Columns, ReadStats
+from loki_py.scan.line_fields import WantedFields
+from loki_py.scan.spec import Columns, ReadStats
 
 
 @dataclass(frozen=True, slots=True, eq=False)

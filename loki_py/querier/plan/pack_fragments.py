@@ -11,24 +11,24 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.chunks.byte_ranges import ByteRange, Fetched, PackRead, coalesce
-from loki_py.chunks.pack_decoding import FetchedRows
-from loki_py.chunks.pack_footer import PackFooter, RollupBlock
-from loki_py.chunks.pack_reader import filter_read, promoted_share, row_read
-from loki_py.chunks.pack_selection import PackChunks, PackSelection
-from loki_py.chunks.rollups import RollupTable
+from loki_py.chunks.pack.byte_ranges import ByteRange, Fetched, PackRead, coalesce
+from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.digests import PackDigests
+from loki_py.chunks.pack.footer import PackFooter, RollupBlock
+from loki_py.chunks.pack.reader import filter_read, promoted_share, row_read
+from loki_py.chunks.pack.rollups import RollupTable
+from loki_py.chunks.pack.selection import PackChunks, PackSelection
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
-from loki_py.model.fragments import Fragment, cache_key_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.line_fields import WantedFields
-from loki_py.model.needles import RowFilter
-from loki_py.model.pack_digests import PackDigests
 from loki_py.model.runs import StreamRuns, run_starts
-from loki_py.model.scan import Columns, ReadStats
 from loki_py.querier.plan.fetched_packs import FetchedPack
+from loki_py.scan.fragments import Fragment, cache_key_of
+from loki_py.scan.line_fields import WantedFields
+from loki_py.scan.needles import RowFilter
+from loki_py.scan.spec import Columns, ReadStats
 
 T = TypeVar("T")
 

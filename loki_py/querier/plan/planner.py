@@ -19,15 +19,10 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from loki_py.chunks.bloom_filters import BloomQuery, bloom_read
-from loki_py.chunks.pack_reader import promoted_share
+from loki_py.chunks.pack.bloom_filters import BloomQuery, bloom_read
+from loki_py.chunks.pack.reader import promoted_share
 from loki_py.logql.query_spec import LeafSpec
-from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.fragments import Fragment, PeerFragment
-from loki_py.model.overlaps import Overlaps
-from loki_py.model.removals import FOR_EVER
-from loki_py.model.scan import ReadStats, Scan
-from loki_py.model.scopes import END_NS, FIRST_NS, Scope
+from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.replicas import without_copies
@@ -41,6 +36,11 @@ from loki_py.querier.plan.tasks import (
     UnsplitRows,
 )
 from loki_py.querier.plan.tombstones import Tombstones
+from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.fragments import Fragment, PeerFragment
+from loki_py.scan.overlaps import Overlaps
+from loki_py.scan.scopes import END_NS, FIRST_NS, Scope
+from loki_py.scan.spec import ReadStats, Scan
 
 TASK_LINE_BYTES = 8 << 20
 """Lines in the row groups of one task: so many that its fixed cost is small. It has

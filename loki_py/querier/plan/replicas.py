@@ -1,6 +1,6 @@
 """The planning step that drops chunks of packs which another replica has flushed too.
 
-Range digests (`model/pack_digests.py`) are summed by writer, stream and time slice. If
+Range digests (`chunks/pack/digests.py`) are summed by writer, stream and time slice. If
 two writers have the same sum, they have the same entries there, however these are
 divided into packs. Of such writers the first is the owner. A chunk is read only if its
 writer owns one of its time slices; what is then still repeated is dropped row by row.
@@ -12,13 +12,13 @@ from itertools import compress
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.chunks.pack.digests import SLICE_SHIFT, PackDigests
 from loki_py.model.batch import Rows
 from loki_py.model.object_keys import parts_of_key
-from loki_py.model.overlaps import overlap_in_time
-from loki_py.model.pack_digests import SLICE_SHIFT, PackDigests
 from loki_py.model.runs import run_starts
-from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.pack_fragments import PackFragment
+from loki_py.scan.overlaps import overlap_in_time
+from loki_py.scan.spec import ReadStats
 
 _Prints = npt.NDArray[np.uint64]
 

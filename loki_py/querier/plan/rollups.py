@@ -7,12 +7,12 @@ from typing import Any, cast
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.chunks.rollup_reader import PackRollups, blocks_for, counted
-from loki_py.model.fragments import FragmentGroup
+from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
 from loki_py.model.runs import StreamRuns
-from loki_py.model.scan import ReadStats
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.scan.fragments import FragmentGroup
+from loki_py.scan.spec import ReadStats
 
 PACKS_MAX, ROWS_MAX = 16, 1 << 20
 """The limits of a group of packs. That on rows bounds the memory for their rollups."""

@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
-from loki_py.chunks.byte_ranges import ByteRange
-from loki_py.model.duplicates import DuplicateFilter
-from loki_py.model.fragments import Fragment
+from loki_py.chunks.pack.byte_ranges import ByteRange
 from loki_py.model.labels import LabelSet
-from loki_py.model.removals import NO_REMOVALS, Removals, StreamRemovals
-from loki_py.model.scan import Columns, ReadStats
+from loki_py.model.tombstones import NO_REMOVALS, Removals, StreamRemovals
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
+from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import Columns, ReadStats
 
 Relabel = Callable[[Sequence[LabelSet]], Sequence[LabelSet]]
 

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from loki_py.model.fragments import Fragment
 from loki_py.model.labels import LabelSet
-from loki_py.model.removals import Removals, StreamRemovals
-from loki_py.model.scan import TIMES_ONLY, Columns, ReadStats
+from loki_py.model.tombstones import Removals, StreamRemovals
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats
 
 CHECKED_LINE_BYTES = 4 << 20
 """Lines of a pack that are read at a time to find out whether a stream has entries."""

@@ -6,16 +6,16 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TypeVar
 
+from loki_py.cluster.protocols import InstanceLost, LabelledSource, Warned, warnings_of
 from loki_py.deletion.in_force import RemovalsInForce
 from loki_py.errors import DataUnreadable, PackGone
-from loki_py.model.components import InstanceLost, LabelledSource, Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.removals import NO_REMOVALS, Removals
-from loki_py.model.scan import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
+from loki_py.model.tombstones import NO_REMOVALS, Removals
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
 from loki_py.querier.sources.packs import StoreReader
+from loki_py.scan.spec import NOTHING_SKIPPED, TIMES_ONLY, Scan, Skipped
 
 T = TypeVar("T")
 

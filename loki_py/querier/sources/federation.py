@@ -11,12 +11,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from loki_py.cluster.protocols import Warned, warnings_of
 from loki_py.config.limits import Limits, Overrides
-from loki_py.model.components import Warned, warnings_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.scan import Scan, Skipped
 from loki_py.querier.sources.catalog import Selected, Sources, labels_in
+from loki_py.scan.spec import Scan, Skipped
 
 SEPARATOR = "|"
 TENANT_LABEL = "__tenant_id__"

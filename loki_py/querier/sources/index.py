@@ -17,6 +17,9 @@ from typing import TypeVar
 
 import pyarrow as pa
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.lru import Lru
 from loki_py.errors import (
     CorruptData,
     LokiError,
@@ -32,9 +35,6 @@ from loki_py.index.files import (
     encode_index_file,
 )
 from loki_py.model.object_keys import day_prefix
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.logs import logger_of
-from loki_py.runtime.lru import Lru
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX
 from loki_py.storage.inventory import keys_of, problem_of, unindexed_entries

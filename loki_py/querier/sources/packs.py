@@ -12,22 +12,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from loki_py.chunks.byte_ranges import PackRead, SparseFile, coalesce
-from loki_py.chunks.pack_footer import PackFooter, RollupBlock
-from loki_py.chunks.pack_reader import Pack
-from loki_py.chunks.rollups import RollupTable, decoded_blocks
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
+from loki_py.chunks.pack.byte_ranges import PackRead, SparseFile, coalesce
+from loki_py.chunks.pack.digests import PackDigests
+from loki_py.chunks.pack.footer import PackFooter, RollupBlock
+from loki_py.chunks.pack.reader import Pack
+from loki_py.chunks.pack.rollups import RollupTable, decoded_blocks
 from loki_py.errors import CorruptData, DataUnreadable, ObjectNotFound, PackGone
 from loki_py.index.chunk_table import ChunkSelection
 from loki_py.index.files import PackRef
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.pack_digests import PackDigests
-from loki_py.model.scan import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.querier.plan.pack_fragments import GAP_BYTES_MAX, PackFragment, PackScan
 from loki_py.querier.sources.index import INDEX_REFRESH_NS, StoreIndex
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.lru import Lru
-from loki_py.runtime.scheduler import TENANTS_AT_ONCE, FairThreadPool
+from loki_py.scan.spec import NOTHING_SKIPPED, ReadStats, Scan, Skipped
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import REQUESTS_MAX, Fetch
 from loki_py.storage.packs import open_pack

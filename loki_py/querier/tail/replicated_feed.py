@@ -16,15 +16,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 import numpy.typing as npt
 
+from loki_py.base.runtime.logs import logger_of
+from loki_py.cluster.protocols import Arrivals, EntryFeed, Following, InstanceLost
+from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Arrivals, EntryFeed, Following, InstanceLost
-from loki_py.model.digests import keys_of
 from loki_py.model.matchers import Matcher
-from loki_py.replicas.source import ReadRing
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadTracker
-from loki_py.runtime.logs import logger_of
+from loki_py.scan.digests import keys_of
 
 LOOK_S = 0.5
 """How often the ring is checked for ingesters that joined or left."""

@@ -14,6 +14,9 @@ from dataclasses import dataclass, field
 import numpy as np
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.cluster.protocols import Arrivals, EntryFeed, Following
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
@@ -21,7 +24,6 @@ from loki_py.logql import ast
 from loki_py.logql.exec.tail_leaf import TailEntries, TailEvaluator
 from loki_py.logql.parser import parse
 from loki_py.model.batch import EntryBatch
-from loki_py.model.components import Arrivals, EntryFeed, Following
 from loki_py.model.results import Labels, Streams
 from loki_py.querier import limits as rules
 from loki_py.querier.exec.executor import QueryExecutor
@@ -37,8 +39,6 @@ from loki_py.querier.tail.entries import (
     joined,
     merged,
 )
-from loki_py.runtime.clock import Clock
-from loki_py.runtime.metrics import Metrics
 
 GATHER_S = 0.05
 """How long new entries are collected after a frame; the first one does not wait."""

@@ -11,7 +11,7 @@ from simulation.platform.network import Broken, Call, Listener, Network
 
 @dataclass(frozen=True)
 class GrpcNetwork:
-    """A `transport.network.Network`; options and credentials have no effect."""
+    """A `cluster.transport.network.Network`; options and credentials have no effect."""
 
     network: Network
 

@@ -14,9 +14,9 @@ from simulation.platform.loop import Loop
 from simulation.platform.network import Broken, Call, Listener, Network
 from simulation.platform.scheduler import SCHEDULER, Process
 
+from loki_py.base.runtime.clock import SystemClock
 from loki_py.errors import LokiError, Unavailable
-from loki_py.kv.abc import KvUnavailable
-from loki_py.runtime.clock import SystemClock
+from loki_py.ring.kv.abc import KvUnavailable
 from loki_py.storage.ranges import RangeInput
 
 ETCD = "etcd:2379"

@@ -31,7 +31,7 @@ _real_writev = os.writev
 
 
 def install() -> None:
-    assert "loki_py.wal" not in sys.modules
+    assert "loki_py.base" not in sys.modules
     for name in NATIVE_LIBRARIES:
         importlib.import_module(name)
     _replace_threads()

@@ -1,0 +1,65 @@
+"""Conditions on lines, and the LogQL stages that keep or drop those lines."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Literal
+
+from loki_py.analysis.insights.templates import pattern_of, regex_of
+from loki_py.model.labels import quote
+
+Operator = Literal["=", "=~", ">", "|>"]
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """A test of a field, or of the line if `name` is empty.
+
+    Attributes:
+        operand: a text, a regex, a LogQL number, or for `|>` a template.
+        parsers: those that the query needs in order to see the field.
+    """
+
+    name: str
+    operator: Operator
+    operand: str
+    parsers: Collection[str] = ()
+
+    @property
+    def value(self) -> str:
+        """The operand as users see it."""
+        return pattern_of(self.operand) if self.operator == "|>" else self.operand
+
+    def expression(self, *, negated: bool) -> str:
+        """Return the label filter; negated, it also passes lines without the field."""
+        name, operand = self.name, self.operand
+        if self.operator == ">":
+            return f'{name}="" or {name}<={operand}' if negated else f"{name}>{operand}"
+        if self.operator == "=":
+            return f"{name}{'!=' if negated else '='}{quote(operand)}"
+        regex = regex_of(operand) if self.operator == "|>" else operand
+        return f"{name}{'!~' if negated else '=~'}{_raw(regex)}"
+
+
+def parser_stages(parsers: Collection[str]) -> str:
+    """Return stages that run the parsers and accept lines of other formats."""
+    stages = [f"| {parser}" for parser in sorted(parsers)]
+    return " ".join([*stages, "| drop __error__, __error_details__"]) if stages else ""
+
+
+def filter_of(*conditions: Condition, negated: bool = False) -> str:
+    """Return the stages that keep the lines that meet all conditions, or the others.
+
+    A condition on the line stands alone.
+    """
+    if not conditions[0].name:
+        [condition] = conditions
+        regex = f'(?:^|"){regex_of(condition.operand)}(?:"|$)'
+        return f"{'!~' if negated else '|~'} {_raw(regex)}"
+    parsers = {parser for each in conditions for parser in each.parsers}
+    tests = [each.expression(negated=negated) for each in conditions]
+    joined = (" or " if negated else " | ").join(tests)
+    return f"{parser_stages(parsers)} | {joined}".lstrip()
+
+
+def _raw(text: str) -> str:
+    return f"`{text}`" if "`" not in text and text.isprintable() else quote(text)

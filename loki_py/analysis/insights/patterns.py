@@ -1,0 +1,47 @@
+"""The most frequent patterns of a sample."""
+
+from typing import Any
+
+import numpy as np
+import polars as pl
+
+from loki_py.analysis.insights.conditions import Condition, filter_of
+from loki_py.analysis.insights.sample import Sample, example_of, services_of
+from loki_py.analysis.insights.templates import messages_of, templates_of
+from loki_py.base.runtime.checkpoints import checkpoint
+
+INTERVALS = 20
+"""A pattern's lines are counted in so many equal parts of the range."""
+
+
+def top_patterns(sample: Sample, *, patterns_max: int) -> list[dict[str, Any]]:
+    """Return the patterns with the most lines, as the API shows them."""
+    templates = templates_of(messages_of(sample.lines["line"]))
+    lines = sample.lines.with_columns(template=templates)
+    sums = lines.group_by("template").agg(pl.sum("weight"))
+    top = sums.sort("weight", "template", descending=[True, False]).head(patterns_max)
+    return [
+        _described(sample, template, lines.filter(template=template))
+        for template in top["template"]
+    ]
+
+
+def _described(sample: Sample, template: str, lines: pl.DataFrame) -> dict[str, Any]:
+    checkpoint()
+    condition = Condition("", "|>", template)
+    weights = lines["weight"].to_numpy()
+    after_ns = lines["timestamp_ns"].to_numpy().astype(np.float64) - sample.start_ns
+    interval = after_ns * INTERVALS / max(sample.end_ns - sample.start_ns, 1)
+    interval = interval.astype(np.int64).clip(0, INTERVALS - 1)
+    levels = lines["level"].unique()
+    return {
+        "pattern": condition.value,
+        "lines": round(weights.sum()),
+        "share": float(weights.sum()) / sample.total,
+        "level": levels[0] if len(levels) == 1 else "",
+        "services": services_of(lines),
+        "example": example_of(lines),
+        "counts": [round(each) for each in np.bincount(interval, weights, INTERVALS)],
+        "filter": filter_of(condition),
+        "exclude": filter_of(condition, negated=True),
+    }

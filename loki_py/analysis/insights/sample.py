@@ -1,0 +1,186 @@
+"""A sample as two tables: its lines, and the fields of each line.
+
+Each line gets the parser that fits it, so JSON and logfmt services can be in one query.
+The parsers are LogQL's own: a field has the name and text that a filter will see.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import numpy as np
+import polars as pl
+
+from loki_py.analysis.insights.reservoir import LEVEL, STRATA, Candidates
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.logql import ast
+from loki_py.logql.exec.frame import Frame, true_in
+from loki_py.logql.exec.portions import in_portions
+from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.stages import parsers
+from loki_py.logql.stages.conversions import durations_ns_of, sizes_of
+from loki_py.logql.stages.pipeline import Pipeline, hints_of
+from loki_py.logql.stages.stage import Wants
+
+SERVICE = "service_name"
+EXAMPLE_CHARS_MAX = 2_000
+SERVICES_MAX = 5
+EXACT_MAX = 2.0**53
+"""Larger numbers are identifiers: a float would round them."""
+
+_WEIGHT_STEPS = 2**20
+"""Weights are multiples of its inverse, so their sums do not depend on the order."""
+
+_ALL = Wants(labels=None, line=True)
+_IS_JSON = r"^\s*\{"
+_IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
+_IS_DURATION = r"^(?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h))+$"
+_IS_SIZE = r"^[0-9]+(?:\.[0-9]+)? ?(?:[kKMGT]i?)?B$"
+_LINES = {"row": pl.Int64, "line": pl.String}
+_CELLS = {"row": pl.Int64} | dict.fromkeys(
+    ("name", "value", "source", "parser"), pl.String
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """Some lines of a query in [start_ns, end_ns).
+
+    Attributes:
+        lines: by `row`, from 0: `line`, `timestamp_ns`, `stratum`, `weight`, `service`
+            and `level`.
+        cells: a row for each field of each line: `row`, `name`, `value`, `source`,
+            `parser` ("" if the query needs no further one), `type`, `number` (null
+            for text; seconds or bytes where it has a unit) and `weight`.
+        weights: for how many lines a sampled line stands, by stratum.
+    """
+
+    start_ns: int
+    end_ns: int
+    lines: pl.DataFrame
+    cells: pl.DataFrame
+    weights: tuple[float, ...]
+
+    @property
+    def total(self) -> float:
+        """The number of lines that the sample stands for."""
+        return float(self.lines["weight"].sum())
+
+    @property
+    def size_bytes(self) -> int:
+        views_bytes = 16 * self.cells.height * self.cells.width
+        return (
+            int(self.lines.estimated_size() + self.cells.estimated_size()) + views_bytes
+        )
+
+    @property
+    def is_sampled(self) -> bool:
+        return max(self.weights) > 1
+
+
+def sample_of(
+    query: ast.LogQuery, drawn: Candidates, *, start_ns: int, end_ns: int, share: float
+) -> Sample:
+    """Run the query's stages and the parsers on the drawn rows.
+
+    Args:
+        share: the part of the time range that was read.
+    """
+    counts = np.bincount(drawn.is_error, minlength=len(STRATA))
+    weights = np.maximum(drawn.matched, 1) / np.maximum(counts, 1) / share
+    weights = np.round(weights * _WEIGHT_STEPS) / _WEIGHT_STEPS
+    texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=_CELLS)]
+    time_ns = np.zeros(0, np.int64)
+    if (batch := drawn.rows) is not None:
+        hints = hints_of(query.stages, grouping=None)
+        whole = Pipeline(query.stages, Wants(labels=None, line=True, hints=hints))
+        table, time_ns = StreamTable(batch.streams), batch.timestamp_ns
+        for start, frame in in_portions(batch, lambda part: whole.run(part, table)):
+            frame.row = frame.row + start
+            texts.append(pl.DataFrame([frame.row, frame.lines], _LINES, orient="col"))
+            cells += _cells_of(frame)
+    stratum = drawn.is_error.astype(np.int64)
+    lines = pl.DataFrame(
+        {"timestamp_ns": time_ns, "stratum": stratum, "weight": weights[stratum]}
+    ).with_columns(row=pl.int_range(pl.len()))
+    lines = lines.join(pl.concat(texts), "row", "left", maintain_order="left")
+    found = pl.concat(cells).filter(pl.col("value") != "")
+    found = found.unique(["row", "name"], keep="first", maintain_order=True)
+    for column, name in (("service", SERVICE), ("level", LEVEL)):
+        values = found.filter(name=name).select("row", pl.col("value").alias(column))
+        lines = lines.join(values, "row", "left", maintain_order="left")
+    found = _with_numbers(found).with_columns(weight=lines["weight"][found["row"]])
+    return Sample(start_ns, end_ns, lines.fill_null(""), found, (*weights.tolist(),))
+
+
+def services_of(lines: pl.DataFrame) -> list[str]:
+    """Return the services with the most of these lines."""
+    sums = (
+        lines.filter(pl.col("service") != "").group_by("service").agg(pl.sum("weight"))
+    )
+    ranked = sums.sort("weight", "service", descending=[True, False])
+    return ranked["service"].head(SERVICES_MAX).to_list()
+
+
+def example_of(lines: pl.DataFrame) -> str:
+    return str(lines["line"][0][:EXAMPLE_CHARS_MAX])
+
+
+def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
+    """Yield the fields of a frame; of two with one name, the visible one first."""
+    yield from _parsed_cells(frame, "")
+    for name, values in frame.metadata.items():
+        yield _cells(frame.row, name, values, "metadata")
+    for name in frame.table.names():
+        if (labels := frame.stream_value(name)) is not None:
+            yield _cells(frame.row, name, labels, "label")
+    is_json = true_in(frame.lines.str.contains(_IS_JSON))
+    is_logfmt = true_in(frame.lines.str.contains(_IS_LOGFMT)) & ~is_json
+    for parser, stage, fits in (
+        ("json", parsers.json(ast.JsonParser(), _ALL), is_json),
+        ("logfmt", parsers.logfmt(ast.LogfmtParser(), _ALL), is_logfmt),
+    ):
+        if fits.any():
+            checkpoint()
+            part = frame.copy()
+            part.filter(fits)
+            stage(part)
+            yield from _parsed_cells(part, parser)
+
+
+def _parsed_cells(frame: Frame, parser: str) -> Iterator[pl.DataFrame]:
+    for name, values in frame.columns.items():
+        yield _cells(frame.row, name, values, "parsed", parser)
+    for cells in frame.sparse:
+        names = pl.Series(cells.names, dtype=pl.String)[pl.Series(cells.name)]
+        yield _cells(frame.row[cells.row], names, cells.values, "parsed", parser)
+
+
+def _cells(
+    row: np.typing.NDArray[np.int64],
+    name: str | pl.Series,
+    values: pl.Series,
+    source: str,
+    parser: str = "",
+) -> pl.DataFrame:
+    checkpoint()
+    columns = {"row": row, "name": name, "value": values}
+    return pl.DataFrame(
+        columns | {"source": source, "parser": parser}, _CELLS
+    ).drop_nulls()
+
+
+def _with_numbers(cells: pl.DataFrame) -> pl.DataFrame:
+    values = cells["value"]
+    number = values.cast(pl.Float64, strict=False).to_numpy(writable=True)
+    kind = np.isfinite(number).astype(np.uint32)
+    units = ((_IS_DURATION, durations_ns_of, 1e9), (_IS_SIZE, sizes_of, 1))
+    for code, (pattern, convert, scale) in enumerate(units, 2):
+        fits = values.str.contains(pattern)
+        if fits.any():
+            number[true_in(fits)] = convert(values.filter(fits)).values / scale
+            kind[true_in(fits)] = code
+    number[~(np.abs(number) < EXACT_MAX)] = np.nan
+    return cells.with_columns(
+        type=pl.Series(["string", "number", "duration", "bytes"])[pl.Series(kind)],
+        number=pl.Series(number).fill_nan(None),
+    )

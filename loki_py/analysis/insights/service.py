@@ -1,0 +1,221 @@
+"""Sample log queries through the querier, and compute insights from the samples.
+
+The scans are ordinary ones, so limits, deletes and clusters apply as to any query.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from loki_py.analysis.insights.patterns import INTERVALS
+from loki_py.analysis.insights.reservoir import Candidates, Reservoir
+from loki_py.analysis.insights.sample import Sample, sample_of
+from loki_py.base.runtime.clock import Clock
+from loki_py.config.limits import Overrides
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import QueryInvalid, QueryTimeout
+from loki_py.logql import ast
+from loki_py.logql.parser import parse
+from loki_py.logql.plan import plan_of
+from loki_py.querier import limits as rules
+from loki_py.querier.context import QueryContext
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.plan.planner import LeafScan
+from loki_py.querier.service import LeafOutcome, Querier
+from loki_py.scan.spec import Scan
+
+READ_BYTES_MAX = 1 << 30
+"""If a range has more bytes of lines, only windows spread over it are read."""
+
+WIDENING = 8
+"""Windows grow by this factor until they hold enough matching lines."""
+
+BASELINE_FACTOR = 4
+"""The default baseline is so many times as long as the selection."""
+
+ANALYSIS_COPIES = 3
+"""An analysis is assumed to need so many times the memory of its samples."""
+
+_GOLDEN_RATIO = 0.618034
+
+Analysis = Callable[..., list[dict[str, Any]]]
+
+
+@dataclass(frozen=True, slots=True)
+class SampleRequest:
+    """Asks for at most `size` lines of a log query in [start_ns, end_ns)."""
+
+    query: str
+    start_ns: int
+    end_ns: int
+    size: int
+    tags: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Insight:
+    """A result, the samples that it is from, and the warnings of their scans."""
+
+    items: list[dict[str, Any]]
+    samples: Sequence[Sample]
+    warnings: Sequence[str] = ()
+
+
+class _Probe(Reservoir):
+    """Ends a scan before it reads anything; only the index's estimate is wanted."""
+
+    limit = 0
+
+    def enough(self, _bound_ns: int, /) -> bool:
+        return True
+
+
+class InsightQuerier:
+    """Computes insights for all tenants."""
+
+    def __init__(
+        self,
+        querier: Querier,
+        executor: QueryExecutor,
+        overrides: Overrides,
+        clock: Clock,
+    ) -> None:
+        self._querier = querier
+        self._executor = executor
+        self._overrides = overrides
+        self._clock = clock
+
+    def baseline_ns(self, tenant: str, selection_ns: int) -> int:
+        """Return the length of the default baseline, within the tenant's limit."""
+        length_ns = max(BASELINE_FACTOR * selection_ns, 1)
+        most_ns = self._overrides.limits_of(tenant).query_length_ns_max
+        return min(length_ns, most_ns or length_ns)
+
+    async def compute(
+        self,
+        tenant: str,
+        analysis: Analysis,
+        *requests: SampleRequest,
+    ) -> Insight:
+        """Draw a sample for each request, and call `analysis` with them.
+
+        Raises: RequestRejected, Unavailable.
+        """
+        timeout_ns = self._overrides.limits_of(tenant).query_timeout_ns
+        timeout_s = timeout_ns / NS_PER_S or None
+        warnings: list[str] = []
+        try:
+            async with asyncio.timeout(timeout_s):
+                makers = [await self._draw(tenant, each, warnings) for each in requests]
+                attempt = partial(self._analyze, analysis, makers)
+                insight, _, _ = await self._querier.run(tenant, attempt)
+        except TimeoutError:
+            raise QueryTimeout(
+                f"query ran for more than {timeout_s} s, its limit"
+            ) from None
+        return replace(insight, warnings=list(dict.fromkeys(warnings)))
+
+    async def _analyze(
+        self,
+        analysis: Analysis,
+        makers: Sequence[Callable[[], Sample]],
+        context: QueryContext,
+    ) -> tuple[Insight, list[LeafOutcome]]:
+        """Parse and analyze the samples within the memory budget of queries."""
+
+        def work() -> Insight:
+            samples = []
+            for make in makers:
+                context.checkpoint()
+                samples.append(make())
+                context.memory.set(make, ANALYSIS_COPIES * samples[-1].size_bytes)
+            return Insight(analysis(*samples), samples)
+
+        return await self._executor.call(work, tenant=context.tenant), []
+
+    async def _draw(
+        self, tenant: str, request: SampleRequest, warnings: list[str]
+    ) -> Callable[[], Sample]:
+        """Read the rows of a sample, and return the function that parses them."""
+        query, scan = self._checked(tenant, request)
+        read = partial(self._scan, tenant, query, warnings)
+        reservoir, share = Reservoir(query, request.size), 1.0
+        if scan is not None:
+            _, size_bytes = await read(scan, None)
+            share = min(1.0, READ_BYTES_MAX / max(size_bytes, 1))
+        while scan is not None:
+            for window in windows_of(scan, share):
+                drawn, _ = await read(window, request.size)
+                await self._executor.call(partial(reservoir.add, drawn), tenant=tenant)
+            if share == 1 or reservoir.rows_matched >= request.size:
+                break
+            reservoir = Reservoir(query, request.size)
+            share = min(1.0, share * WIDENING)
+        drawn = await self._executor.call(reservoir.finish, tenant=tenant)
+        times = {"start_ns": request.start_ns, "end_ns": request.end_ns}
+        return partial(sample_of, query, drawn, share=share, **times)
+
+    def _checked(
+        self, tenant: str, request: SampleRequest
+    ) -> tuple[ast.LogQuery, Scan | None]:
+        """Return the query and its scan; None if the range is too old to be read."""
+        limits = self._overrides.limits_of(tenant)
+        query = parse(request.query)
+        if not isinstance(query, ast.LogQuery):
+            raise QueryInvalid("expected a log query, not a metric query")
+        rules.check_query(limits, request.query, query, tags=request.tags)
+        span = rules.clamped_span(
+            limits,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+            now_ns=self._clock.now_ns(),
+        )
+        if span is None:
+            return query, None
+        rules.check_length(limits, span.end_ns - span.start_ns)
+        [leaf] = plan_of(query, start_ns=span.start_ns, end_ns=span.end_ns).leaves
+        columns = Reservoir(query, request.size).columns
+        return query, replace(leaf.scan, columns=columns, rows_wanted=0)
+
+    async def _scan(
+        self,
+        tenant: str,
+        query: ast.LogQuery,
+        warnings: list[str],
+        scan: Scan,
+        size: int | None,
+    ) -> tuple[Candidates, int]:
+        """Return the drawn rows and the scan's bytes; without a size, read nothing."""
+
+        async def attempt(
+            context: QueryContext,
+        ) -> tuple[Candidates, list[LeafOutcome]]:
+            reservoir = _Probe(query, 0) if size is None else Reservoir(query, size)
+            leaf = LeafScan(scan, reservoir, stops_early=size is None)
+            outcome = await self._querier.scan(context, leaf)
+            return await self._executor.call(reservoir.collected), [outcome]
+
+        drawn, cost, missing = await self._querier.run(tenant, attempt)
+        warnings += missing
+        return drawn, cost.bytes_estimated
+
+
+def windows_of(scan: Scan, share: float) -> list[Scan]:
+    """Return scans of this share of the range, one in each of its equal intervals.
+
+    Their offsets differ, so that they do not all meet or miss a periodic job.
+    """
+    if share == 1:
+        return [scan]
+    length_ns = scan.end_ns - scan.start_ns
+    width_ns = int(length_ns * share / INTERVALS)
+    slack_ns = length_ns // INTERVALS - width_ns
+    starts_ns = [
+        scan.start_ns
+        + length_ns * number // INTERVALS
+        + int(max(slack_ns, 0) * ((number + 1) * _GOLDEN_RATIO % 1))
+        for number in range(INTERVALS if width_ns else 0)
+    ]
+    return [replace(scan, start_ns=each, end_ns=each + width_ns) for each in starts_ns]

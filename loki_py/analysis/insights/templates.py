@@ -1,0 +1,100 @@
+"""Group texts that differ only in their variable words, and print each group's regex.
+
+Words with digits are variable. Texts with the same punctuation are then split by the
+word that has the fewest values, until the remaining words have many values and most of
+the text is constant. A rare message thus keeps its own template.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+import polars as pl
+
+from loki_py.base.runtime.checkpoints import checkpoint
+
+WILDCARD = "<_>"
+TEXT_CHARS_MAX = 400
+"""Longer texts are grouped by their beginning."""
+
+VARIANTS_MAX = 3
+"""A word with more values than this can become a wildcard."""
+
+# Templates mark a variable word and a cut-off rest with private-use characters.
+_WORD_MARK, _REST_MARK = "\U0010fffc", "\U0010fffd"
+_LETTER = rf'[^ \t\r\n\f"=,;()\[\]{{}}\\{_REST_MARK}]'
+_WORD = re.compile(f"({_LETTER}+)")
+_VARIABLE = rf"(\\[nrt])?{_LETTER}*[0-9{_WORD_MARK}]{_LETTER}*"
+_SPECIAL = re.compile(r"[\\.+*?()|\[\]{}^$]")
+_PRINTED = str.maketrans(
+    {"\n": r"\n", "\r": r"\r", "\t": r"\t", _WORD_MARK: r"\S+", _REST_MARK: ".*"}
+)
+_MESSAGE = (
+    r'(?:"(?:msg|message|_msg|log|event|body)"\s*:\s*|(?:^|\s)(?:msg|message|event)=)'
+    r'"((?:[^"\\]|\\.)+)"'
+)
+
+_Words = tuple[str, ...]
+
+
+def messages_of(lines: pl.Series) -> pl.Series:
+    """Return the quoted message of JSON and logfmt lines, and other lines whole."""
+    return lines.str.extract(_MESSAGE).fill_null(lines)
+
+
+def masked(texts: pl.Series) -> pl.Series:
+    """Return the beginning of each text, with the words that have digits marked."""
+    text = pl.col("text")
+    head = text.str.head(TEXT_CHARS_MAX).str.replace(f"{_LETTER}+$", "") + _REST_MARK
+    cut = pl.when(text.str.len_chars() > TEXT_CHARS_MAX).then(head).otherwise(text)
+    marked = cut.str.replace_all(_VARIABLE, "${1}" + _WORD_MARK)
+    return texts.to_frame("text").select(marked).to_series()
+
+
+def templates_of(texts: pl.Series) -> pl.Series:
+    """Return the template of each text."""
+    marked = masked(texts)
+    groups: defaultdict[_Words, dict[_Words, str]] = defaultdict(dict)
+    for text in marked.unique().to_list():
+        parts = _WORD.split(text)
+        groups[tuple(parts[::2])][tuple(parts[1::2])] = text
+    templates: dict[str, str] = {}
+    for separators, members in groups.items():
+        for words, cluster in _clusters(list(members)):
+            pairs = zip(separators, (*words, ""), strict=True)
+            template = "".join(separator + word for separator, word in pairs)
+            templates |= {members[each]: template for each in cluster}
+    return marked.replace(templates)
+
+
+def _clusters(members: list[_Words]) -> Iterator[tuple[Sequence[str], list[_Words]]]:
+    """Yield the words of each template with the texts that it stands for."""
+    waiting = [members]
+    while waiting:
+        group = waiting.pop()
+        if len(group) == 1:
+            yield group[0], group
+            continue
+        checkpoint()
+        columns = [set(column) for column in zip(*group, strict=True)]
+        varying = [(len(each), at) for at, each in enumerate(columns) if len(each) > 1]
+        constant = sum(len(each) == 1 and _WORD_MARK not in each for each in columns)
+        variants, at = min(varying)
+        if variants > VARIANTS_MAX and constant > len(varying):
+            yield [_WORD_MARK if len(c) > 1 else c.pop() for c in columns], group
+            continue
+        parts = defaultdict(list)
+        for words in group:
+            parts[words[at]].append(words)
+        waiting += parts.values()
+
+
+def pattern_of(template: str) -> str:
+    """Return a template as users see it."""
+    return template.replace(_WORD_MARK, WILDCARD).replace(_REST_MARK, WILDCARD)
+
+
+def regex_of(template: str) -> str:
+    """Return an RE2 expression that matches all texts of a template, whole."""
+    escaped = _SPECIAL.sub(r"\\\g<0>", template).translate(_PRINTED)
+    return f"(?s:{escaped})" if _REST_MARK in template else escaped

@@ -1,0 +1,127 @@
+"""Drain: group lines that differ only in a few tokens.
+
+A tree finds candidates by the text between tokens and then by token, with one branch
+for tokens that vary. The line joins the most similar candidate, and tokens that differ
+become wildcards. He, Zhu, Zheng, Lyu: "Drain: an online log parsing approach with fixed
+depth tree", 2017.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from loki_py.analysis.patterns.tokens import WILDCARD, Tokens, text_of
+
+CLUSTERS_MAX = 300
+"""The most clusters of a tree; beyond it, the least recently seen is removed."""
+
+CHILDREN_MAX = 15
+SIMILARITY_MIN = 0.3
+
+_NUMBERS = frozenset("0123456789")
+
+
+@dataclass(slots=True, eq=False)
+class Cluster:
+    """Lines with one pattern.
+
+    Attributes:
+        texts: the tokens; WILDCARD where lines differ.
+        separators: the text around the tokens.
+        samples: number of lines by time interval.
+        seen_ns: when the last line arrived, by the monotonic clock.
+    """
+
+    texts: list[str]
+    separators: tuple[str, ...]
+    samples: dict[int, float] = field(default_factory=dict)
+    seen_ns: int = 0
+
+    @property
+    def pattern(self) -> str:
+        return text_of(self.texts, self.separators)
+
+
+@dataclass(slots=True, eq=False)
+class _Node:
+    children: "dict[str, _Node]" = field(default_factory=dict)
+    clusters: list[Cluster] = field(default_factory=list)
+
+
+class Drain:
+    """The clusters of one stream and level, in limited memory."""
+
+    def __init__(self) -> None:
+        self._roots: dict[tuple[str, ...], _Node] = {}
+        # Least recently seen first, each with the branches that lead to its leaf.
+        self._seen: dict[Cluster, Sequence[str]] = {}
+
+    def __len__(self) -> int:
+        return len(self._seen)
+
+    def __iter__(self) -> Iterator[Cluster]:
+        return iter(tuple(self._seen))
+
+    def add(self, tokens: Tokens) -> Cluster:
+        """Add a line and return its cluster."""
+        leaf, branches = self._roots.setdefault(tokens.separators, _Node()), []
+        for text in tokens.path:
+            branches.append(_branch_of(leaf, text))
+            leaf = leaf.children[branches[-1]]
+        cluster = _most_similar(leaf.clusters, tokens)
+        if cluster is None:
+            cluster = Cluster(list(tokens.texts), tokens.separators)
+            leaf.clusters.append(cluster)
+        else:
+            _generalise(cluster, tokens.texts)
+        self._seen[cluster] = self._seen.pop(cluster, branches)
+        if len(self._seen) > CLUSTERS_MAX:
+            self.remove(next(iter(self._seen)))
+        return cluster
+
+    def remove(self, cluster: Cluster) -> None:
+        """Remove a cluster, and the branch of the tree that leads to no other."""
+        node = root = self._roots[cluster.separators]
+        path = []
+        for key in self._seen.pop(cluster):
+            path.append((node, key))
+            node = node.children[key]
+        node.clusters.remove(cluster)
+        while path and not (node.clusters or node.children):
+            node, key = path.pop()
+            del node.children[key]
+        if not (root.clusters or root.children):
+            del self._roots[cluster.separators]
+
+
+def _branch_of(node: _Node, text: str) -> str:
+    """Return the key of the child for a token; it is added if there is none."""
+    children = node.children
+    if text in children:
+        return text
+    if WILDCARD in children:
+        return WILDCARD
+    varies = not _NUMBERS.isdisjoint(text) or len(children) >= CHILDREN_MAX - 1
+    key = WILDCARD if varies else text
+    children[key] = _Node()
+    return key
+
+
+def _most_similar(clusters: Sequence[Cluster], tokens: Tokens) -> Cluster | None:
+    """Return the cluster with the most equal tokens; of several, most wildcards win."""
+    texts, fixed_count = tokens.texts, tokens.fixed_count
+    best: tuple[int, int] = (0, -1)
+    found = None
+    least = SIMILARITY_MIN * (len(texts) + fixed_count) - fixed_count
+    for cluster in clusters:
+        equal = sum(map(str.__eq__, cluster.texts, texts))
+        rank = (equal, cluster.texts.count(WILDCARD))
+        if equal >= least and rank > best:
+            best, found = rank, cluster
+    return found
+
+
+def _generalise(cluster: Cluster, texts: Sequence[str]) -> None:
+    cluster.texts = [
+        mine if mine == other else WILDCARD
+        for mine, other in zip(cluster.texts, texts, strict=True)
+    ]

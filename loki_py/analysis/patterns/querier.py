@@ -1,0 +1,249 @@
+"""Query patterns: those that ingesters are counting, and those already stored.
+
+An ingester's counts are in several places, each line in one of them, so they are
+summed. Replicas count the same lines, so the highest of their counts is taken. If a
+stream was spread over more ingesters than it has replicas, none saw all its lines: then
+their sum divided by the replication factor is higher, and is used.
+
+Ingesters are queried first and the store is listed after. What one stores in between is
+in both; the ingester names the files that its response covers, and those are skipped.
+"""
+
+import asyncio
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.analysis.patterns.store import PatternStore
+from loki_py.analysis.patterns.tokens import WILDCARD
+from loki_py.base.runtime.scheduler import FairSemaphore
+from loki_py.cluster.protocols import HeldPatterns, PatternSource, PatternSources
+from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.logql import ast
+from loki_py.logql.parser import parse_log_query
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet, labels_of_canonical
+from loki_py.model.matchers import Matcher, selects
+from loki_py.model.pattern_rows import SPAN_NS, PatternRows, kept_rows
+from loki_py.model.tombstones import Removal, Removals
+
+QUERIES_MAX = 4
+"""Queries for patterns that run at once; others wait."""
+
+PATTERNS_MAX = 5_000
+"""Patterns in a result; those with the fewest lines are left out."""
+
+_KEY = ["stream", "level", "pattern", "time"]
+
+
+@dataclass(frozen=True, slots=True)
+class Pattern:
+    """One pattern of the lines of one level.
+
+    Attributes:
+        samples: (start of the step in ns, lines), ascending.
+    """
+
+    pattern: str
+    level: str
+    samples: Sequence[tuple[int, int]]
+
+
+@dataclass(frozen=True, slots=True)
+class PatternAnswer:
+    """The patterns, those with most lines first.
+
+    Attributes:
+        missing: which stored patterns cannot be read, and why.
+    """
+
+    patterns: Sequence[Pattern]
+    missing: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class OneInstance:
+    """Gives a single process the interface of a cluster."""
+
+    source: PatternSource
+
+    async def patterns(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Sequence[HeldPatterns]:
+        held = await self.source.patterns(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
+        return (held,)
+
+
+@dataclass(frozen=True, slots=True)
+class PatternQuerier:
+    """Serves pattern queries of all tenants; tombstones are optional."""
+
+    sources: PatternSources
+    store: PatternStore
+    removals: RemovalsInForce | None = None
+    replication_factor: float = math.inf
+    _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
+
+    async def select(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        start_ns: int,
+        end_ns: int,
+        step_ns: int,
+    ) -> PatternAnswer:
+        """Return the patterns of matching streams in [start, end).
+
+        Raises: RequestRejected if the range is too large; Unavailable.
+        """
+        async with self._slots.slot(tenant):
+            held = await self.sources.patterns(
+                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            )
+            stored, missing = await asyncio.to_thread(
+                self.store.read,
+                tenant,
+                matchers,
+                start_ns=start_ns,
+                end_ns=end_ns,
+                skip={key for each in held for key in each.covered},
+            )
+            parts = [*((each.writer, each.rows) for each in held), *stored]
+            if self.removals is not None:
+                await self.removals.prepare(tenant)
+                removals = self.removals.of(tenant)
+                removals = removals.within(start_ns=start_ns, end_ns=end_ns)
+                parts = await asyncio.to_thread(_live_parts, parts, removals)
+            found = await asyncio.to_thread(
+                merged_patterns,
+                parts,
+                step_ns=step_ns,
+                replication_factor=self.replication_factor,
+            )
+            return PatternAnswer(found, missing)
+
+
+def _live_parts(
+    parts: Sequence[tuple[str, PatternRows]], removals: Removals
+) -> list[tuple[str, PatternRows]]:
+    return [(writer, without_deleted(rows, removals)) for writer, rows in parts]
+
+
+def merged_patterns(
+    parts: Sequence[tuple[str, PatternRows]],
+    *,
+    step_ns: int,
+    replication_factor: float = math.inf,
+) -> list[Pattern]:
+    """Return the patterns of all parts, those with most lines first.
+
+    Args:
+        parts: rows, and the ingester that counted them.
+        replication_factor: how many ingesters count each line, at most.
+    """
+    filled = [(writer, rows) for writer, rows in parts if len(rows)]
+    if not filled:
+        return []
+    table = pa.concat_tables([_plain(writer, rows) for writer, rows in filled])
+    by_writer = table.group_by([*_KEY, "writer"]).aggregate([("lines", "sum")])
+    by_stream = by_writer.group_by(_KEY).aggregate(
+        [("lines_sum", "max"), ("lines_sum", "sum")]
+    )
+    spread = by_stream["lines_sum_sum"].to_numpy() / replication_factor
+    step_ns = max(step_ns, SPAN_NS)
+    times = by_stream["time"].to_numpy()
+    steps = pa.table(
+        {
+            "pattern": by_stream["pattern"],
+            "level": by_stream["level"],
+            "time": times - times % step_ns,
+            "lines": np.maximum(by_stream["lines_sum_max"].to_numpy(), spread),
+        }
+    )
+    total = steps.group_by(["pattern", "level", "time"]).aggregate([("lines", "sum")])
+    return _patterns_of(total.sort_by("time"))
+
+
+def _plain(writer: str, rows: PatternRows) -> "pa.Table":
+    columns = {name: rows[name].cast(pa.string()) for name in _KEY[:3]}
+    columns["time"] = rows["time"].cast(pa.int64())
+    columns["lines"] = rows["lines"]
+    columns["writer"] = pa.repeat(writer, len(rows)).cast(pa.string())
+    return pa.table(columns)
+
+
+def _patterns_of(total: "pa.Table") -> list[Pattern]:
+    found: dict[tuple[str, str], list[tuple[int, int]]] = {}
+    lines = np.rint(total["lines_sum"].to_numpy()).astype(np.int64)
+    for pattern, level, time_ns, count in zip(
+        total["pattern"].to_pylist(),
+        total["level"].to_pylist(),
+        total["time"].to_pylist(),
+        lines.tolist(),
+        strict=True,
+    ):
+        found.setdefault((pattern, level), []).append((time_ns, count))
+    patterns = [Pattern(text, level, s) for (text, level), s in found.items()]
+    patterns.sort(key=lambda p: (-sum(n for _, n in p.samples), p.pattern, p.level))
+    return patterns[:PATTERNS_MAX]
+
+
+_ANYTHING = "\ue000"
+"""Replaces wildcards: no filter's text contains it, but `.` matches it."""
+
+
+def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
+    """Return the rows whose lines are not all deleted or expired, as far as known.
+
+    We have only the patterns, not the lines. So a filter hides a pattern if the fixed
+    text passes it. Doubtful ones are removed when the request is processed; see
+    `scrub`.
+
+    Raises: CorruptData if the labels of a stream are invalid.
+    """
+    rows = kept_rows(rows, removals)
+    for removal in removals.requests:
+        if removal.filter and len(rows):
+            rows = rows.filter(pa.array(~_deleted(rows, removal)))
+    return rows
+
+
+def _deleted(rows: PatternRows, removal: Removal) -> npt.NDArray[np.bool_]:
+    """Return bool by row, whether its lines pass the tombstone's filter."""
+    times_ns = rows["time"].cast(pa.int64()).to_numpy()
+    found: npt.NDArray[np.bool_] = times_ns < removal.end_ns
+    found &= times_ns + SPAN_NS > removal.start_ns
+    stages = parse_log_query(removal.filter, allows_any=True).stages
+    filters = [stage for stage in stages if isinstance(stage, ast.LineFilter)]
+    streams, stream = _coded(rows, "stream")
+    found &= np.array(
+        [selects(removal.matchers, labels_of_canonical(text)) for text in streams]
+    )[stream]
+    texts, text = _coded(rows, "pattern")
+    lines = [each.replace(WILDCARD, _ANYTHING) for each in texts]
+    nothing = np.zeros(len(lines), np.int64)
+    batch = EntryBatch(
+        (LabelSet.of({}),),
+        nothing.astype(np.uint32),
+        nothing,
+        pa.array(lines, pa.large_string()),
+    )
+    assert removal.passes is not None
+    passes = removal.passes(batch)
+    if any(stage.op.is_negative for stage in filters):
+        passes &= np.array([WILDCARD not in each for each in texts])
+    found &= passes[text]
+    return found
+
+
+def _coded(rows: PatternRows, name: str) -> tuple[list[str], npt.NDArray[np.int32]]:
+    """Return the distinct strings of a column, and each row's index into them."""
+    codes = rows[name].cast(pa.string()).combine_chunks().dictionary_encode()
+    return codes.dictionary.to_pylist(), codes.indices.to_numpy()

@@ -1,0 +1,333 @@
+"""Find patterns in pushed lines, without delaying pushes.
+
+A push hands over a sample of its lines and does not wait. One thread examines a limited
+number of lines per second, each of which also counts for lines left out. Only this
+thread changes the table of patterns.
+
+Counts are written to the object store every `PERSIST_NS`, when the ingester is flushed,
+and at the stop, and to the local disk every `KEEP_NS`. So a killed process loses the
+counts since then. Until counts are in the object store, queries get them from here.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.analysis.patterns.store import (
+    PatternFile,
+    PatternStore,
+    UnstoredCounts,
+    files_of,
+)
+from loki_py.analysis.patterns.table import RETAINED_NS, SAMPLES_MAX, PatternTable
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.tasks import end_task
+from loki_py.cluster.protocols import HeldPatterns
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import Unavailable
+from loki_py.model.batch import EntryBatch
+from loki_py.model.matchers import Matcher
+from loki_py.model.pattern_rows import selected_rows
+
+T = TypeVar("T")
+
+LINES_PER_SECOND = 5_000
+"""The most lines that are examined per second."""
+
+LINE_S = 20e-6
+"""CPU time for a line; if lines take longer, fewer are examined."""
+
+LINES_BURST = 20_000
+LINES_AT_ONCE = 50
+"""Lines that are examined between two pauses of the thread."""
+
+REST = 4
+"""Length of a pause, as a multiple of the work before it. Requests and queries also
+need Python's global lock, and have to wait while this thread has it."""
+
+PENDING_MAX = 100
+"""Samples that may wait for the thread; more are dropped."""
+
+FORGET_EVERY_NS = 60_000_000_000
+PERSIST_NS = 15 * 60_000_000_000
+"""How often counts are stored."""
+
+KEEP_NS = 60_000_000_000
+"""How often counts are put on the local disk."""
+
+PERSIST_SAMPLES = SAMPLES_MAX // 2
+"""With this many counts in memory, they are stored earlier."""
+
+ROWS_WAITING_MAX = 2 * SAMPLES_MAX
+"""Counts that may wait for the object store; beyond it, the oldest are dropped."""
+
+WRITES_MAX = 8
+"""Files that are written at the same time."""
+
+TICK_S = 10.0
+STOP_S_MAX = 10.0
+DETECTED_LEVEL = "detected_level"
+
+_log = logger_of("patterns")
+
+
+class PatternService:
+    """The patterns of recent lines.
+
+    Args:
+        unstored: has counts on the local disk until they are stored.
+        writer: the name of this instance.
+        left_out: called with the number of lines that no sample represents.
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        store: PatternStore,
+        unstored: UnstoredCounts,
+        *,
+        writer: str,
+        left_out: Callable[[int], None],
+    ) -> None:
+        self._clock = clock
+        self._store = store
+        self._unstored = unstored
+        self._writer = writer
+        self._left_out = left_out
+        self._table = PatternTable()
+        # Files that wait for the object store; only the thread changes them.
+        self._waiting: dict[str, PatternFile] = {}
+        self._persisting = asyncio.Lock()
+        self._persisted_ns = clock.monotonic_ns()
+        self._kept_ns = clock.monotonic_ns()
+        self._ticks: asyncio.Task[None] | None = None
+        self._pool = ThreadPoolExecutor(1, thread_name_prefix="patterns")
+        self._pending = 0
+        self._awaited = 0
+        self._stopped = False
+        self._credit = float(LINES_BURST)
+        self._credit_ns = clock.monotonic_ns()
+        self._overdrawn = 0.0
+        self._forgot_ns = clock.monotonic_ns()
+
+    def offer(self, tenant: str, batch: EntryBatch, skip: Sequence[int] = ()) -> None:
+        """Hand over a sample of a batch; returns at once.
+
+        Args:
+            skip: positions of streams that were refused.
+        """
+        count = min(len(batch), self._lines_allowed())
+        if not count or self._stopped or self._pending >= PENDING_MAX:
+            self._left_out(len(batch))
+            return
+        self._credit -= count
+        rows = np.arange(count) * len(batch) // count
+        weight = len(batch) / count
+        self._pending += 1
+        loop = asyncio.get_running_loop()
+        task = loop.run_in_executor(
+            self._pool, self._take, tenant, batch, rows, frozenset(skip), weight
+        )
+        task.add_done_callback(self._taken)
+
+    async def patterns(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> HeldPatterns:
+        """Return the counts that are not stored yet; see `PatternSource.patterns`."""
+
+        def held() -> HeldPatterns:
+            counted = self._table.rows(
+                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            )
+            waiting = {k: f for k, f in self._waiting.items() if f.tenant == tenant}
+            rows = [
+                selected_rows(file.rows, matchers, start_ns=start_ns, end_ns=end_ns)
+                for file in waiting.values()
+            ]
+            every = pa.concat_tables([counted, *rows]).unify_dictionaries()
+            return HeldPatterns(self._writer, every, tuple(waiting))
+
+        return await self._on_thread(held)
+
+    async def persist(self) -> None:
+        """Store all counts; they are durable on return.
+
+        Raises: OSError, Unavailable if the object store fails. The counts stay here,
+            and are stored later.
+        """
+        async with self._persisting:
+            self._persisted_ns = self._clock.monotonic_ns()
+            files = await self._on_thread(self._take_counts)
+            # Under the keys that they will have in the object store.
+            await self._keep(dict(files))
+            await self._write_all(files)
+            await self._keep({})
+
+    async def evict(self, tenant: str) -> None:
+        """Store a tenant's counts, and forget its patterns; see `PatternCounter`."""
+        async with self._persisting:
+            files = await self._on_thread(self._take_counts, tenant)
+            await self._write_all([pair for pair in files if pair[1].tenant == tenant])
+            others = await self._on_thread(self._unstored_files)
+            await asyncio.to_thread(self._unstored.keep, others)
+
+    async def _write_all(self, files: Sequence[tuple[str, PatternFile]]) -> None:
+        for first in range(0, len(files), WRITES_MAX):
+            writes = [self._write(*pair) for pair in files[first:][:WRITES_MAX]]
+            for failure in await asyncio.gather(*writes, return_exceptions=True):
+                if failure is not None:
+                    raise failure
+
+    async def keep(self) -> None:
+        """Write the counts that are not stored yet to the local disk."""
+        async with self._persisting:
+            await self._keep(await self._on_thread(self._unstored_files))
+
+    async def _keep(self, files: Mapping[str, PatternFile]) -> None:
+        self._kept_ns = self._clock.monotonic_ns()
+        try:
+            await asyncio.to_thread(self._unstored.keep, files)
+        except (OSError, Unavailable) as error:
+            _log.error("counts are not on the local disk", error=repr(error))
+
+    def _unstored_files(self) -> dict[str, PatternFile]:
+        now_ns = self._clock.now_ns()
+        files = dict(self._waiting)
+        for tenant, rows in self._table.counted().items():
+            files |= files_of(tenant, self._writer, rows, now_ns=now_ns)
+        return files
+
+    async def _write(self, key: str, file: PatternFile) -> None:
+        await asyncio.to_thread(self._store.write, key, file)
+        await self._on_thread(self._waiting.pop, key, None)
+
+    async def start(self) -> None:
+        """Read the counts that an earlier process left, and start to store counts."""
+        try:
+            left = await asyncio.to_thread(self._unstored.read)
+        except (OSError, Unavailable) as error:
+            _log.error("cannot read counts from the local disk", error=repr(error))
+        else:
+            await self._on_thread(self._waiting.update, left)
+        self._ticks = asyncio.create_task(self._tick_forever(), name="patterns")
+
+    async def stop(self) -> None:
+        """Store all counts, drop waiting samples, and end the thread."""
+        self._stopped = True
+        if self._ticks is not None:
+            await end_task(self._ticks)
+            await self._persist_if_possible()
+        await asyncio.to_thread(self._pool.shutdown, cancel_futures=True)
+
+    async def _tick_forever(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_S)
+            now_ns = self._clock.monotonic_ns()
+            is_full = self._table.samples_count >= PERSIST_SAMPLES
+            if now_ns - self._persisted_ns >= PERSIST_NS or is_full:
+                await self._persist_if_possible()
+            elif now_ns - self._kept_ns >= KEEP_NS:
+                await self.keep()
+
+    async def _persist_if_possible(self) -> None:
+        try:
+            async with asyncio.timeout(STOP_S_MAX if self._stopped else None):
+                await self.persist()
+        except (OSError, Unavailable) as error:
+            _log.error("patterns are not stored", error=repr(error))
+
+    def _take_counts(self, only: str | None = None) -> list[tuple[str, PatternFile]]:
+        """Move counts to the files that wait for the object store; return all of these.
+
+        Args:
+            only: a tenant to evict; None takes the counts of all.
+        """
+        now_ns = self._clock.now_ns()
+        taken = self._table.take() if only is None else self._table.take_tenant(only)
+        for tenant, rows in taken.items():
+            self._waiting |= files_of(tenant, self._writer, rows, now_ns=now_ns)
+        rows_count = sum(len(file.rows) for file in self._waiting.values())
+        while rows_count > ROWS_WAITING_MAX:
+            key = next(iter(self._waiting))
+            rows_count -= len(self._waiting.pop(key).rows)
+            _log.error("unstored patterns dropped", key=key)
+        if self._table.uncounted:
+            _log.warning(
+                "lines not counted in any pattern", lines=self._table.uncounted
+            )
+            self._table.uncounted = 0
+        return list(self._waiting.items())
+
+    async def _on_thread(self, call: Callable[..., T], *given: object) -> T:
+        self._awaited += 1
+        try:
+            return await asyncio.get_running_loop().run_in_executor(
+                self._pool, call, *given
+            )
+        finally:
+            self._awaited -= 1
+
+    def _lines_allowed(self) -> int:
+        now_ns = self._clock.monotonic_ns()
+        earned = (now_ns - self._credit_ns) / NS_PER_S * LINES_PER_SECOND
+        overdrawn, self._overdrawn = self._overdrawn, 0.0
+        self._credit = min(self._credit + earned, LINES_BURST) - overdrawn
+        self._credit_ns = now_ns
+        return max(int(self._credit), 0)
+
+    def _take(
+        self,
+        tenant: str,
+        batch: EntryBatch,
+        rows: "np.typing.NDArray[np.int64]",
+        skip: frozenset[int],
+        weight: float,
+    ) -> None:
+        took_s = 0.0
+        for first in range(0, len(rows), LINES_AT_ONCE):
+            began_s = time.thread_time()
+            sample = batch.take(rows[first : first + LINES_AT_ONCE])
+            self._count(tenant, sample, skip, weight)
+            worked_s = time.thread_time() - began_s
+            took_s += worked_s
+            if not (self._awaited or self._stopped):
+                time.sleep(REST * worked_s)
+        self._overdrawn += max(took_s / LINE_S - len(rows), 0.0)
+        now_ns = self._clock.monotonic_ns()
+        if now_ns - self._forgot_ns > FORGET_EVERY_NS:
+            self._forgot_ns = now_ns
+            self._table.forget(before_ns=now_ns - RETAINED_NS)
+
+    def _count(
+        self, tenant: str, sample: EntryBatch, skip: frozenset[int], weight: float
+    ) -> None:
+        assert sample.line is not None
+        lines = sample.line.to_pylist()
+        times = sample.timestamp_ns.tolist()
+        known = sample.metadata.get(DETECTED_LEVEL)
+        levels = [""] * len(lines) if known is None else known.to_pylist()
+        groups: dict[tuple[int, str], list[int]] = {}
+        for row, (stream, level) in enumerate(
+            zip(sample.stream.tolist(), levels, strict=True)
+        ):
+            if stream not in skip:
+                groups.setdefault((stream, level or ""), []).append(row)
+        for (stream, level), chosen in groups.items():
+            self._table.add(
+                (tenant, sample.streams[stream], level),
+                [lines[row] for row in chosen],
+                [times[row] for row in chosen],
+                weight=weight,
+                now_ns=self._clock.monotonic_ns(),
+            )
+
+    def _taken(self, task: "asyncio.Future[None]") -> None:
+        self._pending -= 1
+        if not task.cancelled() and task.exception() is not None:
+            _log.error("a sample was not processed", error=repr(task.exception()))

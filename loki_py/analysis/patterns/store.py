@@ -1,0 +1,280 @@
+"""Patterns in the object store, and on the local disk until they are there.
+
+Blocking; called on worker threads. Files never change, so recently read ones are
+cached, up to a limit. Damaged files are reported and never used.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from loki_py.base.encoding.parquet_check import (
+    KEY_TENANT,
+    KEY_WRITER,
+    verify,
+    with_check,
+)
+from loki_py.base.encoding.writer_options import PARQUET_OPTIONS
+from loki_py.base.runtime.clock import new_ulid
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.lru import Lru
+from loki_py.config.units import DAY_NS
+from loki_py.errors import (
+    CorruptData,
+    LimitExceeded,
+    ObjectNotFound,
+    Undecodable,
+    UnknownVersion,
+)
+from loki_py.model.matchers import Matcher
+from loki_py.model.object_keys import pattern_day_prefix, pattern_key
+from loki_py.model.pattern_rows import (
+    NO_ROWS,
+    SCHEMA,
+    PatternRows,
+    check_rows,
+    compacted,
+    selected_rows,
+)
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
+
+FORMAT_VERSION = 1
+CHECK_MAGIC = b"lokipat1"
+FILE_BYTES_MAX = 64 << 20
+"""A larger object is treated as damaged."""
+
+KEY_VERSION = b"loki_py.patterns.version"
+
+ZSTD_LEVEL = 3
+WHAT = "pattern file"
+_TEXTS = ["stream", "level", "pattern"]
+
+
+@dataclass(frozen=True, slots=True)
+class PatternFile:
+    tenant: str
+    writer: str
+    rows: PatternRows
+
+
+def encode_pattern_file(file: PatternFile) -> bytes:
+    """Return the bytes of a file: docs/formats/patterns.md, version 1.
+
+    It is read whole, so one checksum is enough.
+    """
+    values = {
+        KEY_VERSION: str(FORMAT_VERSION),
+        KEY_TENANT: file.tenant,
+        KEY_WRITER: file.writer,
+    }
+    sink = pa.BufferOutputStream()
+    pq.write_table(
+        file.rows.unify_dictionaries().replace_schema_metadata(values),
+        sink,
+        row_group_size=max(len(file.rows), 1),
+        compression_level=ZSTD_LEVEL,
+        use_dictionary=_TEXTS,
+        column_encoding={"time": "DELTA_BINARY_PACKED"},
+        dictionary_pagesize_limit=FILE_BYTES_MAX,
+        store_schema=True,  # with it, the key-value metadata and the dictionaries
+        **PARQUET_OPTIONS,
+    )
+    return with_check(sink.getvalue(), magic=CHECK_MAGIC, what=WHAT)
+
+
+def decode_pattern_file(data: "pa.Buffer | bytes") -> PatternFile:
+    """Return what a file holds, all of its bytes checked.
+
+    Raises:
+        CorruptData: TruncatedData, BadMagic, BadChecksum, UnknownVersion.
+    """
+    buffer = pa.py_buffer(data)
+    if len(buffer) > FILE_BYTES_MAX:
+        raise CorruptData(f"{WHAT} is {len(buffer)} bytes; limit is {FILE_BYTES_MAX}")
+    verify(buffer, magic=CHECK_MAGIC, what=WHAT)
+    try:
+        parquet = pq.ParquetFile(pa.BufferReader(buffer), read_dictionary=_TEXTS)
+        values = parquet.schema_arrow.metadata or {}
+        version = values.get(KEY_VERSION, b"none").decode()
+        if version != str(FORMAT_VERSION):
+            raise UnknownVersion(
+                f"{WHAT} has version {version}; known is {FORMAT_VERSION}"
+            )
+        rows = parquet.read(columns=SCHEMA.names, use_threads=False)
+    except (pa.ArrowException, OSError) as error:
+        raise Undecodable(f"{WHAT}: {error}") from error
+    tenant, writer = values[KEY_TENANT].decode(), values[KEY_WRITER].decode()
+    return PatternFile(tenant, writer, check_rows(rows.unify_dictionaries()))
+
+
+DAYS_WRITTEN_MAX = 40
+"""The newest days of a write; counts of older days are dropped."""
+
+DAYS_READ_MAX = 62
+FILES_READ_MAX = 20_000
+"""The most files that one query may read."""
+
+CACHE_BYTES_MAX = 64 << 20
+"""Memory for cached files."""
+
+FILE_BYTES = 11 << 10
+"""Memory that a file takes besides its rows."""
+
+READ_THREADS = 4
+
+_log = logger_of("patterns")
+
+
+def files_of(
+    tenant: str, writer: str, rows: PatternRows, *, now_ns: int
+) -> list[tuple[str, PatternFile]]:
+    """Return keys and files that hold the rows, one for each day."""
+    if not len(rows):
+        return []
+    days = rows["time"].cast(pa.int64()).to_numpy() // DAY_NS
+    newest = np.unique(days)[-DAYS_WRITTEN_MAX:]
+    files = []
+    for day in newest.tolist():
+        key = pattern_key(
+            tenant, about_ns=day * DAY_NS, ulid=new_ulid(now_ns), writer=writer
+        )
+        of_day = compacted(rows.filter(pa.array(days == day)))
+        files.append((key, PatternFile(tenant, writer, of_day)))
+    return files
+
+
+class PatternStore:
+    """Reads and writes files of patterns; owns a pool of threads."""
+
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        self._pool = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="patterns")
+        self._cache = Lru[PatternFile](CACHE_BYTES_MAX)
+
+    def close(self) -> None:
+        """End the threads; running reads are finished."""
+        self._pool.shutdown(cancel_futures=True)
+
+    def write(self, key: str, file: PatternFile) -> None:
+        """Store a file; durable on return.
+
+        Raises: OSError, Unavailable.
+        """
+        self._store.put(key, encode_pattern_file(file))
+
+    def read(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        start_ns: int,
+        end_ns: int,
+        skip: Collection[str] = (),
+    ) -> tuple[Sequence[tuple[str, PatternRows]], tuple[str, ...]]:
+        """Return matching rows in [start, end) by writer, and errors of damaged files.
+
+        Args:
+            skip: keys of files whose rows an ingester has returned.
+
+        Raises: LimitExceeded if the range is too large; Unavailable.
+        """
+        keys = self._keys(tenant, start_ns, end_ns, frozenset(skip))
+        found = list(self._pool.map(lambda key: self._file(key, tenant), keys))
+        missing = tuple(each for each in found if isinstance(each, str))
+        files = [each for each in found if isinstance(each, PatternFile)]
+        select = partial(selected_rows, start_ns=start_ns, end_ns=end_ns)
+        parts = [(file.writer, select(file.rows, matchers)) for file in files]
+        return [part for part in parts if len(part[1])], missing
+
+    def _keys(
+        self, tenant: str, start_ns: int, end_ns: int, skip: frozenset[str]
+    ) -> list[str]:
+        first, last = max(start_ns, 0) // DAY_NS, (end_ns - 1) // DAY_NS
+        if last - first >= DAYS_READ_MAX:
+            raise LimitExceeded(
+                f"patterns of {last - first + 1} days were requested; limit is "
+                f"{DAYS_READ_MAX}",
+                status=400,
+            )
+        prefixes = [
+            pattern_day_prefix(tenant, about_ns=day * DAY_NS)
+            for day in range(first, last + 1)
+        ]
+        listed = self._pool.map(lambda prefix: list(self._store.list(prefix)), prefixes)
+        keys = [key for day in listed for key in day if key not in skip]
+        if len(keys) > FILES_READ_MAX:
+            raise LimitExceeded(
+                f"patterns of that time are in {len(keys)} files; limit is "
+                f"{FILES_READ_MAX}",
+                status=400,
+            )
+        return keys
+
+    def _file(self, key: str, tenant: str) -> PatternFile | str:
+        """Return the file, or why it cannot be read."""
+        if cached := self._cache.get(key):
+            return cached
+        try:
+            file = decode_pattern_file(self._store.get(key))
+        except ObjectNotFound:
+            return PatternFile(tenant, "", NO_ROWS)  # deleted since it was listed
+        except CorruptData as error:
+            _log.error("a pattern file cannot be read", key=key, error=str(error))
+            return f"{key}: {error}"
+        if file.tenant != tenant:
+            _log.error("a pattern file is another tenant's", key=key)
+            return f"{key}: belongs to another tenant"
+        self._cache.put(key, file, file.rows.nbytes + FILE_BYTES)
+        return file
+
+
+class UnstoredCounts:
+    """Counts on the local disk that the object store does not have yet.
+
+    A process that was killed finds them there. The files are those of the object store,
+    under the same keys. Called on one thread at a time.
+
+    Args:
+        disk: a folder that only this process uses.
+    """
+
+    def __init__(self, disk: ObjectStore) -> None:
+        self._disk = disk
+        self._kept: set[str] = set()
+
+    def read(self) -> dict[str, PatternFile]:
+        """Return the counts that an earlier process left; damaged files are dropped.
+
+        Raises: OSError, Unavailable.
+        """
+        found = {}
+        for key in list(self._disk.list("")):
+            try:
+                found[key] = decode_pattern_file(self._disk.get(key))
+            except UnknownVersion as error:
+                _log.error("counts are not read", key=key, error=str(error))
+            except CorruptData as error:
+                _log.error("counts are lost", key=key, error=str(error))
+                remove_object(self._disk, key, Reason.FAILED_WRITE)
+        self._kept = set(found)
+        return found
+
+    def keep(self, files: Mapping[str, PatternFile]) -> None:
+        """Write these files and delete all others.
+
+        If we crash in between, some counts are there twice.
+
+        Raises: OSError, Unavailable.
+        """
+        for key in files.keys() - self._kept:
+            self._disk.put(key, encode_pattern_file(files[key]))
+            self._kept.add(key)
+        for key in self._kept - files.keys():
+            remove_object(self._disk, key, Reason.REPLACED, quiet=True)
+            self._kept.discard(key)

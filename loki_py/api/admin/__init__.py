@@ -1,0 +1,5 @@
+"""The routes that operate the store.
+
+`process` (readiness, metrics, configuration), `ring` with `ring_pages`, `compactor`,
+`deletes`, `feeder`, and `rules` with `rule_status`.
+"""

@@ -1,0 +1,92 @@
+"""Routes about the compactor: run it now, see what it does."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from html import escape
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Query
+from starlette.responses import HTMLResponse, Response
+
+from loki_py.api.dependencies import TheCompactor
+from loki_py.api.http.pages import page_of
+from loki_py.api.http.parameters import switch
+from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.responses import EncodedResponse, json_response
+from loki_py.api.route import GET_POST, ActionRoute, LokiRoute
+from loki_py.compaction.service import Compactor
+
+router = APIRouter(route_class=LokiRoute)
+actions = APIRouter(route_class=ActionRoute)
+
+
+Closed = Annotated[
+    bool,
+    switch("closed", default=False),
+    Query(description="`true`: also merge days that are not over yet. Default: false."),
+]
+
+
+@actions.api_route("/compactor/run", methods=GET_POST)
+async def run(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
+    """Do all that is due; when finished, respond with what was done."""
+    days = [asdict(work) for work in await compactor.run(closed=closed)]
+    return json_response({"days": days, **_problems(compactor)})
+
+
+@actions.api_route("/compactor/plan", methods=GET_POST)
+async def plan(compactor: TheCompactor, *, closed: Closed = False) -> EncodedResponse:
+    """List the objects that a run would remove, and why; nothing is changed."""
+    planned, failed = await compactor.preview(closed=closed)
+    objects, days = [asdict(each) for each in planned], [asdict(w) for w in failed]
+    return json_response({"objects": objects, "days": days, **_problems(compactor)})
+
+
+@actions.api_route("/compactor/confirm", methods=["POST"], status_code=204)
+async def confirm(compactor: TheCompactor) -> Response:
+    """Accept the clock and the retention as they are, so that deletion goes on."""
+    await compactor.confirm()
+    return Response(status_code=204)
+
+
+@router.get("/compactor", response_class=HTMLResponse)
+async def standing(request: LokiRequest, compactor: TheCompactor) -> Response:
+    """What is due, running, done, on hold and quarantined; as JSON if accepted."""
+    progress = compactor.progress
+    running = () if progress.running is None else (progress.running,)
+    shown: dict[str, list[dict[str, Any]]] = {
+        "running": [{"tenant": tenant, "day": ""} for tenant in running],
+        "due": [{"tenant": tenant, "day": ""} for tenant in progress.due],
+        "done": [asdict(work) for work in progress.done],
+        **_problems(compactor),
+    }
+    if (backend := request.backends.compactor) and backend.sinks:
+        shown["clickhouse"] = [row for sink in backend.sinks for row in sink.status()]
+    if "application/json" in request.headers.get("accept", ""):
+        return json_response(shown)
+    return HTMLResponse(_page(shown))
+
+
+def _problems(compactor: Compactor) -> dict[str, list[dict[str, Any]]]:
+    return {
+        "held": [{"reason": reason} for reason in compactor.held()],
+        "set_aside": [
+            {"tenant": tenant, "day": day, "reason": reason}
+            for tenant, day, reason in compactor.set_aside()
+        ],
+    }
+
+
+def _page(shown: Mapping[str, Sequence[Mapping[str, object]]]) -> str:
+    """Return a table for each of the lists."""
+    tables = []
+    for name, rows in shown.items():
+        heads = "".join(f"<th>{escape(column)}" for column in (rows[0] if rows else ()))
+        cells = "".join(
+            "<tr>" + "".join(f"<td>{escape(str(value))}" for value in row.values())
+            for row in rows
+        )
+        title = name.replace("_", " ").capitalize()
+        body = f"<table><tr>{heads}{cells}</table>" if rows else "<p>nothing</p>"
+        tables.append(f"<h2>{title}</h2>{body}")
+    return page_of("Compactor", "".join(tables))

@@ -1,0 +1,150 @@
+"""The members of a ring as a page or as JSON.
+
+The JSON has the fields that Loki returns for `Accept: application/json`, and some of
+ours. Pure.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from html import escape
+from operator import itemgetter
+from typing import Any, Protocol
+
+import msgspec
+
+from loki_py.api.http.pages import page_of
+from loki_py.config.units import print_duration, print_time
+from loki_py.errors import ValidationFailed
+from loki_py.ring.desc import InstanceState, RingDesc
+from loki_py.ring.status import ClusterStatus
+from loki_py.ring.tokens import shares_of
+
+UNHEALTHY = "UNHEALTHY"
+_NS_PER_MS = 1_000_000
+_FORGET = (
+    "<p><b>Forget</b> removes an instance that is gone for good and has lost its disk."
+    " The other ingesters then flush, and queries no longer wait for it. One that still"
+    " runs registers again.</p>"
+)
+_BUTTON = '<form method=post><button name={} value="{}">{}</button></form>'
+
+
+class RingView(Protocol):
+    @property
+    def shown(self) -> RingDesc: ...
+
+    async def forget(self, instance_id: str) -> None: ...
+
+
+class ClusterView(Protocol):
+    def status(self) -> ClusterStatus: ...
+
+    async def accept(self, loss_id: str) -> None: ...
+
+
+class NoCluster:
+    """The `ClusterView` of a single process."""
+
+    def status(self) -> ClusterStatus:
+        return ClusterStatus()
+
+    async def accept(self, loss_id: str) -> None:
+        raise ValidationFailed(f"no possible loss {loss_id!r} in the ring")
+
+
+@dataclass(frozen=True, slots=True)
+class Rings:
+    """The rings that this process sees.
+
+    Attributes:
+        views: by the name of their component.
+        heartbeat_ns_max: the age at which an instance is unhealthy.
+    """
+
+    views: Mapping[str, RingView]
+    heartbeat_ns_max: int
+    cluster: ClusterView = field(default_factory=NoCluster)
+
+
+def _members_of(ring: RingDesc, heartbeat_ns_max: int) -> Iterator[dict[str, Any]]:
+    """Yield the instances by id; `ownership` is the share of streams one owns first."""
+    shares = shares_of({n: i.tokens for n, i in ring.instances.items()})
+    for name, instance in sorted(ring.instances.items()):
+        healthy = ring.is_healthy(name, heartbeat_ns_max=heartbeat_ns_max)
+        yield {
+            "id": name,
+            "state": instance.state.value if healthy else UNHEALTHY,
+            "address": instance.address,
+            "timestamp": print_time(instance.heartbeat_ns),
+            "registered_timestamp": print_time(instance.registered_ns),
+            "zone": instance.zone,
+            "tokens": instance.tokens,
+            "heartbeat_age_ms": (ring.as_of_ns - instance.seen_ns) // _NS_PER_MS,
+            "ownership": round(shares[name], 6),
+            "disk": instance.disk_id,
+            "version": instance.release,
+        }
+
+
+def ring_json(
+    ring: RingDesc, status: ClusterStatus, *, heartbeat_ns_max: int, now_ns: int
+) -> bytes:
+    return msgspec.json.encode(
+        {
+            "shards": list(_members_of(ring, heartbeat_ns_max)),
+            "now": print_time(now_ns),
+            "problems": status.problems(),
+            "cluster": status,
+        }
+    )
+
+
+_COLUMNS: Mapping[str, Callable[[dict[str, Any]], str]] = {
+    "Instance": itemgetter("id"),
+    "Zone": itemgetter("zone"),
+    "State": itemgetter("state"),
+    "Address": itemgetter("address"),
+    "Version": itemgetter("version"),
+    "Registered": itemgetter("registered_timestamp"),
+    "Heartbeat age": lambda each: print_duration(each["heartbeat_age_ms"] * _NS_PER_MS),
+    "Tokens": lambda each: str(len(each["tokens"])),
+    "Share": lambda each: f"{each['ownership']:.2%}",
+}
+
+
+def ring_html(
+    ring: RingDesc,
+    status: ClusterStatus,
+    *,
+    title: str,
+    heartbeat_ns_max: int,
+    now_ns: int,
+) -> str:
+    """Return the page. Its buttons post `forget` or `accept` to the page itself.
+
+    ACTIVE instances have no button, because they would register again.
+    """
+    members = list(_members_of(ring, heartbeat_ns_max))
+    count = f"{len(members)} instance{'' if len(members) == 1 else 's'}"
+    heads = "".join(f"<th>{column}</th>" for column in (*_COLUMNS, ""))
+    rows = "".join(_row_of(member) for member in members)
+    problems = "".join(f"<p><b>{escape(text)}</b></p>" for text in status.problems())
+    problems += "".join(
+        _BUTTON.format("accept", escape(each.id), f"Accept the loss {escape(each.id)}")
+        for each in status.losses
+    )
+    return page_of(
+        title,
+        f"<p>{count} at {print_time(now_ns)}</p>{problems}"
+        f"<table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>"
+        f"{_FORGET if 'name=forget' in rows else ''}",
+    )
+
+
+def _row_of(member: dict[str, Any]) -> str:
+    cells = "".join(f"<td>{escape(cell(member))}</td>" for cell in _COLUMNS.values())
+    is_active = member["state"] == InstanceState.ACTIVE.value
+    button = (
+        "" if is_active else _BUTTON.format("forget", escape(member["id"]), "Forget")
+    )
+    return f"<tr class={member['state']}>{cells}<td>{button}</td></tr>"

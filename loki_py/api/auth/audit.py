@@ -1,0 +1,130 @@
+"""The audit log: admin calls and refused requests."""
+
+import asyncio
+import os
+import re
+from collections import Counter
+from dataclasses import dataclass, field
+from functools import partial
+
+import msgspec
+
+from loki_py.base.runtime.clock import Clock, SystemClock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.config.units import print_time
+
+ANYBODY = "anonymous"
+REPEATS_S = 10.0
+"""How often the number of repeated refusals is logged."""
+
+CALLERS_MAX = 100
+"""The most callers whose refusals are counted separately; others share a line."""
+
+QUERY_CHARS_MAX = 2_048
+"""The most characters of parameters that are logged."""
+
+_REFUSED = "access denied"
+_SECRET_NAMES = re.compile("(?i)token|password|secret|authorization|api_?key")
+_TOKENS = re.compile(r"lpy_[\w-]+|eyJ[\w.-]+")
+"""Ours, and those that identity providers sign."""
+
+_log = logger_of("audit")
+_MODE = 0o640
+
+
+class AdminCall(msgspec.Struct, kw_only=True):
+    """One line of the log; the fields' names are its keys.
+
+    Attributes:
+        who: the name of a token, the subject of a JWT, or `anonymous`.
+        client: the address that the request came from.
+        query: parameters of the path, the URL and a form, without secrets.
+        repeats: how often the same request was refused since the last line.
+    """
+
+    who: str = ANYBODY
+    client: str = ""
+    method: str = ""
+    route: str = ""
+    query: str = ""
+    tenant: str = ""
+    status: int
+    repeats: int = 0
+    time: str = ""
+
+    def __post_init__(self) -> None:
+        """Remove secrets and shorten long parameters."""
+        self.query = without_secrets(self.query[:QUERY_CHARS_MAX])
+
+
+@dataclass(frozen=True, slots=True)
+class AuditLog:
+    """Writes the audit log.
+
+    Attributes:
+        file: JSON lines are appended here. If empty, they are events of our own log, at
+            the level `warn` so that they are rarely hidden.
+    """
+
+    file: str = ""
+    clock: Clock = field(default_factory=SystemClock)
+    repeats_s: float = REPEATS_S
+    _repeats: Counter[tuple[str, ...]] = field(default_factory=Counter)
+
+    def note(self, call: AdminCall) -> None:
+        """Log an admin call, whether it succeeded or not."""
+        self._note("admin call", call)
+
+    def note_refused(self, call: AdminCall) -> None:
+        """Log a refused request.
+
+        If the same caller is refused repeatedly, only the number is logged from time to
+        time, so that a flood of requests does not hide others.
+        """
+        key = _key_of(call)
+        if key not in self._repeats and len(self._repeats) >= CALLERS_MAX:
+            call = AdminCall(who="others", status=call.status)
+            key = _key_of(call)
+        if key in self._repeats:
+            self._repeats[key] += 1
+            return
+        self._log_refused(call)
+
+    def _log_refused(self, call: AdminCall) -> None:
+        self._repeats[_key_of(call)] = 0
+        self._note(_REFUSED, call)
+        loop = asyncio.get_running_loop()
+        loop.call_later(self.repeats_s, self._log_repeats, call)
+
+    def _log_repeats(self, call: AdminCall) -> None:
+        call.repeats = self._repeats.pop(_key_of(call))
+        if call.repeats:
+            self._log_refused(call)
+
+    def _note(self, event: str, call: AdminCall) -> None:
+        fields = msgspec.structs.asdict(call)
+        del fields["time"]  # an event has its own
+        if not self.file:
+            _log.warning(event, **fields)
+            return
+        call.time = print_time(self.clock.now_ns())
+        try:
+            # Opened for each call, so that the file may be moved away at any time.
+            with open(self.file, "ab", opener=partial(os.open, mode=_MODE)) as file:
+                file.write(msgspec.json.encode(call) + b"\n")
+        except OSError as error:
+            _log.error("cannot write the audit file", error=str(error), **fields)
+
+
+def without_secrets(query: str) -> str:
+    """Return parameters without those named like secrets, and without tokens."""
+    pairs = []
+    for pair in query.split("&"):
+        name, equals, _ = pair.partition("=")
+        is_secret = equals and _SECRET_NAMES.search(name)
+        pairs.append(f"{name}=<secret>" if is_secret else pair)
+    return _TOKENS.sub("<secret>", "&".join(pairs))
+
+
+def _key_of(call: AdminCall) -> tuple[str, ...]:
+    return call.who, call.client, call.route, str(call.status)

@@ -1,0 +1,166 @@
+"""Refuse requests that web pages of other sites send through a browser.
+
+Any page can make the browser of its reader send requests to us. Such requests have
+headers that browsers add and pages cannot change. Requests without these headers, as
+scripts and agents send them, are not checked.
+
+The check comes before routing, so it covers every route. Only routes whose GET changes
+nothing accept links from other sites.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from loki_py.api.auth.audit import AdminCall, AuditLog
+from loki_py.api.auth.tenants import RawHeaders
+from loki_py.api.http.errors import failure_of
+from loki_py.api.http.responses import response_of
+from loki_py.api.http.sockets import is_socket
+from loki_py.errors import AccessDenied
+
+SETTING = "server.http_allowed_origins"
+_READS = {"GET", "HEAD"}
+_OWN = {b"same-origin", b"none"}
+"""Values of `Sec-Fetch-Site` for our own pages, and for URLs that a user typed."""
+
+_SIGNS = {b"origin", b"sec-fetch-site", b"referer", b"accept-language"}
+"""Headers by which browsers are recognised. No page can prevent the last one."""
+
+_PORTS = {"http": ":80", "https": ":443"}
+_NAME = re.compile(r"\.?(:\d*)?$")
+"""The end of `Host`: a final dot and the port."""
+
+_RESERVED = (".localhost", ".local", ".internal", ".home.arpa", ".test")
+"""Endings of names that nobody can register, so they belong to no foreign page."""
+
+
+def is_from_browser(headers: RawHeaders) -> bool:
+    """Return whether a browser sent the request."""
+    for name, _ in headers:  # noqa: SIM110  # every push pays for it; `any` is slower
+        if name in _SIGNS:
+            return True
+    return False
+
+
+@dataclass(frozen=True, slots=True)
+class Sites:
+    """Decides which pages may send requests.
+
+    Attributes:
+        origins: other sites that may, such as `https://logs.example.com`.
+        checks_names: whether `Host` must be a name of this machine. A foreign site can
+            make its own name point to our address; its pages then look like ours.
+        names: names of this machine besides `localhost` and the like.
+    """
+
+    origins: frozenset[str] = frozenset()
+    checks_names: bool = False
+    names: frozenset[str] = field(default_factory=frozenset)
+
+    def check(
+        self,
+        method: str,
+        headers: Mapping[bytes, bytes],
+        may_be_linked: Callable[[], bool],
+    ) -> None:
+        """Refuse a request that a page of another site sent.
+
+        Args:
+            headers: by lower-case name.
+            may_be_linked: returns whether a GET changes nothing, so that any page may
+                link to it.
+
+        Raises: AccessDenied.
+        """
+        host = _text(headers, b"host").lower()
+        origin = _text(headers, b"origin") or _origin_of(_text(headers, b"referer"))
+        if origin in self.origins:
+            return
+        site = headers.get(b"sec-fetch-site")
+        # Browsers send this header only to https and to localhost.
+        if site is None and self.checks_names and not self._is_ours(host):
+            raise AccessDenied(
+                f"Host is '{host}', which is not a name of this machine; "
+                f"allow it in {SETTING}"
+            )
+        if site in _OWN or (site is None and (not origin or _is_at(origin, host))):
+            return
+        if method in _READS and _is_link(headers) and may_be_linked():
+            return
+        raise AccessDenied(
+            f"cross-site request refused: Origin is '{origin}', Sec-Fetch-Site "
+            f"'{_text(headers, b'sec-fetch-site')}', Host '{host}'; allow the "
+            f"origin in {SETTING}"
+        )
+
+    def _is_ours(self, host: str) -> bool:
+        name = _NAME.sub("", host)
+        is_address = name.startswith("[") or name.replace(".", "").isdecimal()
+        is_reserved = "." not in name or name.endswith(_RESERVED)
+        is_named = name in self.names or any(_is_at(o, host) for o in self.origins)
+        return is_address or is_reserved or is_named
+
+
+def refusing(
+    app: ASGIApp, sites: Sites, may_be_linked: Callable[[str], bool], audit: AuditLog
+) -> ASGIApp:
+    """Return the application behind this check.
+
+    Args:
+        may_be_linked: whether a GET of a path changes nothing.
+    """
+
+    async def entry(scope: Scope, receive: Receive, send: Send) -> None:
+        if not is_from_browser(scope["headers"]):
+            await app(scope, receive, send)
+            return
+        try:
+            sites.check(
+                scope["method"],
+                dict(scope["headers"]),
+                lambda: not is_socket(scope) and may_be_linked(scope["path"]),
+            )
+        except AccessDenied as error:
+            audit.note_refused(_call_of(scope, error.status))
+            await response_of(failure_of(error))(scope, receive, send)
+        else:
+            await app(scope, receive, send)
+
+    return entry
+
+
+def _call_of(scope: Scope, status: int) -> AdminCall:
+    return AdminCall(
+        client=scope["client"][0] if scope.get("client") else "",
+        method=scope["method"],
+        route=scope["path"],
+        query=scope["query_string"].decode("latin-1"),
+        status=status,
+    )
+
+
+def _text(headers: Mapping[bytes, bytes], name: bytes) -> str:
+    return headers.get(name, b"").decode("latin-1")
+
+
+def _origin_of(address: str) -> str:
+    return "/".join(address.split("/", 3)[:3])
+
+
+def _is_at(origin: str, host: str) -> bool:
+    """Return whether pages of an origin come from this `Host`."""
+    scheme, _, own = origin.partition("://")
+    return host in {own, own + _PORTS.get(scheme, "")}
+
+
+def _is_link(headers: Mapping[bytes, bytes]) -> bool:
+    """Return whether a user opens the URL in a window, and not a script or a frame."""
+    if b"origin" in headers:
+        return False
+    if b"sec-fetch-site" not in headers:
+        return True
+    kind = headers.get(b"sec-fetch-dest", b"document")
+    return headers.get(b"sec-fetch-mode") == b"navigate" and kind == b"document"

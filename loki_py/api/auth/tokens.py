@@ -1,0 +1,208 @@
+"""Tokens that callers may show: our own, and those signed by an identity provider."""
+
+import contextlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, get_args
+
+from loki_py.api.auth.access import Principal
+from loki_py.base.encoding.text import text_of
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lru import Lru
+from loki_py.config.security_schema import (
+    JwtConfig,
+    ScopeName,
+    TokenConfig,
+    check_alone,
+    parse_tokens,
+)
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import AccessDenied, ConfigInvalid
+
+ALGORITHMS = (
+    *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
+    *("ES256", "ES384", "ES512", "EdDSA"),
+)
+"""Signatures that are checked with a public key, which cannot sign."""
+
+KNOWN_MAX = 10_000
+"""Checked tokens that are remembered until they expire; a check takes 0.1 ms."""
+
+_BY_RSA = frozenset(each for each in ALGORITHMS if each[:2] in {"RS", "PS"})
+"""Algorithms of an RSA key that names none. Keys of other kinds have only one."""
+
+_SCOPES = frozenset(get_args(ScopeName))
+
+
+class TokenBook:
+    """Our own tokens, by the hashes of their secrets.
+
+    Args:
+        fixed: the tokens in the settings.
+        path: a file with more tokens, "" if there is none; `load` reads it.
+    """
+
+    def __init__(self, fixed: Iterable[TokenConfig], path: str = "") -> None:
+        self._fixed = tuple(fixed)
+        self._path = path
+        self._principals = principals_of(self._fixed)
+
+    def find(self, digest: bytes) -> Principal | None:
+        """Return who has the secret with this SHA-256."""
+        return self._principals.get(digest)
+
+    def load(self) -> None:
+        """Read the file; tokens that are no longer in it are refused from now on.
+
+        Raises: ConfigInvalid; the tokens stay as they were.
+        """
+        try:
+            tokens = self._fixed + parse_tokens(text_of(Path(self._path).read_bytes()))
+            check_alone(tokens)
+        except (OSError, ValueError, ConfigInvalid) as error:
+            raise ConfigInvalid(f"{self._path}: {error}") from None
+        self._principals = principals_of(tokens)
+
+
+def principals_of(tokens: Iterable[TokenConfig]) -> Mapping[bytes, Principal]:
+    """Return the owners of tokens by the SHA-256 of their secrets."""
+    return {
+        bytes.fromhex(token.sha256): Principal(
+            token.name, frozenset(token.tenants), frozenset(token.scopes)
+        )
+        for token in tokens
+    }
+
+
+@dataclass(frozen=True, slots=True)
+class _Key:
+    """One of the provider's public keys; `key_id` is "" if it has no name."""
+
+    key_id: str
+    algorithms: frozenset[str]
+    public: Any
+
+
+@dataclass(slots=True)
+class JwtVerifier:
+    """Checks signature, issuer, audience and times of JWTs.
+
+    Call `load` before `verify`, and again when the key file may have changed.
+    """
+
+    config: JwtConfig
+    clock: Clock
+    _text: str = ""
+    _keys: Sequence[_Key] = ()
+    _verified: Lru[tuple[Principal, int]] = field(
+        default_factory=lambda: Lru(KNOWN_MAX)
+    )
+
+    def load(self) -> None:
+        """Read the key file; if it has changed, every token is checked again.
+
+        Raises: ConfigInvalid; the keys stay as they were.
+        """
+        path = Path(self.config.jwks_file)
+        try:
+            text = text_of(path.read_bytes())
+            if text == self._text:
+                return
+            keys = _keys_of(json.loads(text))
+        except (OSError, ValueError) as error:
+            raise ConfigInvalid(f"{path}: {error}") from None
+        self._text, self._keys = text, keys
+        self._verified.clear()
+
+    def verify(self, token: str) -> Principal:
+        """Return whom the provider issued the token to.
+
+        Raises: AccessDenied.
+        """
+        digest = sha256(token.encode()).digest()
+        known = self._verified.get(digest)
+        if known is not None and self.clock.now_ns() < known[1]:
+            return known[0]
+        claims = self._claims_of(token)
+        principal = self._principal_of(claims)
+        self._verified.put(digest, (principal, int(claims["exp"]) * NS_PER_S))
+        return principal
+
+    def _claims_of(self, token: str) -> Mapping[str, Any]:
+        import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
+
+        refused: Exception = AccessDenied("its signing key is unknown")
+        try:
+            for key in self._keys_for(jwt.get_unverified_header(token)):
+                try:
+                    return jwt.decode(
+                        token,
+                        key.public,
+                        algorithms=sorted(key.algorithms),
+                        audience=self.config.audience,
+                        issuer=self.config.issuer or None,
+                        leeway=self.config.leeway_ns / NS_PER_S,
+                        options={"require": ["exp", "sub"]},
+                    )
+                except jwt.InvalidSignatureError as error:
+                    refused = error  # another key may have signed it
+        except jwt.PyJWTError as error:
+            refused = error
+        raise AccessDenied(f"token refused: {refused}", status=401) from None
+
+    def _keys_for(self, header: Mapping[str, Any]) -> Sequence[_Key]:
+        """Return the keys that may have signed a token with this header.
+
+        If the token names a key, these are the keys of that name, or else those
+        without a name. If it names none, they are all keys.
+        """
+        key_id = header.get("kid")
+        named = [key for key in self._keys if key_id in {None, key.key_id}]
+        found = named or [key for key in self._keys if not key.key_id]
+        return [key for key in found if str(header.get("alg")) in key.algorithms]
+
+    def _principal_of(self, claims: Mapping[str, Any]) -> Principal:
+        tenants = _strings_of(claims.get(self.config.tenants_claim), split=False)
+        scopes = _strings_of(claims.get(self.config.scopes_claim), split=True)
+        return Principal(str(claims["sub"]), tenants, scopes & _SCOPES)
+
+
+def _strings_of(claim: object, *, split: bool) -> frozenset[str]:
+    if isinstance(claim, str):
+        return frozenset(claim.split() if split else [claim] if claim else [])
+    if isinstance(claim, list):
+        return frozenset(each for each in claim if isinstance(each, str))
+    return frozenset()
+
+
+def _keys_of(document: object) -> Sequence[_Key]:
+    """Return the keys of a JWK set that check signatures.
+
+    `kid`, `alg`, `use` and `key_ops` may be missing, and keys of unknown kinds are
+    ignored, as RFC 7517 says.
+
+    Raises: ValueError if there is no such key.
+    """
+    import jwt  # noqa: PLC0415  # slow, and needed only for such tokens
+
+    given = document.get("keys") if isinstance(document, dict) else None
+    if not isinstance(given, list):
+        raise ValueError("not a JSON object with a list of keys")  # noqa: TRY004
+    found = []
+    for each in given:
+        if not isinstance(each, dict) or each.get("use", "sig") != "sig":
+            continue
+        if "verify" not in each.get("key_ops", ["verify"]):
+            continue
+        with contextlib.suppress(jwt.PyJWTError):
+            key = jwt.PyJWK(each)
+            is_any_rsa = key.key_type == "RSA" and not each.get("alg")
+            suited = _BY_RSA if is_any_rsa else frozenset({key.algorithm_name})
+            if algorithms := suited.intersection(ALGORITHMS):
+                found.append(_Key(key.key_id or "", algorithms, key.key))
+    if not found:
+        raise ValueError(f"none of its {len(given)} keys can verify signatures")
+    return found

@@ -1,0 +1,5 @@
+"""Requests and responses, independent of any route.
+
+Requests: `path_prefix`, `sockets`, `requests`, `parameters`, `bodies`. Responses:
+`responses`, `errors`, `pages`, `sending`.
+"""

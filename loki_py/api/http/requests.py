@@ -1,0 +1,162 @@
+"""A request as Go's net/http reads it: one set of parameters from the URL and the form.
+
+So a route declares its parameters once, as FastAPI's `Query`, and GET and form POST
+take the same.
+"""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import parse_qsl
+
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
+
+from loki_py.api.auth.access import Caller
+from loki_py.api.backends import Backends
+from loki_py.api.context import ApiContext, StandingRight
+from loki_py.api.http.bodies import BytesInFlight, Holding, read_body
+from loki_py.base.runtime.scheduler import Job
+from loki_py.errors import ValidationFailed
+from loki_py.model.labels import quote
+
+FORM_TYPE = "application/x-www-form-urlencoded"
+BODY_BYTES_MAX = 10 << 20
+"""A body beyond this is refused, as Go refuses a form."""
+
+FIELDS_MAX = 10_000
+"""More parameters than this are refused."""
+
+FORMS_BYTES_MAX = 64 << 20
+"""All form bodies that are being read, together."""
+
+RESPONSES_BYTES_MAX = 512 << 20
+"""All responses that are being sent, together; one counts as half of it at most."""
+
+LISTENER = "loki_py.listener"
+"""The key of the `Listener` in the scope of a request."""
+
+_BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """What the requests of one listener share.
+
+    Attributes:
+        forms, responses: memory limits for all tenants together.
+    """
+
+    context: ApiContext
+    backends: Backends
+    forms: BytesInFlight = field(default_factory=lambda: BytesInFlight(FORMS_BYTES_MAX))
+    responses: BytesInFlight = field(
+        default_factory=lambda: BytesInFlight(RESPONSES_BYTES_MAX)
+    )
+
+
+class Parameters(QueryParams):
+    """Parameters by name; the first value of a name counts, not the last."""
+
+    def __init__(self, pairs: Iterable[tuple[str, str]] = ()) -> None:
+        super().__init__(in_order := list(pairs))
+        self._first = dict(reversed(in_order))
+
+    def __getitem__(self, name: str) -> str:
+        return self._first[name]
+
+    def get(self, name: str, default: Any = None) -> Any:
+        return self._first.get(name, default)
+
+
+class LokiRequest(Request):
+    """A request whose parameters are those of its URL and of its form body.
+
+    Attributes:
+        parameters: empty until `read` has returned.
+        caller: who sent it, once that is known.
+        right: aborts the response when the caller loses access.
+        holding: the memory that its response takes.
+        job: accounts the work of threads to its tenant.
+    """
+
+    parameters = Parameters()
+    caller = Caller()
+    right: StandingRight
+    holding: Holding
+    job: Job
+
+    @property
+    def listener(self) -> Listener:
+        listener: Listener = self.scope[LISTENER]
+        return listener
+
+    @property
+    def context(self) -> ApiContext:
+        return self.listener.context
+
+    @property
+    def backends(self) -> Backends:
+        return self.listener.backends
+
+    @property
+    def query_params(self) -> QueryParams:
+        """What FastAPI takes the values of `Query` parameters from."""
+        return self.parameters
+
+    def now_ns(self) -> int:
+        """Return unix nanoseconds by the clock of the process."""
+        return self.context.clock.now_ns()
+
+    async def read(
+        self, bodies: BytesInFlight, *, has_body: bool, may_be_form: bool = True
+    ) -> None:
+        """Read the parameters; read the body if it is a form or the route wants it.
+
+        Args:
+            bodies: of all requests; the body counts there while it is read.
+            may_be_form: whether a body with the type of a form is one.
+
+        Raises: as `read_body` and `parameters_of`.
+        """
+        query = self.scope["query_string"].decode("latin-1")
+        kind = self.headers.get("content-type", "").partition(";")[0].strip().lower()
+        is_form = may_be_form and kind == FORM_TYPE
+        is_form = is_form and self.method not in {"GET", "HEAD"}
+        body = b""
+        if is_form or has_body:
+            length = self.headers.get("content-length", "")
+            with Holding(bodies, self.caller.tenant) as holding:
+                body = await read_body(
+                    self.receive,
+                    holding,
+                    declared=int(length) if length.isdecimal() else -1,
+                    bytes_max=BODY_BYTES_MAX,
+                )
+            self._body = body  # where FastAPI's own parameters look for it
+        self.parameters = parameters_of(query, body if is_form else b"")
+
+
+def parameters_of(query: str, form: bytes = b"") -> Parameters:
+    """Return the parameters of a form body, and after them those of a URL's query.
+
+    Raises: ValidationFailed if an escape is broken.
+    """
+    pairs: list[tuple[str, str]] = []
+    for text in filter(None, (form.decode("utf-8", "replace"), query)):
+        broken = _BAD_ESCAPE.search(text)
+        if broken:
+            raise ValidationFailed(f"invalid URL escape {quote(broken[0])}")
+        try:
+            pairs += parse_qsl(
+                text,
+                keep_blank_values=True,
+                errors="replace",
+                max_num_fields=FIELDS_MAX,
+            )
+        except ValueError:
+            raise ValidationFailed(
+                f"more than {FIELDS_MAX} request parameters"
+            ) from None
+    return Parameters(pairs)

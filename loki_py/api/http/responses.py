@@ -1,0 +1,129 @@
+"""Responses with encoded JSON, as a whole or streamed in batches."""
+
+import asyncio
+import gzip
+import zlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+from starlette.responses import Response
+
+from loki_py.api.http.errors import TEXT_HEADERS, Failure
+from loki_py.api.query.encode import encode_json, encode_result
+from loki_py.model.batch import total_bytes_of
+from loki_py.model.results import Data, Matrix, Streams, Vector
+
+METHODS = ("GET", "POST", "DELETE", "HEAD")
+"""The methods that routes may have, in the order in which they are listed."""
+
+COMPRESS_BYTES_MIN = 1_400
+"""Smaller responses fit into one packet even if they are not compressed."""
+
+THREAD_BYTES_MIN = 64 << 10
+"""Responses of at least this size are compressed on a thread."""
+
+VALUES_AT_ONCE_MAX = 2_000
+"""The most points, names or kB of lines that are encoded on the event loop."""
+
+_GZIP_LEVEL = 1
+_GZIP_WBITS = 16 + zlib.MAX_WBITS
+
+
+class EncodedResponse(Response):
+    """JSON that is encoded already.
+
+    Attributes:
+        batches: used instead of `body`; each is made on a thread when it is sent.
+        source_bytes: size of the result from which the batches are made, which stays in
+            memory until the last is sent.
+    """
+
+    media_type = "application/json; charset=UTF-8"
+
+    def __init__(
+        self,
+        body: bytes = b"",
+        status_code: int = 200,
+        *,
+        batches: Iterator[bytes] | None = None,
+        source_bytes: int = 0,
+    ) -> None:
+        super().__init__(body, status_code)
+        self.batches = batches
+        self.source_bytes = source_bytes
+        if batches is not None:
+            del self.headers["content-length"]
+
+
+def json_response(value: Any, status_code: int = 200) -> EncodedResponse:
+    return EncodedResponse(encode_json(value), status_code)
+
+
+def response_of(failure: Failure) -> Response:
+    """Return the response to a request that failed.
+
+    As in Loki, the text ends with a line end only if the status is 401.
+    """
+    text = f"{failure.text}\n" if failure.status == 401 else failure.text
+    return Response(text, failure.status, dict(failure.headers))
+
+
+def wrong_method(methods: set[str]) -> Response:
+    """Return the response to a method that is not one of these."""
+    allowed = ", ".join(each for each in METHODS if each in methods)
+    return Response(status_code=405, headers={"allow": allowed})
+
+
+def not_found() -> Response:
+    return Response("404 page not found\n", 404, dict(TEXT_HEADERS))
+
+
+async def encoded(encode: Callable[[], bytes], *, values_count: int) -> bytes:
+    """Call `encode`, on a thread if there are many values."""
+    if values_count <= VALUES_AT_ONCE_MAX:
+        return encode()
+    return await asyncio.to_thread(encode)
+
+
+async def encoded_result(
+    data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
+) -> bytes:
+    """Return the response to a query."""
+    match data:
+        case Streams():
+            count = len(data) + total_bytes_of(data.line) // 1_000
+        case Matrix():
+            count = data.points_count + len(data.labels)
+        case Vector():
+            count = len(data.labels)
+        case _:
+            count = 1
+    return await encoded(
+        lambda: encode_result(data, stats, warnings), values_count=count
+    )
+
+
+async def compress(response: Response) -> None:
+    """Gzip the response unless it is small."""
+    if isinstance(response, EncodedResponse) and response.batches is not None:
+        response.batches = _compressed_batches(response.batches)
+    elif len(getattr(response, "body", b"")) < COMPRESS_BYTES_MIN:
+        return
+    else:
+        body = bytes(response.body)
+        if len(body) < THREAD_BYTES_MIN:
+            response.body = gzip.compress(body, _GZIP_LEVEL)
+        else:
+            response.body = await asyncio.to_thread(gzip.compress, body, _GZIP_LEVEL)
+        response.headers["content-length"] = str(len(response.body))
+    response.headers["content-encoding"] = "gzip"
+    response.headers["vary"] = "Accept-Encoding"
+
+
+def _compressed_batches(batches: Iterator[bytes]) -> Iterator[bytes]:
+    compressor = zlib.compressobj(_GZIP_LEVEL, wbits=_GZIP_WBITS)
+    for batch in batches:
+        made = compressor.compress(batch)
+        if made:
+            yield made
+    yield compressor.flush()

@@ -1,0 +1,50 @@
+"""The route of backfills: the bodies of pushes, and a response that has counts."""
+
+from dataclasses import dataclass
+
+import msgspec
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from loki_py.api.auth.access import Access, Gate
+from loki_py.api.context import ApiContext
+from loki_py.api.http.errors import failure_of
+from loki_py.api.push.bodies import PushBody, PushCaps
+from loki_py.api.push.handler import Acceptor, Dialect, PushRoute, text_of
+from loki_py.distributor.backfill import FORMAT, Backfill
+from loki_py.model.backfill import BACKFILL_PATH, VERBATIM
+from loki_py.wire.push import PushDecoder
+
+BACKFILL_ROUTES = {BACKFILL_PATH: "loki_api_v1_backfill"}
+
+_DIALECT = Dialect(
+    BACKFILL_ROUTES, "backfill failed", failure_of, text_of, Gate(Access.ADMIN)
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Destination:
+    backfill: Backfill
+    is_verbatim: bool
+
+    async def push(self, tenant: str, source: PushBody, **_: object) -> bytes:
+        batch = await source.decoded()
+        result = await self.backfill.push(tenant, batch, is_verbatim=self.is_verbatim)
+        return msgspec.json.encode(result)
+
+
+def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> ASGIApp:
+    """Return the handler for the path of `BACKFILL_ROUTES`."""
+    decoder = PushDecoder()
+
+    def route_of(*, is_verbatim: bool) -> PushRoute:
+        destination = _Destination(backfill, is_verbatim)
+        acceptor = Acceptor(decoder, destination, context, caps, FORMAT, lambda *_: {})
+        return PushRoute(acceptor, _DIALECT)
+
+    usual, verbatim = route_of(is_verbatim=False), route_of(is_verbatim=True)
+
+    async def response(scope: Scope, receive: Receive, send: Send) -> None:
+        is_verbatim = VERBATIM.encode() in scope["query_string"].split(b"&")
+        await (verbatim if is_verbatim else usual)(scope, receive, send)
+
+    return response

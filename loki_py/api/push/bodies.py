@@ -1,0 +1,81 @@
+"""The body of a push, from its arrival until it is decoded."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from loki_py.api.http.bodies import BytesInFlight, Holding
+from loki_py.api.push.large_bodies import LargeBodies
+from loki_py.distributor.rate_limits import BodyKey
+from loki_py.errors import BodyTooLarge
+from loki_py.model.batch import EntryBatch
+from loki_py.wire.bodies import Decoder, PlainBody
+
+SMALL_BYTES_MAX = 2 << 20
+"""Bodies up to this size, decompressed, are decoded in this process."""
+
+
+@dataclass(frozen=True, slots=True)
+class PushCaps:
+    """The largest body, the bytes of all bodies together, and the decoder process."""
+
+    body_bytes_max: int
+    decoded_bytes_max: int
+    inflight: BytesInFlight
+    large: LargeBodies = field(default_factory=LargeBodies)
+
+
+@dataclass(slots=True)
+class PushBody:
+    """A `distributor.group_work.Body`.
+
+    Attributes:
+        arguments: those of `Decoder.plain`, except for the limit.
+        holding: counts the bytes of its request.
+    """
+
+    data: bytes
+    decoder: Decoder
+    arguments: Mapping[str, Any]
+    caps: PushCaps
+    holding: Holding
+    idle_s: float = 0
+    key: BodyKey = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.key = BodyKey.of(self.data)
+
+    def plain(self) -> PlainBody | None:
+        if len(self.data) > SMALL_BYTES_MAX:
+            return None
+        bytes_max = min(self.caps.decoded_bytes_max, SMALL_BYTES_MAX)
+        try:
+            return self.decoder.plain(
+                self.data, decoded_bytes_max=bytes_max, **self.arguments
+            )
+        except BodyTooLarge:
+            if bytes_max == self.caps.decoded_bytes_max:
+                raise
+        return None
+
+    def reserve(self, size_bytes: int) -> None:
+        self.holding.add(size_bytes)
+
+    async def decoded_apart(self) -> EntryBatch:
+        data, self.data = self.data, b""  # to be freed while the entries are stored
+        decoded = await self.caps.large.decode(
+            self.decoder,
+            self.holding.tenant,
+            data,
+            decoded_bytes_max=self.caps.decoded_bytes_max,
+            **self.arguments,
+        )
+        self.reserve(decoded.body_bytes)
+        return decoded.batch
+
+    async def decoded(self) -> EntryBatch:
+        """Decode the body outside any group, and reserve its size."""
+        if (plain := self.plain()) is None:
+            return await self.decoded_apart()
+        self.reserve(len(plain.data))
+        return self.decoder.decode_all([plain]).batch

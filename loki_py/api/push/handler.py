@@ -1,0 +1,272 @@
+"""Pushes: the only route without FastAPI, because it is called most.
+
+A push passes no router, no middleware and no request object: its headers are read once,
+its body is read up to a limit, and the response is two ASGI messages. OTLP over HTTP
+(`api.push.otlp`) and gRPC (`api.push.otlp_grpc`) are other formats of the same.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Protocol, TypeAlias
+
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from loki_py.api.auth.access import Access, Gate
+from loki_py.api.auth.audit import AdminCall
+from loki_py.api.context import REFUSED, ApiContext
+from loki_py.api.http.bodies import Holding, read_body
+from loki_py.api.http.errors import Failure, failure_of
+from loki_py.api.push.bodies import PushBody, PushCaps
+from loki_py.base.runtime.logs import Throttle, logger_of
+from loki_py.distributor.metrics import FORMAT
+from loki_py.distributor.service import Distributor
+from loki_py.errors import IngestionRateExceeded
+from loki_py.wire.bodies import Decoder
+from loki_py.wire.push import PushDecoder
+
+PUSH_ROUTES = {
+    "/loki/api/v1/push": "loki_api_v1_push",
+    "/api/prom/push": "api_prom_push",
+}
+LEGACY_PATH = "/api/prom/push"
+
+IDLE_KEY = "loki_py.idle_s"
+"""In the scope of a request, `PushedBody.idle_s` if the server knows it."""
+
+REFUSED_BYTES_PER_S = 16 << 20
+"""How fast a connection may send lines that are over the rate limit."""
+
+REFUSED_S_MAX = 2.0
+"""The longest delay of the response to such a push."""
+
+_NO_CONTENT = {"type": "http.response.start", "status": 204, "headers": []}
+_EMPTY = {"type": "http.response.body", "body": b""}
+
+_WRITERS = Gate(Access.WRITE)
+
+_log = logger_of("push")
+
+
+class PushedBody(NamedTuple):
+    """A body as it was received, and the headers that say how to decode it.
+
+    Attributes:
+        idle_s: how long its connection had been idle after a response.
+    """
+
+    body: bytes
+    content_type: str
+    content_encoding: str
+    idle_s: float = 0
+
+
+ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
+"""Reads the body of one request and counts its bytes in the `Holding`."""
+
+
+class Destination(Protocol):
+    """What decodes and stores pushes; see `Distributor`."""
+
+    async def push(
+        self, tenant: str, source: PushBody, /, *, push_format: str
+    ) -> bytes | None:
+        """Return the JSON of the response, if it has a body."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Acceptor:
+    """Stores pushes of one format.
+
+    Attributes:
+        format: its name in metrics.
+        how: returns further arguments of the decoder, for a tenant and a path.
+    """
+
+    decoder: Decoder
+    distributor: Destination
+    context: ApiContext
+    caps: PushCaps
+    format: str
+    how: Callable[[str, str], Mapping[str, Any]]
+
+    async def take(
+        self, tenant: str, read: ReadPushed, *, path: str = ""
+    ) -> bytes | None:
+        """Read, decode and store one push; return what `Destination.push` does.
+
+        A refusal for the rate is delayed, longer for a larger push. The client may send
+        again at once, and reading and decoding that would delay other tenants.
+
+        Raises: as `read` and `Distributor.push`.
+        """
+        try:
+            return await self._stored(tenant, read, path)
+        except IngestionRateExceeded as error:
+            # Its traceback would keep the decoded entries in memory meanwhile.
+            refusal = error.with_traceback(None)
+        await asyncio.sleep(
+            min(refusal.size_bytes / REFUSED_BYTES_PER_S, REFUSED_S_MAX)
+        )
+        raise refusal
+
+    async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
+        with Holding(self.caps.inflight, tenant) as holding:
+            data, content_type, content_encoding, idle_s = await read(holding)
+            arguments = {
+                "content_type": content_type,
+                "content_encoding": content_encoding,
+                **self.how(tenant, path),
+            }
+            body = PushBody(data, self.decoder, arguments, self.caps, holding, idle_s)
+            del data  # only the body refers to it, and lets go of it early
+            return await self.distributor.push(tenant, body, push_format=self.format)
+
+
+@dataclass(frozen=True, slots=True)
+class Dialect:
+    """The routes of a format, and how they report failed pushes.
+
+    Attributes:
+        routes: the names of the routes in metrics, by path.
+        event: the event in our log.
+        failure_of: returns the response to an exception.
+        body_of: returns the body of that response.
+    """
+
+    routes: Mapping[str, str]
+    event: str
+    failure_of: Callable[[Exception], Failure]
+    body_of: Callable[[Failure], bytes]
+    gate: Gate = _WRITERS
+
+
+@dataclass(frozen=True, slots=True)
+class PushRoute:
+    """Handles `POST` on the paths of a format."""
+
+    acceptor: Acceptor
+    dialect: Dialect
+    throttle: Throttle = field(default_factory=Throttle)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handle one push, and count it in metrics."""
+        context, dialect = self.acceptor.context, self.dialect
+        route = dialect.routes[scope["path"]]
+        started_ns = context.clock.monotonic_ns()
+        status = 204
+        try:
+            with context.metrics.in_flight("POST", route):
+                result = await self._accept(scope, receive)
+        except Exception as error:  # noqa: BLE001  # every exception has a response
+            failure = dialect.failure_of(error)
+            status = failure.status
+            note_failure(
+                failure, error, context, event=dialect.event, throttle=self.throttle
+            )
+            if status in REFUSED:
+                _note_refused(scope, context, route=route, status=status)
+            await _send_failure(failure, dialect.body_of(failure), send)
+        else:
+            if result is None:
+                await send(_NO_CONTENT)
+                await send(_EMPTY)
+            else:
+                status = 200
+                await Response(result, media_type="application/json")(
+                    scope, receive, send
+                )
+        context.metrics.observe(
+            method="POST",
+            route=route,
+            status=status,
+            duration_ns=context.clock.monotonic_ns() - started_ns,
+        )
+
+    async def _accept(self, scope: Scope, receive: Receive) -> bytes | None:
+        acceptor, headers = self.acceptor, dict(scope["headers"])
+        acceptor.context.check_running()
+        tenant = acceptor.context.caller_of(scope["headers"], self.dialect.gate).tenant
+        length = headers.get(b"content-length", b"")
+        declared = int(length) if length.isdigit() else -1
+
+        async def read(holding: Holding) -> PushedBody:
+            bytes_max = acceptor.caps.body_bytes_max
+            return PushedBody(
+                await read_body(
+                    receive, holding, declared=declared, bytes_max=bytes_max
+                ),
+                headers.get(b"content-type", b"").decode("latin-1"),
+                headers.get(b"content-encoding", b"").decode("latin-1"),
+                scope.get(IDLE_KEY, 0),
+            )
+
+        return await acceptor.take(tenant, read, path=scope["path"])
+
+
+def _note_refused(
+    scope: Scope, context: ApiContext, *, route: str, status: int
+) -> None:
+    headers = dict(scope["headers"])
+    context.note_refused(
+        AdminCall(
+            client=(scope.get("client") or ("",))[0],
+            method="POST",
+            route=route,
+            query=scope.get("query_string", b"").decode("latin-1"),
+            status=status,
+        ),
+        authorization=headers.get(b"authorization", b"").decode("latin-1"),
+        org_id=headers.get(b"x-scope-orgid", b"").decode("latin-1"),
+    )
+
+
+def note_failure(
+    failure: Failure,
+    error: Exception,
+    context: ApiContext,
+    *,
+    event: str,
+    throttle: Throttle,
+) -> None:
+    """Count unexpected exceptions; log what is our fault, but not every time."""
+    context.metrics.panics.inc(failure.is_unforeseen)
+    if not failure.is_ours:
+        return
+    dropped = throttle.take(context.clock.monotonic_ns())
+    if dropped is not None:
+        _log.error(event, status=failure.status, error=repr(error), suppressed=dropped)
+
+
+def text_of(failure: Failure) -> bytes:
+    """Return the text of a failure with a line end, as Go's http.Error sends it."""
+    return f"{failure.text}\n".encode()
+
+
+async def _send_failure(failure: Failure, body: bytes, send: Send) -> None:
+    headers = [(name.encode(), value.encode()) for name, value in failure.headers]
+    headers.append((b"content-length", str(len(body)).encode()))
+    start = {
+        "type": "http.response.start",
+        "status": failure.status,
+        "headers": headers,
+    }
+    await send(start)
+    await send({"type": "http.response.body", "body": body})
+
+
+_DIALECT = Dialect(PUSH_ROUTES, "push failed", failure_of, text_of)
+
+
+def loki_route(
+    distributor: Distributor, context: ApiContext, caps: PushCaps
+) -> PushRoute:
+    """Return the handler for the paths of `PUSH_ROUTES`."""
+
+    def how(_tenant: str, path: str) -> Mapping[str, Any]:
+        return {"legacy": path == LEGACY_PATH}
+
+    acceptor = Acceptor(PushDecoder(), distributor, context, caps, FORMAT, how)
+    return PushRoute(acceptor, _DIALECT)

@@ -1,0 +1,68 @@
+"""OTLP logs over HTTP: pushes with other bodies and other errors.
+
+An error is a protobuf google.rpc.Status with a message; its code is the HTTP status.
+Internal errors are 503, because exporters repeat a request only then.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from loki_py.api.context import ApiContext
+from loki_py.api.http.errors import Failure, failure_of
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import Acceptor, Dialect, text_of
+from loki_py.config.limits import Overrides
+from loki_py.config.otlp import DefaultOtlpRules
+from loki_py.distributor.service import Distributor
+from loki_py.wire.otlp import FORMAT, OtlpDecoder
+from loki_py.wire.otlp_responses import encode_status
+
+OTLP_ROUTES = {"/otlp/v1/logs": "otlp_v1_logs", "/v1/logs": "v1_logs"}
+UNAUTHORIZED = 401
+_LOKIS_DEFAULTS = DefaultOtlpRules.model_construct()
+_STATUS_HEADERS = (
+    ("content-type", "application/octet-stream"),
+    ("x-content-type-options", "nosniff"),
+)
+
+
+def otlp_acceptor(
+    distributor: Distributor,
+    overrides: Overrides,
+    context: ApiContext,
+    caps: PushCaps,
+    defaults: DefaultOtlpRules = _LOKIS_DEFAULTS,
+) -> Acceptor:
+    """Return what stores exports that arrive over HTTP or gRPC."""
+
+    def how(tenant: str, _path: str) -> Mapping[str, Any]:
+        rules = defaults.applied_to(overrides.limits_of(tenant).otlp_rules)
+        return {"rules": rules, "now_ns": context.clock.now_ns()}
+
+    return Acceptor(OtlpDecoder(), distributor, context, caps, FORMAT, how)
+
+
+def otlp_failure_of(error: Exception) -> Failure:
+    """Return the response to an export that raised `error`.
+
+    A request without a tenant or token gets Loki's plain text.
+    """
+    failure = failure_of(error)
+    if failure.status == UNAUTHORIZED:
+        return failure
+    extra = tuple(pair for pair in failure.headers if pair[0] == "retry-after")
+    return replace(
+        failure,
+        status=503 if failure.status == 500 else failure.status,
+        headers=(*_STATUS_HEADERS, *extra),
+    )
+
+
+def _body_of(failure: Failure) -> bytes:
+    if failure.status == UNAUTHORIZED:
+        return text_of(failure)
+    return encode_status(failure.text)
+
+
+OTLP = Dialect(OTLP_ROUTES, "export failed", otlp_failure_of, _body_of)

@@ -1,0 +1,111 @@
+"""The service that listens for OTLP over gRPC.
+
+gRPC is imported after the start, so that the start does not take longer.
+"""
+
+import asyncio
+import importlib
+import socket
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from loki_py.api.push.otlp_grpc import OtlpCalls
+from loki_py.base.runtime.logs import logger_of
+from loki_py.config.certificates import ServerCertificates
+from loki_py.config.schema import OtlpConfig, ServerConfig
+from loki_py.errors import (
+    NotReady,
+)
+
+if TYPE_CHECKING:
+    from loki_py.api.push.otlp_grpc_server import GrpcServer
+
+_log = logger_of("otlp")
+
+
+@dataclass(slots=True)
+class OtlpGrpc:
+    """The listener for OTLP over gRPC, as a service that starts last.
+
+    `start` returns when the port is known to be free; calls are accepted a moment
+    later.
+
+    Attributes:
+        port: the one that it listens on, once it does.
+    """
+
+    calls: OtlpCalls
+    settings: OtlpConfig
+    server: ServerConfig
+    certificates: ServerCertificates | None
+    port: int = 0
+    _listener: "GrpcServer | None" = None
+    _starting: asyncio.Task[None] | None = None
+    _trouble: str = ""
+
+    @property
+    def address(self) -> str:
+        return self.settings.grpc_listen_address or self.server.http_listen_address
+
+    def reason_not_ready(self) -> str | None:
+        """Return why a port in the settings does not accept calls, None if it does."""
+        return self._trouble or None
+
+    async def start(self) -> None:
+        """Start to listen.
+
+        Raises: NotReady if a port that the settings name is in use.
+        """
+        self.port = self.settings.grpc_listen_port
+        try:
+            _check_free(self.address, self.port)
+        except OSError as error:
+            self._give_up(error.strerror or str(error))
+            if self.settings.is_port_given:
+                raise NotReady(self._trouble) from None
+            self._trouble = ""
+            return
+        self._starting = asyncio.create_task(self._listen(), name="otlp-grpc")
+
+    async def stop(self) -> None:
+        await self.listening()
+        if self._listener is not None:
+            await self._listener.stop()
+
+    async def listening(self) -> None:
+        """Wait until calls are accepted, or until that has failed."""
+        if self._starting is not None:
+            await asyncio.shield(self._starting)
+
+    async def _listen(self) -> None:
+        module: Any = await asyncio.to_thread(
+            importlib.import_module, "loki_py.api.push.otlp_grpc_server"
+        )
+        listener: GrpcServer = module.GrpcServer(self.calls, self.settings, self.server)
+        try:
+            self.port = await listener.start(self.address, self.port, self.certificates)
+        except NotReady as error:
+            self._give_up(str(error))
+            return
+        self._listener = listener
+        _log.info("listening for OTLP over gRPC", address=self.address, port=self.port)
+
+    def _give_up(self, why: str) -> None:
+        self._trouble = (
+            f"OTLP over gRPC cannot listen on {self.address}:{self.port}: "
+            f"{why}; set otlp.grpc_listen_port to another port, or to 0 for none"
+        )
+        log = _log.error if self.settings.is_port_given else _log.warning
+        log(self._trouble)
+
+
+def _check_free(address: str, port: int) -> None:
+    """Bind the port for a moment.
+
+    Raises: OSError if it is in use or the address is not ours.
+    """
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.bind((address, port))
+        probe.listen(1)

@@ -1,0 +1,137 @@
+"""The gRPC server for OTLP; the only module of the API that imports gRPC.
+
+gRPC's decompression has no size limit, so it is off: we decompress messages ourselves,
+under the limits of pushes. The caller is checked before its message is read, and a
+limited number of messages is read at once, shared fairly among tenants.
+
+We also count calls ourselves: beyond gRPC's own limit, the response does not say that
+the call may be repeated, so exporters would drop their logs.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
+from typing import Any, TypeAlias
+from urllib.parse import unquote
+
+import grpc
+
+from loki_py.api.push.otlp_grpc import OK, SERVICE, OtlpCalls
+from loki_py.base.runtime.scheduler import FairSemaphore, Quota
+from loki_py.config.certificates import ServerCertificates
+from loki_py.config.schema import OtlpConfig, ServerConfig
+from loki_py.errors import ClientGone, NotReady, Overloaded, ValidationFailed
+
+READS_MAX = 32
+"""Messages that are being read at once; others wait."""
+
+READ_S_MAX = 10.0
+"""How long a message may take to come, its wait included."""
+
+GRACE_S = 5.0
+STATUS_KEY = "grpc-status-details-bin"
+PING_MS_MIN = 5_000
+FRAME_BYTES_MAX = 1 << 20
+
+Call: TypeAlias = Any
+_CODES = {code.value[0]: code for code in grpc.StatusCode}
+
+
+class GrpcServer:
+    """Serves OTLP calls on one port."""
+
+    def __init__(
+        self, calls: OtlpCalls, settings: OtlpConfig, server: ServerConfig
+    ) -> None:
+        self._calls = calls
+        calls_max = server.grpc_calls_max
+        self._reads = FairSemaphore(READS_MAX)
+        self._at_work = Quota(calls_max)
+        self._server: Any = grpc.aio.server(
+            options=[
+                ("grpc.max_receive_message_length", settings.message_bytes_max),
+                ("grpc.per_message_decompression", 0),
+                ("grpc.so_reuseport", 0),
+                ("grpc.keepalive_permit_without_calls", 1),
+                ("grpc.http2.min_recv_ping_interval_without_data_ms", PING_MS_MIN),
+                ("grpc.http2.max_frame_size", FRAME_BYTES_MAX),
+                # Further calls of one connection wait on the caller's side.
+                ("grpc.max_concurrent_streams", calls_max),
+            ],
+        )
+        method = grpc.stream_unary_rpc_method_handler(self._export)
+        self._server.add_generic_rpc_handlers(
+            (grpc.method_handlers_generic_handler(SERVICE, {"Export": method}),)
+        )
+
+    async def start(
+        self, address: str, port: int, certificates: ServerCertificates | None
+    ) -> int:
+        """Listen, and return the port.
+
+        Raises: NotReady if the port is taken.
+        """
+        where = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+        try:
+            if certificates is None:
+                bound = self._server.add_insecure_port(where)
+            else:
+                credentials = certificates.grpc_credentials()
+                bound = self._server.add_secure_port(where, credentials)
+        except RuntimeError as error:
+            raise NotReady(str(error)) from None
+        await self._server.start()
+        return int(bound)
+
+    async def stop(self) -> None:
+        await self._server.stop(GRACE_S)
+
+    async def _export(self, _messages: AsyncIterator[bytes], call: Call) -> bytes:
+        metadata = call.invocation_metadata() or ()
+        client = _address_of(call.peer())
+        with ExitStack() as ended:
+
+            async def read(tenant: str) -> bytes:
+                self._begin(tenant)
+                ended.callback(self._at_work.give, tenant, 1)
+                return await self._read(tenant, call)
+
+            response = await self._calls.export(metadata, read, client=client)
+        if response.code != OK and not call.done():
+            details = ((STATUS_KEY, response.message),)
+            await call.abort(_CODES[response.code], response.text, details)
+        return response.message
+
+    def _begin(self, tenant: str) -> None:
+        """Count a call; raise Overloaded if the tenant has used up its share."""
+        if not self._at_work.take(tenant, 1):
+            count, most = self._at_work.taken + 1, self._at_work.total
+            if count <= most:
+                raise Overloaded(
+                    f"too many concurrent calls of this tenant; all share {most}"
+                )
+            raise Overloaded(f"{count} calls at once, limit: {most}")
+
+    async def _read(self, tenant: str, call: Call) -> bytes:
+        """Return the message of a call.
+
+        Raises: ValidationFailed if there is none, Overloaded if it does
+        not come in time, ClientGone.
+        """
+        try:
+            async with asyncio.timeout(READ_S_MAX), self._reads.slot(tenant):
+                message = await call.read()
+        except TimeoutError:
+            raise Overloaded(
+                f"timed out reading the message after {READ_S_MAX} s"
+            ) from None
+        if message is not grpc.aio.EOF:
+            return bytes(message)
+        if call.done():
+            raise ClientGone("the call ended before its message arrived")
+        raise ValidationFailed("the call has no message")
+
+
+def _address_of(peer: str) -> str:
+    """Return the address in what gRPC calls a peer: `ipv4:127.0.0.1:53124`."""
+    return unquote(peer.partition(":")[2].rpartition(":")[0]).strip("[]")

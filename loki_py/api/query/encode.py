@@ -1,0 +1,205 @@
+"""Encode results as JSON, as Loki's query API does.
+
+As in Go's encoder, `<`, `>`, `&` and the two Unicode line separators are escaped, so
+that responses can be embedded in a web page.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+
+from loki_py.api.query.numbers import points_of, seconds_of, strings_of, text_of
+from loki_py.base.kernels.sandbox import Output, run
+from loki_py.model.batch import Rows, bytes_of, offsets_of
+from loki_py.model.labels import LabelSet
+from loki_py.model.results import (
+    Categories,
+    Data,
+    Matrix,
+    Scalar,
+    Streams,
+    Vector,
+)
+
+PIECED_ROWS_MIN = 5_000
+"""Log results with more rows are sent in batches while they are encoded."""
+
+BATCH_ROWS = 2_000
+BATCH_BYTES = 1 << 20
+"""A batch has at most so many rows, and ends with the line that exceeds these bytes."""
+
+_ESCAPE_BYTES = len(r"\u003c")
+_ENTRY_BYTES = len(f',["{-(2**63)}",""]')
+
+CATEGORIZE_LABELS = "categorize-labels"
+_ESCAPES = (
+    (b"<", b"\\u003c"),
+    (b">", b"\\u003e"),
+    (b"&", b"\\u0026"),
+    ("\u2028".encode(), b"\\u2028"),
+    ("\u2029".encode(), b"\\u2029"),
+)
+_encoder = msgspec.json.Encoder()
+
+
+def encode_json(value: Any) -> bytes:
+    """Return JSON in which characters with a meaning in HTML are escaped."""
+    encoded = _encoder.encode(value)
+    for plain, escaped in _ESCAPES:
+        # Most responses contain none, and searching for a byte is fast.
+        if plain[0] in encoded:
+            encoded = encoded.replace(plain, escaped)
+    return encoded
+
+
+def encode_result(
+    data: Data, stats: Mapping[str, Any], warnings: Sequence[str] = ()
+) -> bytes:
+    """Return the response to a query or a range query."""
+    return b"".join(encode_batches(data, stats, warnings))
+
+
+def encode_batches(
+    data: Data,
+    stats: Mapping[str, Any],
+    warnings: Sequence[str] = (),
+    *,
+    batch_rows: int = BATCH_ROWS,
+) -> Iterator[bytes]:
+    """Yield the same response in batches, so that many lines need little memory."""
+    fields: dict[str, Any] = {"resultType": type(data).__name__.lower()}
+    if isinstance(data, Streams) and data.categories is not None:
+        fields["encodingFlags"] = [CATEGORIZE_LABELS]
+    yield b'{"status":"success","data":%b,"result":[' % encode_json(fields)[:-1]
+    match data:
+        case Streams():
+            yield from _encoded_streams(data, batch_rows)
+        case Matrix():
+            yield _encoded_matrix(data)
+        case Vector():
+            yield encode_json(_shown_vector(data))[1:-1]
+        case Scalar():
+            seconds = seconds_of(np.array([data.timestamp_ns]))[0]
+            yield encode_json([seconds, text_of(data.value)])[1:-1]
+    end = b'],"stats":%b}' % encode_json(stats)
+    if warnings:
+        end += b',"warnings":' + encode_json(list(warnings))
+    yield end + (b"}\n" if isinstance(data, Streams) else b"}")
+
+
+def with_warnings(
+    response: Mapping[str, Any], warnings: Sequence[str]
+) -> Mapping[str, Any]:
+    """Return a response with the field `warnings`, if there are any."""
+    return {**response, "warnings": warnings} if warnings else response
+
+
+def encode_names(names: Sequence[str], warnings: Sequence[str] = ()) -> bytes:
+    """Return the response to a labels or label values request.
+
+    As in Loki, there is no `data` if there are no values.
+    """
+    response: dict[str, Any] = {"status": "success"}
+    if names:
+        response["data"] = list(names)
+    return encode_json(with_warnings(response, warnings)) + b"\n"
+
+
+def encode_series(series: Iterable[LabelSet], warnings: Sequence[str] = ()) -> bytes:
+    response = {"status": "success", "data": [labels.as_dict for labels in series]}
+    return encode_json(with_warnings(response, warnings)) + b"\n"
+
+
+def _encoded_streams(data: Streams, batch_rows: int) -> Iterator[bytes]:
+    """Yield the JSON objects of the streams with commas between them, in batches."""
+    edges: list[int] = data.offsets.tolist()
+    line_start = offsets_of(data.line)
+    start = 0
+    while start < len(data):
+        full = int(line_start.searchsorted(line_start[start] + BATCH_BYTES))
+        end = min(start + batch_rows, full, len(data))
+        text, at = _printed(data, slice(start, end))
+        parts: list[bytes | memoryview] = []
+        low, high = bisect_right(edges, start) - 1, bisect_right(edges, end - 1)
+        cuts = [at.item(row - start) for row in (start, *edges[low + 1 : high], end)]
+        for stream, (a, b) in enumerate(pairwise(cuts), low):
+            first, last, values = edges[stream], edges[stream + 1], text[a:b]
+            if first >= start:
+                labels = encode_json(dict(data.labels[stream]))
+                parts += (
+                    b',{"stream":' if first else b'{"stream":',
+                    labels,
+                    b',"values":[',
+                )
+                values = values[1:]
+            parts += values, b"]}" if last <= end else b""
+        yield b"".join(parts)
+        start = end
+
+
+def _printed(data: Streams, rows: slice) -> tuple[memoryview, Rows]:
+    """Return the JSON of entries, each after a comma, and their offsets in it."""
+    lines = data.line[rows]
+    count, text = len(lines), bytes_of(lines)
+    extra = text[:0]
+    extra_start = np.zeros(count + 1, np.int64)
+    if data.categories is not None:
+        shown, index = shown_categories(data.categories, rows)
+        column = pa.array(
+            [b"," + encode_json(each) for each in shown], pa.large_binary()
+        )
+        column = column.take(index)
+        extra, extra_start = bytes_of(column), offsets_of(column)
+    printed, start = run(
+        "print_entries",
+        count,
+        np.ascontiguousarray(data.timestamp_ns[rows]),
+        text,
+        offsets_of(lines),
+        extra,
+        extra_start,
+        Output(np.uint8, _ENTRY_BYTES * count + _ESCAPE_BYTES * len(text) + len(extra)),
+        Output(np.uint32, count + 1),
+    )
+    return printed.data, start
+
+
+def shown_categories(
+    categories: Categories, rows: slice = slice(None)
+) -> tuple[list[dict[str, dict[str, str]]], Rows]:
+    """Return the distinct third elements of entries, and which of them each one has."""
+    width = len(categories.parsed)
+    code = (
+        categories.structured_metadata_index[rows] * width
+        + categories.parsed_index[rows]
+    )
+    used, index = np.unique(code, return_inverse=True)
+    shown = []
+    for each in used.tolist():
+        kinds = {
+            "structuredMetadata": categories.structured_metadata[each // width],
+            "parsed": categories.parsed[each % width],
+        }
+        shown.append({kind: dict(labels) for kind, labels in kinds.items() if labels})
+    return shown, index
+
+
+def _shown_vector(vector: Vector) -> list[dict[str, Any]]:
+    seconds = seconds_of(np.array([vector.timestamp_ns]))[0]
+    return [
+        {"metric": dict(labels), "value": (seconds, text)}
+        for labels, text in zip(vector.labels, strings_of(vector.values), strict=True)
+    ]
+
+
+def _encoded_matrix(matrix: Matrix) -> bytes:
+    parts: list[bytes | memoryview] = []
+    for labels, points in zip(matrix.labels, points_of(matrix), strict=True):
+        parts += b",", b'{"metric":', encode_json(dict(labels))
+        parts += b',"values":[', points, b"]}"
+    return b"".join(parts[1:])

@@ -1,0 +1,48 @@
+"""The shapes of the old API below `/api/prom`: labels as text, times as RFC 3339."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from loki_py.api.query.encode import encode_json
+from loki_py.config.units import print_time
+from loki_py.errors import RequestRejected
+from loki_py.logql.exec.tail_leaf import TailEntries
+from loki_py.model.labels import quote
+from loki_py.model.results import Data, Labels, Streams
+
+
+def query_with_regexp(query: str, regexp: str) -> str:
+    """Return the query with a line filter for `regexp`, unless that is empty."""
+    # On a new line, because the query may end with a comment.
+    return f"{query}\n|~ {quote(regexp)}" if regexp else query
+
+
+def encode_legacy_result(data: Data, stats: Mapping[str, Any]) -> bytes:
+    """Return the response to a query.
+
+    Raises: RequestRejected if the result has no entries but samples.
+    """
+    if not isinstance(data, Streams):
+        raise RequestRejected(
+            "rpc error: code = Code(400) desc = legacy endpoints only support streams"
+            " result type"
+        )
+    edges = data.offsets.tolist()
+    streams = legacy_streams(data, zip(data.labels, edges[:-1], edges[1:], strict=True))
+    return encode_json({"streams": streams, "stats": stats}) + b"\n"
+
+
+def legacy_streams(
+    entries: Streams | TailEntries, runs: Iterable[tuple[Labels, int, int]]
+) -> list[dict[str, Any]]:
+    """Return a stream for each run of entries, given by labels, start and end."""
+    pairs = zip(entries.timestamp_ns.tolist(), entries.line.to_pylist(), strict=True)
+    rows = [{"ts": print_time(at, fraction=True), "line": line} for at, line in pairs]
+    return [
+        {"labels": labels_text(labels), "entries": rows[start:end]}
+        for labels, start, end in runs
+    ]
+
+
+def labels_text(labels: Labels) -> str:
+    return "{" + ", ".join(f"{name}={quote(value)}" for name, value in labels) + "}"

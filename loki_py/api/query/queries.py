@@ -1,0 +1,190 @@
+"""Routes of queries: range, instant, legacy, and query formatting."""
+
+from dataclasses import replace
+from typing import Annotated
+
+from fastapi import APIRouter, Depends, Query
+
+from loki_py.api.dependencies import Queries, Tenants
+from loki_py.api.http.parameters import (
+    LIMIT_DEFAULT,
+    Direction,
+    Limit,
+    LogQl,
+    OrderedTimes,
+    Step,
+    parse_seconds_or_duration,
+    parse_step,
+    parse_tags,
+    parse_time,
+)
+from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.responses import EncodedResponse, encoded_result, json_response
+from loki_py.api.query.encode import CATEGORIZE_LABELS, PIECED_ROWS_MIN, encode_batches
+from loki_py.api.query.legacy import encode_legacy_result, query_with_regexp
+from loki_py.api.query.stats import QUERY_RESPONSE, stats_of
+from loki_py.api.route import GET_POST, LokiRoute
+from loki_py.errors import RequestRejected, ValidationFailed
+from loki_py.logql.parser import parse_form
+from loki_py.logql.printer import pretty
+from loki_py.model.batch import total_bytes_of
+from loki_py.model.results import Streams
+from loki_py.querier.requests import InstantRequest, QueryResponse, RangeRequest
+
+router = APIRouter(route_class=LokiRoute)
+
+_FLAGS_HEADER = "x-loki-response-encoding-flags"
+_TAGS_HEADER = "x-query-tags"
+_PARQUET_TYPE = "application/vnd.apache.parquet"
+
+Explain = Annotated[
+    bool, Query(description="Also return the physical plan, as `stats.plan`.")
+]
+
+
+async def range_request(
+    request: LokiRequest,
+    times: OrderedTimes,
+    query: LogQl = "",
+    limit: Limit = LIMIT_DEFAULT,
+    direction: Direction = "backward",
+    step: Step = "",
+    interval: Annotated[
+        str,
+        Query(
+            description="Only for log queries: returned entries of a stream are at"
+            " least this far apart."
+        ),
+    ] = "",
+    *,
+    explain: Explain = False,
+) -> RangeRequest:
+    """Return the parameters of a range query."""
+    step_ns = parse_step(step, times.end_ns - times.start_ns)
+    interval_ns = parse_seconds_or_duration(interval) if interval else 0
+    if interval_ns < 0:
+        raise ValidationFailed("interval must be >= 0")
+    return RangeRequest(
+        query=query,
+        start_ns=times.start_ns,
+        end_ns=times.end_ns,
+        step_ns=step_ns,
+        interval_ns=interval_ns,
+        limit=limit,
+        newest_first=direction == "backward",
+        categorized=wants_categories(request),
+        tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
+        afresh="no-cache" in request.headers.get("cache-control", ""),
+        explain=explain,
+    )
+
+
+RangeParams = Annotated[RangeRequest, Depends(range_request)]
+
+
+def check_accepted(request: LokiRequest) -> None:
+    """Refuse requests for Parquet."""
+    if _PARQUET_TYPE in request.headers.get("accept", ""):
+        raise ValidationFailed(
+            "support for Parquet encoded responses is disabled."
+            " Enable with -frontend.support-parquet-encoding=true"
+        )
+
+
+@router.api_route(
+    "/loki/api/v1/query_range",
+    methods=GET_POST,
+    responses=QUERY_RESPONSE,
+)
+async def query_range(
+    request: LokiRequest, tenant: Tenants, queries: Queries, params: RangeParams
+) -> EncodedResponse:
+    """Lines, or the points of a metric query, in a time range."""
+    check_accepted(request)
+    return await _response_of(await queries.query_range(tenant, params))
+
+
+@router.api_route(
+    "/loki/api/v1/query",
+    methods=GET_POST,
+    responses=QUERY_RESPONSE,
+)
+async def query_once(
+    request: LokiRequest,
+    tenant: Tenants,
+    queries: Queries,
+    query: LogQl = "",
+    limit: Limit = LIMIT_DEFAULT,
+    time: Annotated[
+        str, Query(description="The time of evaluation. Default: now.")
+    ] = "",
+    direction: Direction = "backward",
+    *,
+    explain: Explain = False,
+) -> EncodedResponse:
+    """The value of a metric query at one time."""
+    check_accepted(request)
+    params = InstantRequest(
+        query=query,
+        limit=limit,
+        time_ns=parse_time(time, default_ns=request.now_ns()),
+        newest_first=direction == "backward",
+        tags=parse_tags(request.headers.get(_TAGS_HEADER, "")),
+        explain=explain,
+    )
+    return await _response_of(await queries.query(tenant, params))
+
+
+@router.api_route("/api/prom/query", methods=GET_POST)
+async def legacy_query(
+    tenant: Tenants,
+    queries: Queries,
+    params: RangeParams,
+    regexp: Annotated[
+        str,
+        Query(
+            description="A regular expression that lines must also match, without"
+            " quotes."
+        ),
+    ] = "",
+) -> EncodedResponse:
+    """Lines of a range of time in the old shape."""
+    query = query_with_regexp(params.query, regexp)
+    params = replace(params, query=query, categorized=False)
+    found = await queries.query_range(tenant, params)
+    return EncodedResponse(
+        encode_legacy_result(found.result.data, stats_of(found.cost))
+    )
+
+
+@router.api_route("/loki/api/v1/format_query", methods=GET_POST)
+async def format_query(_tenant: Tenants, query: LogQl = "") -> EncodedResponse:
+    """The query in its pretty form."""
+    try:
+        printed = pretty(parse_form(query))
+    except RequestRejected as error:
+        return json_response({"status": "invalid-query", "error": str(error)}, 400)
+    return json_response({"status": "success", "data": printed})
+
+
+async def _response_of(found: QueryResponse) -> EncodedResponse:
+    warnings = tuple(dict.fromkeys((*found.result.warnings, *found.warnings)))
+    stats, data = stats_of(found.cost), found.result.data
+    read = found.cost.read
+    stats["cache"]["result"] |= {
+        "entriesRequested": read.results_asked,
+        "entriesFound": read.results_found,
+        "entriesStored": read.results_stored,
+    }
+    if isinstance(data, Streams) and len(data) > PIECED_ROWS_MIN:
+        return EncodedResponse(
+            batches=encode_batches(data, stats, warnings),
+            source_bytes=total_bytes_of(data.line),
+        )
+    return EncodedResponse(await encoded_result(data, stats, warnings))
+
+
+def wants_categories(request: LokiRequest) -> bool:
+    """Return whether a request asks for labels by where they come from."""
+    flags = request.headers.get(_FLAGS_HEADER, "")
+    return CATEGORIZE_LABELS in (flag.strip() for flag in flags.split(","))

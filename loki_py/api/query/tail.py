@@ -1,0 +1,269 @@
+"""Tails over a websocket.
+
+An invalid request gets an HTTP error instead of the upgrade. A later error closes the
+socket with code 1011 and a reason.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterator
+from itertools import pairwise
+from typing import Annotated, Any
+
+import numpy as np
+import pyarrow as pa
+from fastapi import APIRouter, Depends, Query
+from pydantic import BeforeValidator, WithJsonSchema
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from loki_py.api.context import RECHECK_S, StandingRight
+from loki_py.api.dependencies import Tails, Tenant
+from loki_py.api.http.errors import TEXT_HEADERS, failure_of
+from loki_py.api.http.parameters import (
+    LIMIT_DEFAULT,
+    AnyTimes,
+    Limit,
+    LogQl,
+    parse_integer,
+)
+from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.sockets import is_socket
+from loki_py.api.query.encode import CATEGORIZE_LABELS, encode_json, shown_categories
+from loki_py.api.query.legacy import labels_text, legacy_streams
+from loki_py.api.query.queries import wants_categories
+from loki_py.api.route import GET_POST, LokiRoute
+from loki_py.base.runtime.logs import logger_of
+from loki_py.config.units import NS_PER_S, print_time
+from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
+from loki_py.logql.exec.tail_leaf import TailEntries
+from loki_py.model.results import Labels
+from loki_py.querier.tail.service import (
+    Tail,
+    TailEnded,
+    TailFrame,
+    TailRequest,
+)
+
+LEGACY_PATH = "/api/prom/tail"
+DELAY_S_MAX = 5
+SEND_S_MAX = 15.0
+"""How long a reader may let a frame wait."""
+
+CLOSE_S_MAX = 1.0
+REASON_BYTES_MAX = 123
+"""What a close frame has room for."""
+
+INTERNAL_ERROR = 1011
+SLOW_READER = f"slow reader: a frame waited {SEND_S_MAX:.0f} s"
+
+
+class SocketRoute(LokiRoute):
+    takes_sockets = True
+
+
+router = APIRouter(route_class=SocketRoute)
+
+_log = logger_of("tail")
+
+
+def parse_delay(text: str) -> int:
+    delay_s = parse_integer(text or "0")
+    if delay_s > DELAY_S_MAX:
+        raise ValidationFailed(f"delay_for can't be greater than {DELAY_S_MAX}")
+    if delay_s < 0:
+        raise ValidationFailed("delay_for can't be negative")
+    return delay_s
+
+
+async def checked_limit(limit: Limit = LIMIT_DEFAULT) -> int:
+    """Return the limit, which is checked before the times."""
+    return limit
+
+
+async def tail_request(
+    request: LokiRequest,
+    limit: Annotated[int, Depends(checked_limit)],
+    times: AnyTimes,
+    query: LogQl = "",
+    delay_s: Annotated[
+        int,
+        BeforeValidator(parse_delay),
+        WithJsonSchema({"type": "integer", "minimum": 0, "maximum": DELAY_S_MAX}),
+        Query(
+            alias="delay_for",
+            description="Seconds to wait for late entries. Default: 0.",
+        ),
+    ] = 0,
+) -> TailRequest:
+    return TailRequest(
+        query, times.start_ns, limit, delay_s * NS_PER_S, wants_categories(request)
+    )
+
+
+async def opened_tail(
+    request: LokiRequest,
+    tenant: Tenant,
+    tails: Tails,
+    params: Annotated[TailRequest, Depends(tail_request)],
+) -> AsyncIterator[Tail | None]:
+    """Open a tail until the response ends; only check a request without upgrade."""
+    if is_socket(request.scope):
+        with tails.opened(tenant, params) as tail:
+            yield tail
+    else:
+        tails.check(tenant, params)
+        yield None
+
+
+@router.api_route("/loki/api/v1/tail", methods=GET_POST)
+@router.api_route("/api/prom/tail", methods=GET_POST)
+async def tail(
+    request: LokiRequest, tail: Annotated[Tail | None, Depends(opened_tail)]
+) -> Response:
+    """Follow new lines, over a websocket."""
+    if tail is None:
+        return Response("Bad Request\n", 400, dict(TEXT_HEADERS))
+    return Frames(tail, request.right)
+
+
+class Frames(Response):
+    """Sends the frames of a tail instead of a body."""
+
+    def __init__(self, tail: Tail, right: StandingRight) -> None:
+        super().__init__()
+        self.tail = tail
+        self.right = right
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        with contextlib.suppress(OSError):  # the client has gone already
+            await send({"type": "websocket.accept"})
+            await _serve(self.tail, scope["path"], self.right, receive, send)
+
+
+async def _serve(
+    tail: Tail, path: str, right: StandingRight, receive: Receive, send: Send
+) -> None:
+    """Send frames until the tail ends, the reader leaves or its token expires."""
+    sending = asyncio.create_task(_send_frames(tail, path, send))
+    losing = asyncio.create_task(_lost(right))
+    leaving = asyncio.create_task(_disconnected(receive))
+    tasks = {sending, losing, leaving}
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        if not leaving.done():
+            ended = sending if sending.done() else losing
+            sending.cancel()
+            await _close(ended.result(), send)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def _lost(right: StandingRight) -> str:
+    """Wait until the reader's token is no longer valid; return the reason."""
+    while True:
+        await asyncio.sleep(RECHECK_S)
+        try:
+            right.check()
+        except RequestRejected as lost:
+            return str(lost)
+
+
+async def _send_frames(tail: Tail, path: str, send: Send) -> str:
+    """Send frames as they arrive; return why there are no more."""
+    encode = encode_legacy_frame if path == LEGACY_PATH else encode_frame
+    try:
+        async with contextlib.aclosing(tail.frames()) as frames:
+            async for frame in frames:
+                await _send_text(encode(frame).decode(), send)
+    except TailEnded as ended:
+        return str(ended)
+    except Exception as error:  # noqa: BLE001  # reported to the reader
+        failure = failure_of(error)
+        if failure.is_ours:
+            _log.exception("tail failed")
+        return failure.text
+    return ""
+
+
+async def _send_text(text: str, send: Send) -> None:
+    """Send a frame.
+
+    Raises: TailEnded if the reader is too slow; ClientGone.
+    """
+    try:
+        async with asyncio.timeout(SEND_S_MAX):
+            await send({"type": "websocket.send", "text": text})
+    except TimeoutError:
+        _log.info("tail dropped", reason=SLOW_READER)
+        raise TailEnded(SLOW_READER) from None
+    except OSError:
+        raise ClientGone("client closed the connection") from None
+
+
+async def _close(reason: str, send: Send) -> None:
+    text = reason.encode()[:REASON_BYTES_MAX].decode("utf-8", "ignore")
+    with contextlib.suppress(OSError):  # gone, or too slow for this too
+        async with asyncio.timeout(CLOSE_S_MAX):
+            await send(
+                {"type": "websocket.close", "code": INTERNAL_ERROR, "reason": text}
+            )
+
+
+async def _disconnected(receive: Receive) -> None:
+    while (await receive())["type"] != "websocket.disconnect":
+        pass
+
+
+def encode_frame(frame: TailFrame) -> bytes:
+    """Return the frame as `/loki/api/v1/tail` sends it."""
+    entries = frame.entries
+    payload: dict[str, Any] = {"streams": [] if entries is None else _streams(entries)}
+    if frame.dropped:
+        payload["dropped_entries"] = [
+            {"timestamp": str(each.timestamp_ns), "labels": dict(each.labels)}
+            for each in frame.dropped
+        ]
+    if entries is not None and entries.categories is not None:
+        payload["encodingFlags"] = [CATEGORIZE_LABELS]
+    return encode_json(payload) + b"\n"
+
+
+def encode_legacy_frame(frame: TailFrame) -> bytes:
+    """Return the frame as `/api/prom/tail` sends it."""
+    entries = frame.entries
+    payload = {
+        "streams": [] if entries is None else legacy_streams(entries, _runs(entries)),
+        "dropped_entries": [
+            {
+                "timestamp": print_time(each.timestamp_ns, fraction=True),
+                "labels": labels_text(each.labels),
+            }
+            for each in frame.dropped
+        ]
+        or None,
+    }
+    return encode_json(payload) + b"\n"
+
+
+def _streams(entries: TailEntries) -> list[dict[str, Any]]:
+    times = pa.array(entries.timestamp_ns).cast(pa.string()).to_pylist()
+    columns: list[list[Any]] = [times, entries.line.to_pylist()]
+    if entries.categories is not None:
+        shown, index = shown_categories(entries.categories)
+        columns.append([shown[each] for each in index.tolist()])
+    values = list(zip(*columns, strict=True))
+    return [
+        {"stream": dict(labels), "values": values[start:end]}
+        for labels, start, end in _runs(entries)
+    ]
+
+
+def _runs(entries: TailEntries) -> Iterator[tuple[Labels, int, int]]:
+    """Yield (labels, start, end) of consecutive entries with equal labels."""
+    index = entries.labels_index
+    edges = [0, *(np.flatnonzero(index[1:] != index[:-1]) + 1).tolist(), len(index)]
+    for start, end in pairwise(edges):
+        yield entries.labels[int(index[start])], start, end

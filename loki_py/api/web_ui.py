@@ -1,0 +1,157 @@
+"""`/`: the web UI, whose files are in `ui/`; `/session`: its login."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache
+from hashlib import sha256
+from importlib.resources import files
+from typing import Annotated
+
+from fastapi import APIRouter, Query
+from starlette.responses import HTMLResponse, Response
+
+from loki_py.api.auth.access import NOBODY, Principal
+from loki_py.api.auth.cookies import authorization_of, cookie_of, fits_cookie
+from loki_py.api.context import ApiContext
+from loki_py.api.http.requests import LokiRequest
+from loki_py.api.http.responses import EncodedResponse, json_response, not_found
+from loki_py.api.route import LokiRoute
+from loki_py.errors import AccessDenied
+
+TYPES = {
+    "css": "text/css",
+    "html": "text/html",
+    "js": "text/javascript",
+    "svg": "image/svg+xml",
+}
+"""The kinds of files of the web UI, with their types."""
+
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self';"
+    " connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none';"
+    " require-trusted-types-for 'script'"
+)
+"""What the web UI may load and run. Its last part forbids scripts to write markup."""
+
+_IMPORT = re.compile(r'from "\./([^"]+)";$', re.MULTILINE)
+_INDEX = "index.html"
+_FOR_A_YEAR = "max-age=31536000, immutable"
+
+
+@dataclass(frozen=True, slots=True)
+class PageFiles:
+    """The files by name, and a digest of all that is part of their addresses."""
+
+    bodies: Mapping[str, bytes]
+    digest: str
+
+
+router = APIRouter(route_class=LokiRoute)
+
+
+@cache
+def page_files() -> PageFiles:
+    """Read the files, once."""
+    folder = files("loki_py").joinpath("ui")
+    bodies = {
+        each.name: each.read_bytes()
+        for each in folder.iterdir()
+        if each.name.rpartition(".")[2] in TYPES
+    }
+    digest = sha256(b"".join(bodies[name] for name in sorted(bodies))).hexdigest()[:16]
+    # Preloaded, so that browsers need no round trip for each level of imports. The
+    # modules that show the first lines come first.
+    modules = "\n".join(
+        f'<link rel="modulepreload" href="ui/{digest}/{name}">'
+        for name in _needed_by(["reading.js", "app.js"], bodies)
+    )
+    index = bodies[_INDEX].decode().replace("{modules}", modules)
+    bodies[_INDEX] = index.replace("{digest}", digest).encode()
+    return PageFiles(bodies, digest)
+
+
+def _needed_by(names: Sequence[str], bodies: Mapping[str, bytes]) -> Sequence[str]:
+    """Return modules in this order, each followed by all that it imports."""
+    needed: dict[str, None] = {}
+    for name in names:
+        imported = _IMPORT.findall(bodies[name].decode())
+        needed |= dict.fromkeys([name, *_needed_by(imported, bodies)])
+    return list(needed)
+
+
+@router.get("/", response_class=HTMLResponse)
+async def page(request: LokiRequest) -> Response:
+    """The web UI for reading logs in a browser."""
+    found = page_files()
+    tag = f'"{found.digest}"'
+    headers = {
+        "cache-control": "no-cache",
+        "etag": tag,
+        "content-security-policy": POLICY,
+        "referrer-policy": "same-origin",
+        "x-content-type-options": "nosniff",
+    }
+    if tag in request.headers.get("if-none-match", ""):
+        return Response(None, 304, headers)
+    return HTMLResponse(found.bodies[_INDEX], 200, headers)
+
+
+@router.get("/ui/{digest}/{name}", include_in_schema=False)
+async def page_file(digest: str, name: str) -> Response:
+    """Return a file of the web UI; its address changes with its content."""
+    found = page_files()
+    if name not in found.bodies or name == _INDEX:
+        return not_found()
+    headers = {
+        "content-type": f"{TYPES[name.rpartition('.')[2]]}; charset=utf-8",
+        "cache-control": _FOR_A_YEAR if digest == found.digest else "no-cache",
+        "x-content-type-options": "nosniff",
+    }
+    return Response(found.bodies[name], 200, headers)
+
+
+@router.get("/session")
+async def reader(request: LokiRequest) -> EncodedResponse:
+    """The caller's token name, tenants and scopes, and whether they are needed."""
+    context = request.context
+    principal = _reader_of(request, context)
+    return json_response(
+        {
+            "needs_token": context.guard is not None,
+            "needs_tenant": context.tenancy.enabled,
+            "name": "" if principal is NOBODY else principal.name,
+            "tenants": sorted(principal.tenants),
+            "scopes": sorted(principal.scopes),
+        }
+    )
+
+
+@router.post("/session", status_code=204)
+async def log_in(
+    request: LokiRequest,
+    token: Annotated[str, Query(description="A valid token, in a form.")] = "",
+) -> Response:
+    """Store a token in this browser, in a cookie that scripts cannot read."""
+    context = request.context
+    if context.guard is not None:
+        if not fits_cookie(token):
+            raise AccessDenied("a token is needed", status=401)
+        context.guard.principal_of(f"Bearer {token}")
+    stored = token if fits_cookie(token) else ""
+    return Response(status_code=204, headers={"set-cookie": cookie_of(stored)})
+
+
+@router.delete("/session", status_code=204)
+async def log_out() -> Response:
+    """Let this browser forget its token."""
+    return Response(status_code=204, headers={"set-cookie": cookie_of("")})
+
+
+def _reader_of(request: LokiRequest, context: ApiContext) -> Principal:
+    if context.guard is None:
+        return NOBODY
+    try:
+        return context.guard.principal_of(authorization_of(request.scope["headers"]))
+    except AccessDenied:
+        return NOBODY

@@ -1,0 +1,31 @@
+"""Construct what notifies all processes that something of a tenant has changed."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING
+
+from loki_py.app.base import Base
+from loki_py.base.runtime.lifecycle import Service
+from loki_py.ring.kv.notifications import TenantNews
+
+if TYPE_CHECKING:
+    from loki_py.app.cluster import Cluster
+
+
+def news_of(
+    base: Base,
+    cluster: "Cluster | None",
+    topic: str,
+    *,
+    changed: Callable[[str], None],
+    all_changed: Callable[[], None],
+) -> tuple[Mapping[str, Service], Callable[[str], Awaitable[None]]]:
+    """Return services, and a function that calls `changed` in every process."""
+
+    async def notify_this_process(tenant: str) -> None:
+        changed(tenant)
+
+    if cluster is None:
+        return {}, notify_this_process
+    key = f"{base.config.common.ring.kvstore.prefix}{topic}s"
+    news = TenantNews(cluster.kv, key, changed=changed, all_changed=all_changed)
+    return {f"{topic}-news": news}, news.tell

@@ -1,0 +1,34 @@
+"""Serialize a record batch as an Arrow IPC message without copying its columns."""
+
+import pyarrow as pa
+
+from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.encoding.writer_options import ipc_options
+
+COPIED_BYTES_MAX = 256 << 10
+"""Smaller batches are copied into one buffer, which is faster for them."""
+
+_OPTIONS = ipc_options()
+
+
+class _Sink(list[Buffer]):
+    closed = False
+    write = list.append
+
+
+def message_of(rows: "pa.RecordBatch") -> list[Buffer]:
+    """Return the bytes of `rows.serialize()` in one or several buffers."""
+    is_small = rows.get_total_buffer_size() <= COPIED_BYTES_MAX
+    return [rows.serialize()] if is_small else pieces_of(rows)
+
+
+def pieces_of(rows: "pa.RecordBatch") -> list[Buffer]:
+    """Return the same bytes; the values of each column are a buffer, not a copy."""
+    sink = _Sink()
+    with pa.ipc.new_stream(sink, rows.schema, options=_OPTIONS) as writer:
+        writer.write_batch(rows)
+        pieces = list(sink)
+    schema_bytes = len(rows.schema.serialize())
+    while schema_bytes:  # a stream begins with its schema
+        schema_bytes -= len(pieces.pop(0))
+    return pieces

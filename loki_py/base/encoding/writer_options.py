@@ -1,0 +1,26 @@
+"""Options of pyarrow's writers that decide the bytes of our formats.
+
+They are spelled out because the defaults change between releases of pyarrow, and those
+of IPC streams with environment variables too.
+"""
+
+import pyarrow as pa
+
+PARQUET_OPTIONS = {
+    "version": "2.6",  # has timestamps in ns and unsigned integers
+    "data_page_version": "1.0",  # `chunks.pack.parquet_pages` skips rows only in these
+    "compression": "zstd",
+    "use_byte_stream_split": False,
+    "use_compliant_nested_type": True,
+    "use_deprecated_int96_timestamps": False,
+    "write_page_checksum": True,
+    "write_page_index": False,  # our own bytes stand between row groups and footer
+}
+
+
+def ipc_options(compression: str | None = None) -> "pa.ipc.IpcWriteOptions":
+    return pa.ipc.IpcWriteOptions(
+        metadata_version=pa.ipc.MetadataVersion.V5,
+        use_legacy_format=False,
+        compression=compression,
+    )

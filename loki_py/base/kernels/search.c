@@ -1,0 +1,184 @@
+/* Find the lines that contain one of some strings (logql/stages/search.py). Adjoining
+ * lines are searched as one string, and only a hit is looked up in their offsets. */
+#include "bytes.h"
+
+struct terms {
+    const u8 *needles; /* each after a byte with its size */
+    u32 needles_bytes;
+    u32 case_bit;     /* set in each byte before it is compared, as in the needles; or 0 */
+    u32 with_escapes; /* also find lines with a backslash or U+FFFD */
+};
+
+struct lines {
+    const u8 *text;
+    const i64 *offset;
+    u32 rows, gap;
+};
+
+struct search {
+    const u8 *text;    /* the lines of all spans */
+    const i64 *offset; /* for each span, one more than it has lines */
+    const struct { i64 rows, start; } *span; /* `start` is where its offset 0 lies */
+    u32 spans, first_row;
+    struct terms terms;
+    u8 *is_hit;       /* scratch: one for each line of a span */
+    i64 *row;         /* counted through all spans, from `first_row` on */
+    struct view *view;
+    u32 *count;
+};
+
+static inline bool is_escape(const u8 *at) {
+    return at[0] == '\\' || (at[0] == 0xEF && at[1] == 0xBF && at[2] == 0xBD);
+}
+
+struct needle {
+    const u8 *text;
+    u32 size, case_bit;
+};
+
+static inline bool begins_with(const u8 *at, struct needle needle) {
+    for (u32 i = 0; i < needle.size; i++)
+        if ((at[i] | needle.case_bit) != needle.text[i])
+            return false;
+    return true;
+}
+
+static inline v128_t alike(const u8 *at, v128_t case_bits, v128_t bytes) {
+    return wasm_i8x16_eq(wasm_v128_load(at) | case_bits, bytes);
+}
+
+/* The first hit from `at` on, or a place at or after `end`. Only places where the
+ * first, the middle and the last byte are right are compared. */
+__attribute__((always_inline)) static inline const u8 *
+next_hit(const u8 *at, const u8 *end, struct needle needle, bool with_escapes) {
+    u32 size = needle.size;
+    v128_t a = all(needle.text[0]), b = all(needle.text[size / 2]);
+    v128_t c = all(needle.text[size - 1]), bits = all(needle.case_bit);
+    for (; at < end; at += 4 * STEP) {
+        const u8 *middle = at + size / 2, *last = at + size - 1;
+        v128_t hits[4];
+        for (u32 i = 0; i < 4; i++) {
+            u32 on = i * STEP;
+            hits[i] = alike(at + on, bits, a) & alike(middle + on, bits, b) & alike(last + on, bits, c);
+            if (with_escapes)
+                hits[i] |= equal(at + on, all('\\')) | equal(at + on, all(0xEF));
+        }
+        if (!wasm_v128_any_true(hits[0] | hits[1] | hits[2] | hits[3]))
+            continue;
+        u64 left = 0;
+        for (u32 i = 0; i < 4; i++)
+            left |= (u64)wasm_i8x16_bitmask(hits[i]) << i * STEP;
+        for (; left; left &= left - 1) {
+            const u8 *hit = at + __builtin_ctzll(left);
+            if (begins_with(hit, needle) || (with_escapes && is_escape(hit)))
+                return hit;
+        }
+    }
+    return at;
+}
+
+static struct view view_of(const u8 *line, u32 size, u32 start) {
+    struct view view = {.size = size};
+    for (u32 i = 0; i < (size > INLINE_BYTES ? sizeof view.prefix : size); i++)
+        view.text[i] = line[i];
+    if (size > INLINE_BYTES)
+        view.start = start;
+    return view;
+}
+
+/* Mark the lines that contain the needle. Each begins `gap` bytes after its offset. */
+static void mark_lines(struct lines lines, struct needle needle, bool with_escapes, u8 *is_hit) {
+    const i64 *offset = lines.offset;
+    const u8 *at = lines.text, *end = at + (offset[lines.rows] - offset[0]);
+    for (u32 row = 0;;) {
+        const u8 *hit = with_escapes ? next_hit(at, end, needle, true)
+                                     : next_hit(at, end, needle, false);
+        if (hit >= end)
+            return;
+        while (offset[row + 1] <= offset[0] + (hit - lines.text))
+            row++;
+        at = lines.text + (offset[row] - offset[0]) + lines.gap;
+        if (hit < at)
+            continue;
+        at = lines.text + (offset[row + 1] - offset[0]);
+        /* If it ends in the next line, later hits of this line would too. */
+        is_hit[row] |= hit + (with_escapes ? 1 : needle.size) <= at;
+    }
+}
+
+static void mark_hits(struct lines lines, struct terms terms, u8 *is_hit) {
+    __builtin_memset(is_hit, 0, lines.rows);
+    for (const u8 *at = terms.needles; at < terms.needles + terms.needles_bytes; at += 1 + *at)
+        mark_lines(lines, (struct needle){at + 1, *at, terms.case_bit}, terms.with_escapes, is_hit);
+}
+
+KERNEL(find_lines, struct search)(struct search *given) {
+    struct search s = *given;
+    u32 count = 0;
+    for (; s.spans--; s.span++) {
+        u32 rows = s.span->rows;
+        mark_hits((struct lines){s.text, s.offset, rows, 0}, s.terms, s.is_hit);
+        for (u32 row = 0; row < rows; row++) {
+            if (!s.is_hit[row])
+                continue;
+            const u8 *line = s.text + (s.offset[row] - s.offset[0]);
+            u32 size = s.offset[row + 1] - s.offset[row];
+            s.row[count] = s.first_row + row;
+            s.view[count++] = view_of(line, size, s.span->start + s.offset[row]);
+        }
+        s.text += s.offset[rows] - s.offset[0], s.offset += rows + 1, s.first_row += rows;
+    }
+    *s.count = count;
+}
+
+/* Parquet's data pages of plain texts without nulls, decompressed (chunks/pack/page_search.py). */
+struct page_search {
+    const u8 *text;
+    const struct { u32 values, size; } *page;
+    u32 pages, is_nullable;
+    struct terms terms;
+    const bool *is_wanted; /* by line, like `is_hit` and `size` */
+    i64 *offset;           /* scratch: one more than a page has lines */
+    u8 *is_hit;
+    u32 *size;
+    u8 *hits; /* the wanted lines with a hit, one after another */
+    struct { u32 is_valid, hits_bytes; } *found;
+};
+
+enum { LENGTH_BYTES = 4 };
+
+/* Go behind bytes that follow their length; false if they do not end within `size`. */
+static inline bool skip_sized(const u8 *text, u32 size, u32 *at, u32 *length) {
+    __builtin_memcpy(length, text + *at, LENGTH_BYTES);
+    if ((u64)*at + LENGTH_BYTES + *length > size)
+        return false;
+    *at += LENGTH_BYTES + *length;
+    return true;
+}
+
+KERNEL(find_in_pages, struct page_search)(struct page_search *given) {
+    struct page_search s = *given;
+    u8 *to = s.hits;
+    s.found->is_valid = false;
+    for (; s.pages--; s.text += s.page++->size) {
+        u32 rows = s.page->values, at = 0, levels_bytes;
+        if (s.is_nullable && !skip_sized(s.text, s.page->size, &at, &levels_bytes))
+            return;
+        for (u32 row = 0; row < rows; row++) {
+            s.offset[row] = at;
+            if (!skip_sized(s.text, s.page->size, &at, s.size + row))
+                return;
+        }
+        if ((s.offset[rows] = at) != s.page->size)
+            return;
+        mark_hits((struct lines){s.text + s.offset[0], s.offset, rows, LENGTH_BYTES}, s.terms, s.is_hit);
+        for (u32 row = 0; row < rows; row++) {
+            if (!(s.is_hit[row] &= s.is_wanted[row]))
+                continue;
+            __builtin_memcpy(to, s.text + s.offset[row] + LENGTH_BYTES, s.size[row]);
+            to += s.size[row];
+        }
+        s.is_wanted += rows, s.is_hit += rows, s.size += rows;
+    }
+    s.found->is_valid = true, s.found->hits_bytes = to - s.hits;
+}

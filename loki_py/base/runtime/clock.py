@@ -1,0 +1,50 @@
+"""The clock, as a value that services are given, and names made of its time."""
+
+import os
+import time
+from dataclasses import dataclass
+from typing import Protocol
+
+from loki_py.base.encoding.ulid import ULID_RANDOM_BYTES, made_ns_of, ulid_of
+
+
+class Clock(Protocol):
+    def now_ns(self) -> int:
+        """Return unix nanoseconds; may jump when the machine's clock is set."""
+        ...
+
+    def monotonic_ns(self) -> int:
+        """Return nanoseconds that never go back, for spans and buckets."""
+        ...
+
+
+class SystemClock:
+    def now_ns(self) -> int:
+        return time.time_ns()
+
+    def monotonic_ns(self) -> int:
+        return time.monotonic_ns()
+
+
+@dataclass(slots=True)
+class ManualClock:
+    """A clock that stands still until it is moved."""
+
+    time_ns: int = 1_700_000_000_000_000_000
+
+    def now_ns(self) -> int:
+        return self.time_ns
+
+    def monotonic_ns(self) -> int:
+        return self.time_ns
+
+    def advance(self, duration_ns: int) -> None:
+        assert duration_ns >= 0
+        self.time_ns += duration_ns
+
+
+def new_ulid(now_ns: int, *, after: str = "") -> str:
+    """Return an id for a key that sorts behind another one, whatever the clock does."""
+    if after:
+        now_ns = max(now_ns, made_ns_of(after.rpartition("/")[2]) + 1_000_000)
+    return ulid_of(now_ns, os.urandom(ULID_RANDOM_BYTES))

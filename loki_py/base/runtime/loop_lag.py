@@ -1,0 +1,24 @@
+"""Measure how late the event loop is; every request of the process waits that long."""
+
+import asyncio
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.runtime.metrics import Metrics
+
+PERIOD_S = 0.5
+
+
+class LoopLag:
+    def __init__(self, registry: CollectorRegistry) -> None:
+        self._lag = Metrics(registry, "loki_py_").histogram(
+            "event_loop_lag_seconds", "How late a timer of the event loop fired."
+        )
+
+    async def run(self) -> None:
+        """Measure until it is cancelled."""
+        clock = asyncio.get_running_loop().time
+        while True:
+            due_s = clock() + PERIOD_S
+            await asyncio.sleep(PERIOD_S)
+            self._lag.observe(max(clock() - due_s, 0))

@@ -1,0 +1,135 @@
+"""The process's metrics: a registry, and what every server counts."""
+
+import platform
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from functools import cache
+
+from prometheus_client import (
+    CollectorRegistry,
+    Counter,
+    Gauge,
+    GCCollector,
+    Histogram,
+    Info,
+    PlatformCollector,
+    ProcessCollector,
+)
+
+from loki_py.base.runtime.logs import LEVELS
+from loki_py.base.runtime.lru import Lru
+
+TENANTS_MAX = 10_000
+"""Tenants, the most recent ones, that have series of their own."""
+
+_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100)
+
+
+@dataclass(frozen=True, slots=True)
+class Metrics:
+    """Registers metrics whose names begin with `prefix`."""
+
+    registry: CollectorRegistry
+    prefix: str
+
+    def counter(self, name: str, text: str, *labels: str) -> Counter:
+        return Counter(self.prefix + name, text, labels, registry=self.registry)
+
+    def gauge(self, name: str, text: str, *labels: str) -> Gauge:
+        return Gauge(self.prefix + name, text, labels, registry=self.registry)
+
+    def histogram(self, name: str, text: str) -> Histogram:
+        """Return a histogram of seconds."""
+        name = self.prefix + name
+        return Histogram(name, text, buckets=_SECONDS, registry=self.registry)
+
+
+_Series = dict[tuple[Counter, tuple[str, ...]], Counter]
+"""The series of one tenant, by counter and labels."""
+
+
+class TenantSeries:
+    """Series of counters for the most recent tenants; those of others restart at 0."""
+
+    def __init__(self) -> None:
+        self._series = Lru[_Series](TENANTS_MAX, on_evict=_unregister)
+
+    def of(self, counter: Counter, tenant: str, labels: tuple[str, ...]) -> Counter:
+        """Return a series of the tenant, which becomes the most recently used one."""
+        own = self._series.get(tenant)
+        if own is None:
+            self._series.put(tenant, own := {})
+        child = own.get((counter, labels))
+        if child is None:
+            child = own[counter, labels] = counter.labels(*labels)
+        return child
+
+
+def _unregister(series: _Series) -> None:
+    for counter, labels in series:
+        counter.remove(*labels)
+
+
+def new_registry(version: str) -> CollectorRegistry:
+    """Return a registry that knows the process, its memory and its build."""
+    registry = CollectorRegistry(auto_describe=True)
+    ProcessCollector(registry=registry)
+    PlatformCollector(registry=registry)
+    GCCollector(registry=registry)
+    build = Info("loki_build", "What this process was built from.", registry=registry)
+    build.info({"version": version, "pythonversion": platform.python_version()})
+    return registry
+
+
+def log_events_counter(registry: CollectorRegistry) -> Callable[[str], None]:
+    """Return a function that counts an event of our own log, by its level."""
+    events = Metrics(registry, "loki_").counter(
+        "internal_log_messages", "Lines of this process's own log.", "level"
+    )
+    children = {level: events.labels(level) for level in LEVELS}
+    return lambda level: children[level].inc()
+
+
+class RequestMetrics:
+    """How many requests there are, and how long they took.
+
+    Both are cheap enough for every push: label sets are looked up once.
+    """
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        durations = Histogram(
+            "loki_request_duration_seconds",
+            "Time (in seconds) spent serving HTTP requests.",
+            ("method", "route", "status_code", "ws"),
+            buckets=_SECONDS,
+            registry=registry,
+        )
+        new = Metrics(registry, "loki_")
+        waiting = new.gauge(
+            "inflight_requests",
+            "Requests that wait for their response.",
+            "method",
+            "route",
+        )
+        self.panics = new.counter(
+            "panic_total", "Requests that failed for an unexpected reason."
+        )
+        self._durations_of = cache(durations.labels)
+        self._waiting_of = cache(waiting.labels)
+
+    def in_flight(self, method: str, route: str) -> AbstractContextManager[object]:
+        """Count a request for as long as the context lasts; `route` as in `observe`."""
+        return self._waiting_of(method, route).track_inprogress()
+
+    def observe(
+        self, *, method: str, route: str, status: int, duration_ns: int
+    ) -> None:
+        """Count one finished request.
+
+        Args:
+            route: the name of the route, never the path as it was requested, so
+                that the number of label sets stays bounded.
+        """
+        child = self._durations_of(method, route, status, "false")
+        child.observe(duration_ns / 1e9)

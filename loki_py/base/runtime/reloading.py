@@ -1,0 +1,81 @@
+"""Read files again periodically while the process runs."""
+
+import asyncio
+import traceback
+from collections.abc import Callable, Mapping
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.tasks import TaskService
+from loki_py.errors import ConfigInvalid
+
+_log = logger_of("reloading")
+
+
+def failure_text(error: Exception) -> str:
+    """Return the log text for a file that was not loaded.
+
+    For an unexpected error that is only its type and place, because its text may quote
+    secrets from the file.
+    """
+    if isinstance(error, ConfigInvalid):
+        return str(error)
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
+
+
+class Reloader(TaskService):
+    """Calls each `load` at the start and then every period.
+
+    If a `load` raises at the start, the start fails. Later it is logged and counted.
+    """
+
+    def __init__(
+        self,
+        loads: Mapping[str, Callable[[], None]],
+        *,
+        period_ns: int,
+        registry: CollectorRegistry,
+    ) -> None:
+        self._loads = loads
+        self._period_s = period_ns / 1e9
+        new = Metrics(registry, "loki_py_reload_")
+        self._succeeded = new.gauge(
+            "successful",
+            "Whether the last reading of the files was successful.",
+            "what",
+        )
+        self._succeeded_at = new.gauge(
+            "success_timestamp_seconds",
+            "When the files were last read successfully.",
+            "what",
+        )
+        self._failures = new.counter(
+            "failures", "Readings of the files that failed.", "what"
+        )
+
+    async def start(self) -> None:
+        for what in self._loads:
+            self._load(what)
+        await super().start()
+
+    async def _run(self) -> None:
+        while self._loads:
+            await asyncio.sleep(self._period_s)
+            for what in self._loads:
+                try:
+                    self._load(what)
+                except Exception as error:  # noqa: BLE001  # the file may be fixed
+                    _log.error("not reloaded", what=what, error=failure_text(error))
+
+    def _load(self, what: str) -> None:
+        try:
+            self._loads[what]()
+        except Exception:
+            self._succeeded.labels(what).set(0)
+            self._failures.labels(what).inc()
+            raise
+        self._succeeded.labels(what).set(1)
+        self._succeeded_at.labels(what).set_to_current_time()

@@ -1,0 +1,411 @@
+"""Share a process among tenants: quotas, admission, threads and CPU priority.
+
+One rule divides every bounded resource (`Quota`): a tenant may hold up to
+HELD_PER_FREE times what it leaves free. Alone it gets three quarters, and the next
+tenant always finds something left. `FairSemaphore` and `FairThreadPool` queue what
+exceeds the quota, round robin over the tenants.
+
+The CPU cannot be divided that way, because threads share the GIL: beside two busy
+threads a small request takes ten times as long as alone. So long work pauses at its
+checkpoints (`base/runtime/checkpoints.py`) while a tenant that has used less CPU has a
+young request (`Scheduler`).
+"""
+
+import asyncio
+import threading
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Hashable
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
+from contextvars import Token, copy_context
+from dataclasses import dataclass, field
+from typing import Any, Generic, ParamSpec, Self, TypeVar
+
+from loki_py.base.runtime.checkpoints import Preemptible, current_job
+from loki_py.base.system.linux import lower_thread_priority
+from loki_py.errors import ClientGone, LimitExceeded, NotReady
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+HELD_PER_FREE = 3
+
+TENANTS_AT_ONCE = 8
+"""Pools are sized for this many busy tenants; more share what is left."""
+
+WORKER_NICENESS = 5
+"""If all cores are busy, the event loop and the WAL come before queries and flushes."""
+
+PRIORITY_S = 0.25
+"""A request has priority for this long. One that takes longer is long work itself."""
+
+PAUSE_S_MAX = 0.05
+"""The longest pause at one checkpoint, so that long work always makes progress."""
+
+USAGE_RATIO = 2
+"""Work pauses for tenants that have used this many times less CPU than its own."""
+
+USAGE_HALF_LIFE_S = 1.0
+
+USAGE_S_MIN = 0.001
+"""A tenant whose usage has decayed below this is forgotten."""
+
+
+class Quota:
+    """What each tenant holds of one total. Not thread-safe.
+
+    Args:
+        each_max: what one tenant may hold however much is free; 0 for no such bound.
+    """
+
+    def __init__(self, total: int, *, each_max: int = 0) -> None:
+        self.total = total
+        self.taken = 0
+        self._each_max = each_max or total
+        self._held: dict[Hashable, int] = {}
+
+    def take(self, tenant: Hashable, amount: int, *, own: int = 0) -> bool:
+        """Take the amount if the tenant may have it; return whether it was taken.
+
+        Args:
+            own: how much the calling request already holds. A tenant's only
+                request may have all that is free.
+        """
+        held = self._held.get(tenant, 0)
+        free = self.total - self.taken - amount
+        most = free * HELD_PER_FREE if held > own else self.total
+        if free < 0 or held + amount > min(most, self._each_max):
+            return False
+        self._held[tenant] = held + amount
+        self.taken += amount
+        return True
+
+    def give(self, tenant: Hashable, amount: int) -> None:
+        left = self._held.pop(tenant, 0) - amount
+        assert left >= 0
+        self.taken -= amount
+        if left:
+            self._held[tenant] = left
+
+
+class FairQueue(Generic[T]):
+    """Items of many tenants, handed out round robin within a quota. Not thread-safe."""
+
+    def __init__(self, quota: Quota, *, outstanding_max: int = 0) -> None:
+        self.quota = quota
+        self._outstanding_max = outstanding_max
+        self._waiting: dict[str, deque[T]] = {}
+
+    def push(self, tenant: str, item: T) -> None:
+        """Raise LimitExceeded if `outstanding_max` items of the tenant wait."""
+        if 0 < self._outstanding_max <= len(self._waiting.get(tenant, ())):
+            raise LimitExceeded("too many outstanding requests")
+        self._waiting.setdefault(tenant, deque()).append(item)
+
+    def pop(self) -> tuple[str, T] | None:
+        """Return the next item and take 1 of its tenant's quota; None if none fits."""
+        for tenant in self._waiting:
+            if self.quota.take(tenant, 1):
+                queue = self._waiting.pop(tenant)
+                item = queue.popleft()
+                if queue:
+                    self._waiting[tenant] = queue  # now last in the dict
+                return tenant, item
+        return None
+
+    def discard(self, tenant: str, item: T) -> None:
+        """Remove an item, if it still waits."""
+        with suppress(KeyError, ValueError):
+            self._waiting[tenant].remove(item)
+            if not self._waiting[tenant]:
+                del self._waiting[tenant]
+
+    def __len__(self) -> int:
+        return sum(map(len, self._waiting.values()))
+
+
+class FairSemaphore:
+    """Admits requests on one event loop.
+
+    Args:
+        count: slots of all tenants.
+        each_max: slots of one tenant; 0 for as many as its quota allows.
+        outstanding_max: requests of one tenant that may wait; 0 for any number.
+    """
+
+    def __init__(
+        self, count: int, *, each_max: int = 0, outstanding_max: int = 0
+    ) -> None:
+        self._queue = FairQueue[asyncio.Future[None]](
+            Quota(count, each_max=each_max), outstanding_max=outstanding_max
+        )
+
+    @property
+    def waiting_count(self) -> int:
+        return len(self._queue)
+
+    @property
+    def running_count(self) -> int:
+        return self._queue.quota.taken
+
+    @asynccontextmanager
+    async def slot(self, tenant: str) -> AsyncIterator[None]:
+        """Wait for a slot and hold it.
+
+        Raises: LimitExceeded if too many of the tenant's requests wait.
+        """
+        granted = asyncio.get_running_loop().create_future()
+        self._queue.push(tenant, granted)
+        try:
+            self._grant()
+            await granted
+            yield
+        finally:
+            if granted.done() and not granted.cancelled():
+                self._queue.quota.give(tenant, 1)
+                self._grant()
+            else:
+                self._queue.discard(tenant, granted)
+
+    def _grant(self) -> None:
+        while (taken := self._queue.pop()) is not None:
+            tenant, granted = taken
+            if granted.done():
+                self._queue.quota.give(tenant, 1)
+            else:
+                granted.set_result(None)
+
+
+class Scheduler:
+    """Pauses long work for young requests of lighter tenants. For any thread.
+
+    Args:
+        now_s: a monotonic clock.
+        cpu_s: the CPU time of the calling thread.
+    """
+
+    def __init__(
+        self,
+        now_s: Callable[[], float] = time.monotonic,
+        cpu_s: Callable[[], float] = time.thread_time,
+    ) -> None:
+        self.now_s, self._cpu_s = now_s, cpu_s
+        self._lock = threading.RLock()  # taken directly, as `Condition` is slower
+        self.changed = threading.Condition(self._lock)
+        self._priority_until_s: dict[Job, float] = {}
+        self._usage_s: dict[str, float] = {}
+        self._decayed_s = now_s()
+        self._thread = threading.local()
+
+    def start(self, job: "Job") -> None:
+        with self._lock:
+            self._priority_until_s[job] = self.now_s() + PRIORITY_S
+
+    def finish(self, job: "Job") -> None:
+        with self._lock:
+            if self._priority_until_s.pop(job, None) is not None:
+                self.changed.notify_all()
+
+    def charge(self, tenant: str) -> None:
+        """Charge the tenant with this thread's CPU time since it was last charged."""
+        cpu_s, now_s = self._cpu_s(), self.now_s()
+        used_s = cpu_s - getattr(self._thread, "charged_s", 0.0)
+        self._thread.charged_s = cpu_s
+        with self._lock:
+            if now_s - self._decayed_s >= USAGE_HALF_LIFE_S:
+                left = 0.5 ** ((now_s - self._decayed_s) / USAGE_HALF_LIFE_S)
+                self._decayed_s = now_s
+                self._usage_s = {
+                    name: usage_s * left
+                    for name, usage_s in self._usage_s.items()
+                    if usage_s * left > USAGE_S_MIN
+                }
+            self._usage_s[tenant] = self._usage_s.get(tenant, 0) + used_s
+
+    def yield_to_lighter(self, tenant: str) -> None:
+        """Pause this thread for the young requests of tenants that used less CPU."""
+        if all(job.tenant == tenant for job in tuple(self._priority_until_s)):
+            return
+        with suppress(RuntimeError):
+            asyncio.get_running_loop()
+            return  # the request that we would pause for needs this thread
+        self.charge(tenant)
+
+        def is_lighter(job: Job) -> bool:
+            usage_s = self._usage_s
+            return usage_s.get(job.tenant, 0) * USAGE_RATIO < usage_s.get(tenant, 0)
+
+        self.pause(PAUSE_S_MAX, is_lighter)
+
+    def pause(self, seconds_max: float, goes_first: "Callable[[Job], bool]") -> None:
+        """Wait until no request that goes first is young, or for so long."""
+        with self._lock:
+            end_s = self.now_s() + seconds_max
+            while True:
+                jobs = self._priority_until_s.items()
+                until_s = max((s for job, s in jobs if goes_first(job)), default=0)
+                wait_s = min(until_s, end_s) - self.now_s()
+                if wait_s <= 0:
+                    return
+                self.changed.wait(wait_s)
+
+
+SCHEDULER = Scheduler()
+"""One for the process, as there is one GIL."""
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """A request; all work started in its `with` block is done on its behalf.
+
+    Attributes:
+        tenant: the request has priority once this is known.
+        is_over: set at the end of the block; threads stop at their next checkpoint.
+    """
+
+    tenant: str = ""
+    scheduler: Scheduler = SCHEDULER
+    is_over: bool = False
+    _outer: "Token[Preemptible | None] | None" = field(default=None, init=False)
+
+    def __enter__(self) -> Self:
+        self._outer = current_job.set(self)
+        if self.tenant:
+            self.scheduler.start(self)
+        return self
+
+    def __exit__(self, *_failure: object) -> None:
+        self.is_over = True
+        self.scheduler.finish(self)
+        assert self._outer is not None
+        current_job.reset(self._outer)
+
+    def admit(self, tenant: str) -> None:
+        """Set the tenant, once the request is authenticated."""
+        self.tenant = tenant
+        self.scheduler.start(self)
+
+    def checkpoint(self) -> None:
+        if self.is_over:
+            raise ClientGone("the request has ended")
+        self.scheduler.yield_to_lighter(self.tenant)
+
+
+class BackgroundJob:
+    """Work that no client waits for. It pauses for any young request, half the time.
+
+    Args:
+        is_urgent: returns whether the work must not pause any more; for any thread.
+    """
+
+    tenant = ""
+
+    def __init__(
+        self, is_urgent: Callable[[], bool], scheduler: Scheduler = SCHEDULER
+    ) -> None:
+        self._is_urgent, self._scheduler = is_urgent, scheduler
+        self._credit_s = PRIORITY_S
+        self._resumed_s = scheduler.now_s()
+
+    def run(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Do the work on this thread."""
+        context = copy_context()
+        context.run(current_job.set, self)
+        return context.run(work, *args, **kwargs)
+
+    def checkpoint(self) -> None:
+        paused_s = self._scheduler.now_s()
+        credit_s = min(self._credit_s + paused_s - self._resumed_s, PRIORITY_S)
+        if not self._is_urgent():
+            self._scheduler.pause(credit_s, lambda _: True)
+        self._resumed_s = self._scheduler.now_s()
+        self._credit_s = credit_s - (self._resumed_s - paused_s)
+
+
+class FairThreadPool:
+    """Threads of which each tenant uses a part; a tenant's work starts in order.
+
+    Args:
+        count: threads of the pool; none is started before it is needed.
+        each_max: what one tenant uses of them at most.
+    """
+
+    def __init__(
+        self, count: int, *, each_max: int, name: str, niceness: int = 0
+    ) -> None:
+        self._pool = ThreadPoolExecutor(count, name, lower_thread_priority, (niceness,))
+        self._lock = threading.Lock()
+        self._is_closed = False
+        self._queue = FairQueue[Callable[[], None]](Quota(count, each_max=each_max))
+
+    def of(self, tenant: str = "") -> Executor:
+        """Return the threads of a tenant; by default, of the current job's."""
+        job = current_job.get()
+        return _TenantExecutor(self, tenant or (job.tenant if job else ""))
+
+    def start(self, tenant: str, work: Callable[[], None]) -> None:
+        """Raise NotReady once the pool is closed."""
+        with self._lock:
+            if self._is_closed:
+                raise NotReady("the process is stopping")
+            self._queue.push(tenant, work)
+            taken = self._queue.pop()
+        if taken is not None:
+            self._pool.submit(self._run, taken)
+
+    def close(self) -> None:
+        """Wait for the work that was submitted."""
+        self._is_closed = True
+        self._pool.shutdown(wait=True)
+
+    def _run(self, taken: tuple[str, Callable[[], None]] | None) -> None:
+        while taken is not None:
+            tenant, work = taken
+            SCHEDULER.yield_to_lighter(tenant)
+            work()
+            SCHEDULER.charge(tenant)
+            with self._lock:
+                self._queue.quota.give(tenant, 1)
+                taken = self._queue.pop()
+
+
+@dataclass(frozen=True, slots=True)
+class _TenantExecutor(Executor):
+    pool: FairThreadPool
+    tenant: str
+
+    def submit(
+        self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> "Future[T]":
+        future: Future[Any] = Future()
+        context = copy_context()
+
+        def work() -> None:
+            if not future.set_running_or_notify_cancel():
+                return
+            try:
+                result = context.run(fn, *args, **kwargs)
+            except BaseException as error:  # noqa: BLE001  the waiter gets it
+                future.set_exception(error)
+            else:
+                future.set_result(result)
+
+        self.pool.start(self.tenant, work)
+        return future
+
+
+class LoopExecutor(ThreadPoolExecutor):
+    """An event loop's default executor: work for a tenant runs on its threads."""
+
+    def __init__(self, pool: FairThreadPool) -> None:
+        super().__init__(None, "loop", lower_thread_priority, (WORKER_NICENESS,))
+        self._tenants = pool
+
+    def submit(
+        self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> "Future[T]":
+        job = current_job.get()
+        if job is None or not job.tenant:
+            return super().submit(fn, *args, **kwargs)
+        return self._tenants.of().submit(fn, *args, **kwargs)

@@ -1,0 +1,129 @@
+"""Files mapped for reading: no descriptor stays open, and damage is an error.
+
+Touching a mapped page that was truncated away, or that the disk cannot read, kills the
+process with SIGBUS. `check` probes the pages first, which leaves only the window
+between the check and the use.
+"""
+
+import ctypes
+import mmap
+import os
+import time
+import weakref
+from pathlib import Path
+
+import pyarrow as pa
+
+from loki_py.base.system.linux import read_pages, release_pages
+from loki_py.errors import CorruptData, TruncatedData
+
+_VISITED_BYTES_MAX = 192 << 10
+"""Up to this many bytes, touching the pages is faster than calling mincore."""
+
+TRUSTED_S = 60
+"""Checked bytes are trusted for this long, unless the file was written to."""
+
+_FAILED = ctypes.c_void_p(-1).value
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_libc.mmap.restype = ctypes.c_void_p
+_libc.mmap.argtypes = [
+    ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int, ctypes.c_int, ctypes.c_int,
+    ctypes.c_long,
+]  # fmt: skip
+_libc.munmap.argtypes = [ctypes.c_void_p, ctypes.c_size_t]
+
+# mincore never waits for the disk, so it may keep Python's lock.
+_mincore = ctypes.PyDLL(None).mincore
+_mincore.argtypes = [ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p]
+_BYTE = ctypes.c_char * 1
+
+
+class MappedFile:
+    """One file's bytes; mapped as long as this or a buffer of it is in use.
+
+    `mmap.mmap` would keep a descriptor for each file, and a process may have few.
+
+    Attributes:
+        size_bytes: length of the file when it was opened.
+        modified_ns: wall clock at its last change.
+    """
+
+    def __init__(self, path: Path) -> None:
+        """Map the file.
+
+        Raises: OSError; TruncatedData where it is empty.
+        """
+        self._path = path
+        with path.open("rb") as opened:
+            found = os.fstat(opened.fileno())
+            self.size_bytes, self.modified_ns = found.st_size, found.st_mtime_ns
+            if self.size_bytes == 0:
+                raise TruncatedData(f"{path.name} is empty")
+            access = mmap.PROT_READ, mmap.MAP_SHARED, opened.fileno(), 0
+            address = _libc.mmap(None, self.size_bytes, *access)
+        if address == _FAILED:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), str(path))
+        self._address: int = address
+        unmap = weakref.finalize(self, _libc.munmap, address, self.size_bytes)
+        unmap.atexit = False  # threads may still read
+
+    def buffer(self) -> "pa.Buffer":
+        """Return all bytes; not cached, since the buffer holds a reference to us."""
+        return pa.foreign_buffer(self._address, self.size_bytes, self)
+
+    def check(self, offset: int, length: int) -> None:
+        """Have the system read these bytes.
+
+        Raises: CorruptData if it cannot.
+        """
+        start = offset & -mmap.PAGESIZE
+        end = min(offset + length, self.size_bytes)
+        last_page = max(end - 1, start) & -mmap.PAGESIZE
+        if length > _VISITED_BYTES_MAX and self._is_cached(start, last_page - start):
+            start = last_page
+        length = end - start
+        is_readable = read_pages(self._address + start, length)
+        if is_readable:
+            return
+        left = self._path.stat().st_size if self._path.exists() else self.size_bytes
+        if is_readable is None and end <= left:
+            return  # the system cannot check pages, and the file still has these
+        if left < self.size_bytes:
+            raise TruncatedData(
+                f"{self._path.name} was cut from {self.size_bytes} to {left} bytes"
+            )
+        raise CorruptData(
+            f"the disk cannot read {self._path.name} between bytes {start} and "
+            f"{start + length}"
+        )
+
+    def check_again(self, offset: int, length: int) -> None:
+        """Do the same for bytes that were checked before, if the file was not cut."""
+        start = offset & -mmap.PAGESIZE
+        if not self._is_cached(start, offset + length - start):
+            self.check(offset, length)
+
+    def state(self) -> tuple[int, ...]:
+        """Return a value that changes when checksums must be verified again."""
+        period = int(time.monotonic() / TRUSTED_S)
+        try:
+            found = self._path.stat()
+        except FileNotFoundError:  # deleted, and still mapped
+            return (period,)
+        return period, found.st_mtime_ns, found.st_size
+
+    def _is_cached(self, start: int, length: int) -> bool:
+        """Return whether the system has all these pages in memory.
+
+        This takes a thirtieth of the time of `madvise`, which visits each page. It
+        can miss that the file was cut, so the last page is always visited.
+        """
+        cached = bytearray(max(-(-length // mmap.PAGESIZE), 1))
+        failed: int = _mincore(self._address + start, length, _BYTE.from_buffer(cached))
+        return failed == 0 and 0 not in cached
+
+    def release_pages(self) -> None:
+        """Give mapped pages back to the system; readers only pay to map again."""
+        release_pages(self._address, self.size_bytes)

@@ -1,0 +1,178 @@
+"""The parts of a block file that a scan wants: which runs of rows of which blocks.
+
+A run is the rows of one stream in one block; they are sorted by time.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import pairwise
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import Rows
+from loki_py.scan.fragments import cache_key_of, key_part_of
+
+Runs: TypeAlias = Mapping[str, npt.NDArray[Any]]
+"""The columns of `blocks.RUNS_SCHEMA`, and `run`, each run's number in its file."""
+
+
+class PartSize(NamedTuple):
+    """Neighbouring blocks are one part until a column of their runs has this sum."""
+
+    column: Literal["rows", "line_bytes"]
+    sum_max: int
+
+
+BY_BLOCK = PartSize("rows", 0)
+
+SPAN_ROWS_MIN = 12
+"""Spans of adjoining rows that are shorter on average are taken row by row, and are not
+searched: a call for each span would cost more."""
+
+Spans: TypeAlias = list[tuple[int, slice]]
+"""Adjoining rows in file order, each with their block."""
+
+
+@dataclass(frozen=True)
+class BlockPart:
+    """The rows of some neighbouring blocks that belong to wanted streams and times.
+
+    Attributes:
+        runs: the wanted runs, in file order; streams by position in
+            `BlockFile.streams`.
+        blocks: by position of a block in the file, which of `runs` it has.
+        min_ns, max_ns: the wanted times, as far as the runs reach; both included.
+        rows_max, line_bytes: the size of the whole runs.
+        is_cut: whether some rows of the runs may be outside the wanted times.
+    """
+
+    tenant: str
+    runs: Runs
+    blocks: Mapping[int, slice]
+    min_ns: int
+    max_ns: int
+    rows_max: int
+    line_bytes: int
+    is_cut: bool
+
+    @cached_property
+    def name(self) -> str:
+        """Names the runs among all of their file; begins with the tenant."""
+        return cache_key_of(self.tenant, key_part_of(self.runs["run"]))
+
+    @cached_property
+    def spans(self) -> Spans | None:
+        """The rows of the whole runs; None if too few of them adjoin."""
+        return self.spans_of(self.runs["row_first"], self.runs["rows"], self.rows_max)
+
+    def spans_of(self, first: Rows, rows: Rows, count: int) -> Spans | None:
+        """Return the same for some rows of each run, `count` in all."""
+        last, block = first + rows, self.runs["block"]
+        is_edge = np.ones(len(first) + 1, np.bool_)
+        is_edge[1:-1] = (first[1:] != last[:-1]) | (block[1:] != block[:-1])
+        edges = is_edge.nonzero()[0]
+        if (len(edges) - 2) * SPAN_ROWS_MIN > count:
+            return None
+        columns = block[edges[:-1]], first[edges[:-1]], last[edges[1:] - 1]
+        spans = zip(*(column.tolist() for column in columns), strict=True)
+        return [(number, slice(a, b)) for number, a, b in spans if a < b]
+
+    def by_block(self) -> "Sequence[BlockPart]":
+        times = {"start_ns": self.min_ns, "end_ns": self.max_ns + 1}
+        return parts_of(self.tenant, self.runs, None, BY_BLOCK, **times)
+
+    def of_streams(self, wanted: npt.NDArray[np.bool_]) -> "BlockPart | None":
+        """Return the runs of some streams, with the same bounds; None for no run."""
+        rows = wanted.take(self.runs["stream"]).nonzero()[0]
+        if len(rows) in {0, len(self.runs["stream"])}:
+            return self if len(rows) else None
+        runs = some_of(self.runs, rows)
+        ends = rows.searchsorted([own.stop for own in self.blocks.values()]).tolist()
+        spans = zip(self.blocks, pairwise([0, *ends]), strict=True)
+        return BlockPart(
+            self.tenant,
+            runs,
+            {block: slice(a, b) for block, (a, b) in spans if a < b},
+            self.min_ns,
+            self.max_ns,
+            int(runs["rows"].sum()),
+            int(runs["line_bytes"].sum()),
+            self.is_cut,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class TenantExtent:
+    """How much of a block file belongs to one tenant; bounds are inclusive."""
+
+    blocks: int
+    streams: int
+    rows: int
+    line_bytes: int
+    metadata_bytes: int
+    min_ns: int
+    max_ns: int
+
+
+def parts_of(
+    tenant: str,
+    runs: Runs,
+    wanted: npt.NDArray[np.bool_] | None,
+    size: PartSize,
+    *,
+    start_ns: int,
+    end_ns: int,
+) -> Sequence[BlockPart]:
+    """Return the parts that the wanted runs make up.
+
+    Args:
+        wanted: bool by stream; None for all.
+    """
+    hit = (runs["max_ns"] >= start_ns) & (runs["min_ns"] < end_ns)
+    if wanted is not None:
+        hit &= wanted.take(runs["stream"])
+    rows = hit.nonzero()[0]
+    if not len(rows):
+        return ()
+    if len(rows) < len(hit):
+        runs = some_of(runs, rows)
+    parts = []
+    for edges in _grouped(runs, size):
+        first = edges[0]
+        own = some_of(runs, slice(first, edges[-1]))
+        min_ns, max_ns = int(own["min_ns"].min()), int(own["max_ns"].max())
+        spans = [slice(a - first, b - first) for a, b in pairwise(edges)]
+        part = BlockPart(
+            tenant,
+            own,
+            {int(own["block"][span.start]): span for span in spans},
+            max(min_ns, start_ns),
+            min(max_ns, end_ns - 1),
+            int(own["rows"].sum()),
+            int(own["line_bytes"].sum()),
+            is_cut=min_ns < start_ns or max_ns >= end_ns,
+        )
+        parts.append(part)
+    return parts
+
+
+def some_of(runs: Runs, rows: Rows | slice) -> Runs:
+    return {name: values[rows] for name, values in runs.items()}
+
+
+def _grouped(runs: Runs, size: PartSize) -> Iterator[list[int]]:
+    """Yield for each part where the runs of its blocks begin, and where they end."""
+    block = runs["block"]
+    ends = [*((block[1:] != block[:-1]).nonzero()[0] + 1).tolist(), len(block)]
+    sums = np.add.reduceat(runs[size.column], [0, *ends[:-1]]).tolist()
+    edges, held = [0], 0
+    for end, more in zip(ends, sums, strict=True):
+        if len(edges) > 1 and held + more > size.sum_max:
+            yield edges
+            edges, held = edges[-1:], 0
+        edges.append(end)
+        held += more
+    yield edges

@@ -1,0 +1,11 @@
+"""Packs: the Parquet files in the object store. Pure.
+
+The format: `schema`, `order`, `format`, `parquet_footer`, `footer`; its optional parts
+`bloom_filters`, `rollups`, `promoted_fields` and `digests`.
+
+Writing: `writer`, with `columns` and `rollup_writer`.
+
+Reading: `selection` chooses rows, `reader` says which `byte_ranges` they need, and
+`decoding` decodes them, with `row_selection` and `parquet_pages`. Queries use `scan`,
+with `page_search`, and `rollup_reader`. `check` verifies a whole pack.
+"""

@@ -1,0 +1,276 @@
+"""Bloom filters: the n-grams of lines and the metadata values that a row group holds.
+
+N-grams have `GRAM_BYTES` bytes and ignore case. Only some are indexed. Which ones
+depends on the surrounding bytes alone, so they are the same in a needle and in every
+line that contains it:
+
+- each n-gram has a rank, a number made of its first four bytes;
+- indexed are those with a rank below 4,096, and the lowest of any 7 neighbours.
+
+So every needle of 12 bytes has an indexed n-gram, and many shorter ones have. The lines
+of a row group are taken as one string; n-grams across their ends do no harm.
+
+A key's highest bits choose one of `PARTITIONS`. A pack stores each partition of all its
+row groups together, so a search reads one byte range per key.
+
+Pure. The loops are in `base/kernels/filter_keys.c`; docs/formats/pack.md has the
+hashes.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from loki_py.base.kernels.sandbox import Output, run
+from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
+from loki_py.chunks.pack.footer import UNNAMED_WINDOW, PackFooter
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.errors import CorruptData
+from loki_py.model.batch import EntryBatch, bytes_of, offsets_of
+from loki_py.model.labels import LabelSet
+from loki_py.model.stream_list import HeldStreams, StreamList
+from loki_py.scan.needles import LabelNeedle, Needles
+
+GRAM_BYTES = 6
+PARTITIONS = 64
+
+WINDOW = 7
+"""Of any so many neighbouring n-grams, at least one is indexed. A wider window chooses
+a subset of these, so earlier releases, which assume 11, still find every line."""
+
+KEYS_PER_VALUE = 3
+"""At 4 bits a key, an absent key seems present in one row group of seven. So a metadata
+value has several keys, all in one partition: then it is one of 270."""
+
+NEEDLE_BYTES_MAX = 256
+"""The rest of a longer needle would hardly exclude more row groups."""
+
+ESCAPED = (1 << 32) - 1
+"""The key of row groups in which a line spells a plain character as an escape, such as
+`\\u0061`: a parser may find a value there that the line does not contain."""
+
+_PLAIN = re.compile(r"[-.:\w]+", re.ASCII)
+"""Values that lines can spell in no other way but with such escapes."""
+
+_GRID_BYTES = 8
+_PARTITION_SHIFT = 26
+_PROBES = (0x85EBCA6B, 0xC2B2AE35)
+
+Bytes: TypeAlias = npt.NDArray[np.uint8]
+Keys: TypeAlias = npt.NDArray[np.uint32]
+Mask: TypeAlias = npt.NDArray[np.bool_]
+
+_AllOf: TypeAlias = tuple[int, ...]
+"""Keys that a row group must all have; if there are none, every row group matches."""
+
+
+def filter_of(batches: Iterable[EntryBatch]) -> Bytes:
+    """Return the filter of a row group with these rows: uint8[PARTITIONS, n]."""
+    keys = []
+    for batch in batches:
+        keys += [ngram_keys(bytes_of(batch.line)), _metadata_keys(batch)]
+    count = sum(map(len, keys))
+    outputs = Output(np.uint8, count + PARTITIONS), Output(np.uint32, 1)
+    bits, size = run("bloom_bits", keys, count, *outputs)
+    return bits[: PARTITIONS * size[0]].reshape(PARTITIONS, -1).copy()
+
+
+def partitions_of(filters: Sequence[Bytes]) -> Iterator[bytes]:
+    """Yield each partition of a pack: that of all its row groups, in order."""
+    for number in range(PARTITIONS):
+        yield b"".join(each[number].data for each in filters)
+
+
+def ngram_keys(text: Bytes, window: int = WINDOW) -> Keys:
+    """Return the keys of the indexed n-grams, and ESCAPED if it applies; some twice."""
+    outputs = Output(np.uint32, len(text) + 1), Output(np.uint32, 1)
+    keys, count = run("ngram_keys", text, len(text), window, *outputs)
+    return keys[: count[0]].copy()
+
+
+def _metadata_keys(batch: EntryBatch) -> Keys:
+    keys = [np.zeros(0, np.uint32)]
+    for name, values in batch.metadata.items():
+        if values.null_count < len(values):
+            keys.append(_value_keys(_name_column(name), values))
+    if batch.metadata_rest is not None:
+        rest = batch.metadata_rest
+        pairs = slice(rest.offsets[0].as_py(), rest.offsets[-1].as_py())
+        keys.append(_value_keys(rest.keys[pairs], rest.items[pairs]))
+    return np.concatenate(keys)
+
+
+@lru_cache(maxsize=1024)
+def _name_column(name: str) -> "pa.LargeStringArray":
+    return pa.array([name], pa.large_string())
+
+
+def _value_keys(names: "pa.LargeStringArray", values: "pa.LargeStringArray") -> Keys:
+    """Return the keys of the values that are not empty; one name may stand for all."""
+    keys, count = run(
+        "value_keys",
+        *(bytes_of(names), offsets_of(names), len(names)),
+        *(bytes_of(values), offsets_of(values), len(values)),
+        *(Output(np.uint32, KEYS_PER_VALUE * len(values)), Output(np.uint32, 1)),
+    )
+    return keys[: count[0]].copy()
+
+
+@dataclass(frozen=True, slots=True)
+class _Text:
+    """The keys of a string in lines, for each way in which n-grams were chosen.
+
+    Attributes:
+        ranked: by window.
+    """
+
+    ranked: Mapping[int, _AllOf]
+    in_grid: tuple[_AllOf, ...]
+
+    @classmethod
+    def of(cls, text: str) -> "_Text":
+        data = text.encode()[:NEEDLE_BYTES_MAX]
+        ranked = {}
+        for window in (WINDOW, UNNAMED_WINDOW):
+            keys = ngram_keys(np.frombuffer(data, np.uint8), window)
+            ranked[window] = tuple(sorted({*keys.tolist()} - {ESCAPED}))
+        shifted = (_grid_keys(data[shift:]) for shift in range(_GRID_BYTES))
+        return cls(ranked, tuple(shifted))
+
+    def alternatives(self, footer: PackFooter) -> tuple[_AllOf, ...]:
+        if footer.filters.in_grid:
+            return self.in_grid
+        return (self.ranked.get(footer.filters.window, ()),)
+
+
+def _grid_keys(data: bytes) -> _AllOf:
+    """Return the keys of the n-grams at multiples of 8 bytes, see `FilterLayout`."""
+    starts = range(0, len(data) - GRAM_BYTES + 1, _GRID_BYTES)
+    grams = (int.from_bytes(data[at : at + GRAM_BYTES], "little") for at in starts)
+    mixed = ((gram | 0x202020202020) * 0x9E3779B97F4A7C15 for gram in grams)
+    return tuple(each >> 32 & 0xFFFFFFFF for each in mixed)
+
+
+@dataclass(frozen=True, slots=True)
+class _Label:
+    """The keys of a `LabelNeedle`.
+
+    Attributes:
+        in_streams: by stream, whether it is a stream label.
+        in_lines: None if no parser can have set it.
+    """
+
+    name: str
+    in_streams: Mask
+    in_metadata: _AllOf
+    in_lines: _Text | None
+
+    @classmethod
+    def of(cls, needle: LabelNeedle, streams: StreamList) -> "_Label":
+        name, value, parsed = needle
+        codes, values = streams.coded(name)
+        code = pc.index(values, value).as_py()
+        keys = _value_keys(_name_column(name), pa.array([value], pa.large_string()))
+        text = _Text.of(value if _PLAIN.fullmatch(value) else "") if parsed else None
+        return cls(name, (codes == code) & (code >= 0), tuple(keys.tolist()), text)
+
+    def alternatives(self, footer: PackFooter) -> Iterator[_AllOf]:
+        if footer.may_have_metadata(self.name):
+            yield self.in_metadata if footer.filters.has_metadata else ()
+        if self.in_lines is not None:
+            yield from self.in_lines.alternatives(footer)
+            yield (ESCAPED,)
+
+
+@dataclass(frozen=True, slots=True)
+class BloomQuery:
+    """The needles of a scan as keys; each tuple is a set of alternatives."""
+
+    lines: Sequence[tuple[_Text, ...]]
+    labels: Sequence[tuple[_Label, ...]]
+
+    @classmethod
+    def of(cls, needles: Needles, streams: Sequence[LabelSet]) -> "BloomQuery | None":
+        """Return the query for selections of `streams`; None if filters cannot help."""
+        lines = [tuple(map(_Text.of, texts)) for texts in needles.lines]
+        lines = [
+            texts
+            for texts in lines
+            if all(text.ranked[WINDOW] or all(text.in_grid) for text in texts)
+        ]
+        listed = streams if isinstance(streams, StreamList) else HeldStreams(streams)
+        labels = [
+            tuple(_Label.of(needle, listed) for needle in each)
+            for each in needles.labels
+        ]
+        return cls(lines, labels) if lines or labels else None
+
+    def clauses(self, selection: PackSelection) -> Iterator[tuple[list[_AllOf], Mask]]:
+        """Yield alternatives that a run needs one of, and the runs that are exempt."""
+        footer, none = selection.footer, np.zeros(len(selection.stream), np.bool_)
+        for texts in self.lines:
+            yield [keys for text in texts for keys in text.alternatives(footer)], none
+        for labels in self.labels:
+            exempt = [label.in_streams[selection.stream] for label in labels]
+            keys = [keys for label in labels for keys in label.alternatives(footer)]
+            yield keys, np.logical_or.reduce(exempt)
+
+
+def bloom_read(selection: PackSelection, query: BloomQuery) -> PackRead[PackSelection]:
+    """Return the read that drops the row groups without the query's needles.
+
+    If the filters are damaged, nothing is dropped.
+    """
+    footer = selection.footer
+    length = int(footer.filters.partition_bytes.sum())
+    clauses = [
+        (alternatives, exempt)
+        for alternatives, exempt in query.clauses(selection)
+        if all(alternatives) and not exempt.all() and (length or not alternatives)
+    ]
+    keys = (key for alternatives, _ in clauses for each in alternatives for key in each)
+    numbers = sorted({key >> _PARTITION_SHIFT for key in keys})
+    ranges = [(footer.filters.start + number * length, length) for number in numbers]
+
+    def decode(fetched: Fetched) -> PackSelection:
+        try:
+            checked = footer.checksums.checked(fetched, ranges)
+        except CorruptData:
+            return selection
+        partitions = {
+            number: np.frombuffer(data, np.uint8)
+            for number, data in zip(numbers, checked, strict=True)
+        }
+        keep = np.ones(len(selection.stream), np.bool_)
+        for alternatives, exempt in clauses:
+            found = np.zeros(len(footer.row_groups), np.bool_)
+            for each in alternatives:
+                found |= _groups_with(each, footer.filters.partition_bytes, partitions)
+            keep &= found[selection.row_group] | exempt
+        return selection.take(keep)
+
+    return PackRead(ranges, decode)
+
+
+def _groups_with(
+    keys: _AllOf, sizes: npt.NDArray[np.int64], partitions: dict[int, Bytes]
+) -> Mask:
+    """Return by row group whether it may have all keys.
+
+    Args:
+        sizes: the bytes that each row group has of a partition.
+    """
+    first = np.where(sizes > 0, np.cumsum(sizes) - sizes, 0)
+    probes = np.array([[key * p & 0xFFFFFFFF for p in _PROBES] for key in keys])
+    place = probes[..., None] * (8 * sizes) >> 32
+    pairs = zip(keys, first + (place >> 3), strict=True)
+    held = np.array([partitions[key >> _PARTITION_SHIFT].take(at) for key, at in pairs])
+    found: Mask = (held >> (place & 7) & 1).all(axis=(0, 1)) & (sizes > 0)
+    return found

@@ -1,0 +1,62 @@
+"""Decode all of a pack in each way that queries do, to show that they can. Pure."""
+
+from collections import Counter
+
+import pyarrow as pa
+
+from loki_py.chunks.pack.decoding import FetchedRows, column_names_of, decoded, verified
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.chunks.pack.parquet_pages import PLAIN_BYTES_MAX, texts_of
+from loki_py.chunks.pack.rollups import decoded_blocks
+from loki_py.chunks.pack.schema import UNPARSED
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.errors import Undecodable
+from loki_py.scan.spec import Columns
+
+PART_BYTES = 4 << 20
+"""Lines that are decoded at once."""
+
+
+def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
+    """Decode the footer, the rows, the promoted fields and the rollups of a pack.
+
+    Args:
+        footer_bytes: what the index says that readers need of its end.
+
+    Raises: CorruptData.
+    """
+    tail = data.slice(max(len(data) - footer_bytes, 0))
+    try:
+        footer = PackFooter.decode(tail, object_bytes=len(data))
+        _ = footer.digests
+        whole = PackSelection.whole(footer)
+        for part in whole.split(PART_BYTES):
+            _check_rows(FetchedRows(part, data))
+        counts = Counter[int]()
+        for block, table in decoded_blocks(footer, data, footer.rollups):
+            counts[block.interval_ns] += int(table.columns.entries.sum())
+    except (pa.ArrowException, OSError, LookupError, ValueError) as error:
+        raise Undecodable(f"{type(error).__name__}: {error}") from error
+    # Rollups of version 2, which have no fixed interval, leave out quiet streams.
+    for interval_ns, count in counts.items():
+        if interval_ns and count != footer.rows:
+            raise Undecodable(f"its rollups count {count} of {footer.rows} entries")
+
+
+def _check_rows(part: FetchedRows) -> None:
+    """Decode with pyarrow, and compare with what `parquet_pages` makes of the texts."""
+    selection, footer = part.selection, part.selection.footer
+    layouts = filter(None, (footer.promoted[n] for n in selection.row_groups.tolist()))
+    coded = sorted({name for each in layouts for name in each.columns.values()})
+    texts = ["line", *selection.metadata_columns.values()]
+    texts += [UNPARSED] if UNPARSED in footer.parquet.column_names else []
+    decoded([part], coded, coded=coded)
+    rows = decoded([part], {*column_names_of([selection], Columns()), *texts})
+    if len(rows.batch(Columns())) != selection.rows_stored:
+        raise Undecodable(f"row group {selection.row_groups[0]} has rows of no chunk")
+    for name in texts:
+        excerpt, data = verified([part], [name])
+        if excerpt.plain_bytes <= PLAIN_BYTES_MAX:
+            own = texts_of(excerpt, data, rows.rows.numbers)
+            if own is not None and not own[name].equals(rows.column(name)):
+                raise Undecodable(f"{excerpt}: two decoders find different texts")

@@ -1,0 +1,277 @@
+"""Decode columns of the selected row groups of packs. Pure.
+
+Only the wanted column chunks are touched, and each is verified before it is decoded.
+Row groups of several packs can be decoded as one table, because a table has a fixed
+cost that exceeds that of a small service's rows in one pack.
+"""
+
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
+from loki_py.chunks.pack.parquet_footer import Excerpt
+from loki_py.chunks.pack.parquet_pages import PLAIN_BYTES_MAX, texts_of, viewed_texts
+from loki_py.chunks.pack.row_selection import RowSelection, select_rows
+from loki_py.chunks.pack.schema import NANOS_PER_TICK, REST
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.errors import Undecodable
+from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_arrays
+from loki_py.model.runs import run_starts
+from loki_py.scan.spec import Columns
+
+SPARSE_SHARE, SKIPPED_VALUES_MIN = 1 / 4, 16_384
+"""Texts are taken out of their pages if at most this share of the rows is selected, and
+so many values are skipped. Else that takes more memory or time than pyarrow does."""
+
+_TEXT_TYPE = pa.large_string()
+_NOT_TEXTS = frozenset({"timestamp", "nanos", REST})
+
+
+class FetchedRows(NamedTuple):
+    """Rows of a pack, and the bytes of the columns that are to be decoded."""
+
+    selection: PackSelection
+    fetched: Fetched
+
+
+def layout_of(selection: PackSelection, columns: Columns) -> Hashable:
+    """Return what is equal for rows whose columns can be decoded as one table."""
+    metadata = _metadata_columns([selection], columns)
+    scan = id(selection.streams), selection.start_ns, selection.end_ns
+    return scan, selection.footer.version, selection.footer.has_rest, *metadata.items()
+
+
+def _metadata_columns(
+    selections: Sequence[PackSelection], columns: Columns
+) -> Mapping[str, str]:
+    return {
+        name: column
+        for each in selections
+        for name, column in each.metadata_columns.items()
+        if columns.metadata is None or name in columns.metadata
+    }
+
+
+def column_names_of(selections: Sequence[PackSelection], columns: Columns) -> list[str]:
+    """Return the columns of the files that hold these columns of a batch."""
+    has_nanos = selections[0].footer.version > 1
+    names = ["timestamp", "nanos"] if has_nanos else ["timestamp"]
+    names += ["line"] if columns.line else []
+    return names + metadata_names_of(selections, columns)
+
+
+def metadata_names_of(
+    selections: Sequence[PackSelection], columns: Columns
+) -> list[str]:
+    """Return those of them that hold metadata."""
+    names = list(_metadata_columns(selections, columns).values())
+    if selections[0].footer.has_rest and columns.metadata != frozenset():
+        names.append(REST)
+    return names
+
+
+@dataclass(frozen=True, slots=True)
+class Decoded:
+    """Columns of the row groups of some selections, and which of their rows they want.
+
+    Attributes:
+        table: columns with all rows.
+        ends: by selection, the row of the table before which its row groups end.
+        taken: columns with only the wanted rows.
+    """
+
+    selections: Sequence[PackSelection]
+    table: "pa.Table"
+    ends: Sequence[int]
+    timestamp_ns: Timestamps
+    rows: RowSelection
+    taken: Mapping[str, "pa.Array"] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, selections: Sequence[PackSelection], table: "pa.Table") -> "Decoded":
+        row_first, ends = [], [0]
+        for each in selections:
+            _, skipped = _sizes_and_skipped(each)
+            group = each.row_groups.searchsorted(each.row_group)
+            row_first.append(each.row_first - skipped[group] + ends[-1])
+            ends.append(ends[-1] + each.rows_stored)
+        first = selections[0]
+        if "timestamp" not in table.column_names:
+            times = np.full(ends[-1], first.min_ns)  # all count as in time
+        else:
+            times = _whole(table["timestamp"]).view(pa.int64()).to_numpy()
+        if "nanos" in table.column_names:  # version 1 has ns in `timestamp`
+            # The product may be beyond int64 where the sum is not: both wrap.
+            times = times * NANOS_PER_TICK
+            times += _whole(table["nanos"]).to_numpy()
+        rows = select_rows(
+            joined_arrays([each.stream for each in selections]),
+            joined_arrays(row_first),
+            joined_arrays([each.rows for each in selections]),
+            times,
+            start_ns=first.start_ns,
+            end_ns=first.end_ns,
+        )
+        return cls(selections, table, ends[1:], times, rows)
+
+    @property
+    def edges(self) -> Rows:
+        """Where the wanted rows of each selection begin, and the end."""
+        return self.rows.numbers.searchsorted([0, *self.ends])
+
+    def selections_of(self, rows: Rows) -> list[PackSelection]:
+        """Return some of the wanted rows, ascending, to read their other columns."""
+        in_pack = joined_arrays([*map(_decoded_rows_of, self.selections)])
+        numbers = self.rows.of_numbers(in_pack)[rows]
+        spans = pairwise(rows.searchsorted(self.edges).tolist())
+        return [
+            _with_rows(each, numbers[start:end])
+            for each, (start, end) in zip(self.selections, spans, strict=True)
+        ]
+
+    def column(self, name: str | None, kind: "pa.DataType" = _TEXT_TYPE) -> "pa.Array":
+        """Return the wanted rows of a column; nulls for None."""
+        if name is None:
+            return pa.nulls(len(self.rows.stream), kind)
+        if name in self.taken:
+            return self.taken[name]
+        values = self.rows.of_column(_whole(self.table[name]))
+        return values if values.type == kind else values.cast(kind)
+
+    def batch(self, columns: Columns) -> EntryBatch:
+        first = self.selections[0]
+        metadata = {
+            name: values
+            for name, column in _metadata_columns(self.selections, columns).items()
+            if (values := self._unless_null(column)) is not None
+        }
+        has_rest = first.footer.has_rest and columns.metadata != frozenset()
+        return EntryBatch(
+            first.streams,
+            self.rows.stream,
+            self.rows.of_numbers(self.timestamp_ns),
+            self.column("line") if columns.line else None,
+            metadata,
+            self._unless_null(REST) if has_rest else None,
+        )
+
+    def _unless_null(self, name: str) -> "pa.Array | None":
+        if name not in self.taken and self.table[name].null_count == len(self.table):
+            return None
+        values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
+        return None if values.null_count == len(values) else values
+
+
+def _sizes_and_skipped(selection: PackSelection) -> tuple[Rows, Rows]:
+    """Return by selected row group its rows, and the unselected ones' before it."""
+    footer, groups = selection.footer, selection.row_groups
+    ends = footer.row_ends[groups]
+    sizes = ends - footer.row_starts[groups]
+    return sizes, ends - np.cumsum(sizes)
+
+
+def _decoded_rows_of(selection: PackSelection) -> Rows:
+    """Return all rows of the selected row groups, counted through the pack."""
+    sizes, skipped = _sizes_and_skipped(selection)
+    return np.arange(selection.rows_stored) + np.repeat(skipped, sizes)
+
+
+def _with_rows(selection: PackSelection, numbers: Rows) -> PackSelection:
+    starts = run_starts(numbers - np.arange(len(numbers)))
+    lengths = np.diff(starts, append=len(numbers))
+    return selection.within(numbers[starts], numbers[starts] + lengths)
+
+
+def decoded_read(
+    selection: PackSelection, names: Collection[str], *, coded: Sequence[str] = ()
+) -> PackRead[Decoded]:
+    """Return the read of some columns of one pack; see `decoded`."""
+    return PackRead(
+        selection.footer.checksums.covering(_excerpt_of(selection, names).ranges()),
+        lambda fetched: decoded([FetchedRows(selection, fetched)], names, coded=coded),
+    )
+
+
+def decoded(
+    parts: Sequence[FetchedRows],
+    names: Collection[str],
+    *,
+    coded: Sequence[str] = (),
+    as_views: bool = False,
+) -> Decoded:
+    """Return some columns of the files.
+
+    Args:
+        parts: with equal `layout_of`, and none without rows.
+        coded: the columns that stay dictionary-encoded.
+        as_views: whether lines may be string views, which saves copies of them.
+
+    Raises: CorruptData.
+    """
+    selections = [part.selection for part in parts]
+    if not names:
+        return Decoded.of(selections, pa.table({}))
+    texts = {*names}.difference(_NOT_TEXTS, coded)
+    stored = sum(each.rows_stored for each in selections)
+    wanted = sum(each.rows_max for each in selections)
+    is_sparse = (
+        wanted <= stored * SPARSE_SHARE
+        and (stored - wanted) * len(texts) >= SKIPPED_VALUES_MIN
+    )
+    if not is_sparse:
+        texts &= {"line"} if as_views else set()
+    if texts and _plain_bytes_of(selections, texts) <= PLAIN_BYTES_MAX:
+        others = verified(parts, {*names} - texts)
+        found = Decoded.of(selections, _table_of(*others, coded))
+        paged, rows = verified(parts, texts), found.rows.numbers
+        if is_sparse and (taken := texts_of(*paged, rows)) is not None:
+            return replace(found, taken=taken)
+        if not is_sparse and (lines := viewed_texts(*paged, rows)) is not None:
+            return replace(found, taken={"line": lines})
+    return Decoded.of(selections, _table_of(*verified(parts, {*names}), coded))
+
+
+def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
+    return selection.footer.parquet.excerpt(selection.row_groups, names)
+
+
+def _plain_bytes_of(selections: Sequence[PackSelection], names: Collection[str]) -> int:
+    return sum(_excerpt_of(each, names).plain_bytes for each in selections)
+
+
+def verified(
+    parts: Sequence[FetchedRows], names: Collection[str]
+) -> "tuple[Excerpt, list[pa.Buffer]]":
+    """Return the excerpt with these columns of all parts, and its bytes."""
+    excerpts, data = [], []
+    for selection, fetched in parts:
+        excerpts.append(_excerpt_of(selection, names))
+        data += selection.footer.checksums.checked(fetched, excerpts[-1].ranges())
+    return Excerpt.joined(excerpts), data
+
+
+def _table_of(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], coded: Sequence[str]
+) -> "pa.Table":
+    try:
+        parquet = pq.ParquetFile(
+            excerpt.file_of(data),
+            pre_buffer=False,
+            read_dictionary=coded,
+            # With large strings, pyarrow would ignore `read_dictionary`.
+            binary_type=None if coded else pa.large_binary(),
+        )
+        return parquet.read(use_threads=False)
+    except (pa.ArrowException, OSError) as error:
+        raise Undecodable(f"{excerpt}: {error}") from error
+
+
+def _whole(column: "pa.ChunkedArray") -> "pa.Array":
+    """Return the column as one array, without copying if it is one already."""
+    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()

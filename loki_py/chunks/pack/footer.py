@@ -1,0 +1,251 @@
+"""The footer of a pack: where its columns, Bloom filters and rollups lie.
+
+Differences between the format's versions end here, as far as possible. Pure.
+"""
+
+import json
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property, reduce
+from operator import or_
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import polars as pl
+import pyarrow as pa
+
+from loki_py.base.encoding.parquet_check import KEY_TENANT, KEY_WRITER
+from loki_py.chunks.pack import format as pack_format
+from loki_py.chunks.pack.digests import PackDigests, decode_pack_digests
+from loki_py.chunks.pack.parquet_footer import ParquetFooter
+from loki_py.chunks.pack.schema import FIELD_COLUMNS, REST, UNPARSED
+from loki_py.chunks.tables import table_of_text
+from loki_py.errors import UnknownVersion
+from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.scan.line_fields import WantedFields
+
+UNNAMED_WINDOW = 11
+"""Of the Bloom filters of packs that do not name theirs."""
+
+
+@dataclass(frozen=True, slots=True)
+class FilterLayout:
+    """Where the Bloom filters of a pack lie.
+
+    Attributes:
+        start: offset of the first partition.
+        partition_bytes: each row group's share of a partition; empty without filters.
+        window: of how many neighbouring n-grams one was chosen by its rank.
+        in_grid: whether n-grams were chosen by position, as flushes of version 2 did.
+        has_metadata: whether they cover metadata values.
+    """
+
+    start: int
+    partition_bytes: npt.NDArray[np.int64]
+    window: int = UNNAMED_WINDOW
+    in_grid: bool = False
+    has_metadata: bool = True
+
+
+class RollupBlock(NamedTuple):
+    """The rollups of some consecutive rows, and where they lie.
+
+    Attributes:
+        interval_ns: their resolution; 0 in version 2, where it differs by stream.
+    """
+
+    interval_ns: int
+    row_first: int
+    rows: int
+    offset: int
+    length: int
+    unpacked_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class PromotedColumns:
+    """The promoted fields of a row group.
+
+    Attributes:
+        parser: the parser that finds them.
+        columns: the column of each field.
+        others: all other fields that it may find in these lines; None if unknown.
+        foreign: the fields that the other parser may find in them; None if unknown.
+        unparsed: the column with the lines that the fields do not describe, if any.
+    """
+
+    parser: str
+    columns: Mapping[str, str]
+    others: frozenset[str] | None = None
+    foreign: frozenset[str] | None = None
+    unparsed: str | None = None
+
+    def serves(self, query: WantedFields, names: Collection[str]) -> bool:
+        """Return whether each of the fields has a column, or is in no line."""
+        is_alone = self.foreign is not None and self.foreign.isdisjoint(names)
+        if self.parser not in query.parsers or (query.runs_both and not is_alone):
+            return False
+        return all(
+            name in self.columns or not (self.others is None or name in self.others)
+            for name in names
+        )
+
+
+class PackFooter:
+    """Everything about a pack but its rows; immutable, meant to be cached.
+
+    Attributes:
+        version, tenant, writer: as written.
+        is_merged: whether the compactor wrote it.
+        object_bytes, rows: size of the object, and its entries.
+        parquet: its columns, and where their chunks lie.
+        row_groups: one row per row group, `pack_format.ROW_GROUP_COLUMNS`.
+        row_starts, row_ends, line_bytes, min_ns, max_ns: by row group.
+        metadata_columns: the column of each metadata name that has one.
+        has_rest: whether there is a map column for other names.
+        promoted: by row group, its promoted fields if it has any.
+    """
+
+    def __init__(self, summary: pack_format.Summary, *, object_bytes: int) -> None:
+        """See `decode`."""
+        self.checksums = summary.checksums
+        self.object_bytes = object_bytes
+        self.parquet = ParquetFooter(summary.footer)
+        values = {**self.parquet.values, **summary.properties}
+        self.version = _version_of(values)
+        self.tenant = values[KEY_TENANT.decode()]
+        self.writer = values[KEY_WRITER.decode()]
+        self.rows = int(self.parquet.rows.sum())
+        self._chunks = values[pack_format.KEY_CHUNKS]
+        self._digests = values.get(pack_format.KEY_DIGESTS, "")
+        self.row_groups = table_of_text(
+            values[pack_format.KEY_ROW_GROUPS], pack_format.ROW_GROUP_COLUMNS
+        )
+        rows, self.line_bytes, self.min_ns, self.max_ns = (
+            column.to_numpy() for column in self.row_groups
+        )
+        self.row_ends = np.cumsum(rows)
+        self.row_starts = self.row_ends - rows
+        names = self.parquet.column_names
+        self.metadata_columns = _metadata_columns_of(values, names)
+        self.has_rest = REST in names
+        used = json.loads(values.get(pack_format.KEY_METADATA_USED, "[]"))
+        self._metadata_used = [int(bits, 16) for bits in used]
+        if self.version == pack_format.FORMAT_VERSION:
+            self._read_layout(values)
+        else:
+            self._read_old_layout(values)
+
+    @classmethod
+    def decode(cls, tail: pa.Buffer, *, object_bytes: int) -> "PackFooter":
+        """Return the footer at the end of the object.
+
+        Args:
+            tail: the last bytes of the object: the index's `footer_bytes` or more.
+
+        Raises:
+            CorruptData: TruncatedData, BadMagic, BadChecksum, UnknownVersion.
+        """
+        summary = pack_format.decode_end(tail, object_bytes=object_bytes)
+        return cls(summary, object_bytes=object_bytes)
+
+    def _read_layout(self, values: Mapping[str, str]) -> None:
+        self.is_merged: bool = json.loads(values[pack_format.KEY_MERGED])
+        filters = json.loads(values[pack_format.KEY_FILTERS])
+        sizes = np.array(filters["partition_bytes"], np.int64)
+        window = filters.get("window", UNNAMED_WINDOW)
+        self.filters = FilterLayout(filters["start"], sizes, window)
+        blocks = json.loads(values[pack_format.KEY_ROLLUPS])
+        self.rollups = [RollupBlock(*block) for block in blocks]
+        fields = json.loads(values[pack_format.KEY_FIELDS])
+        layouts = [
+            PromotedColumns(
+                each["parser"],
+                dict(zip(each["fields"], FIELD_COLUMNS, strict=False)),
+                _set_of(each["others"]),
+                _set_of(each.get("foreign")),
+                UNPARSED,
+            )
+            for each in fields["layouts"]
+        ]
+        self.promoted: Sequence[PromotedColumns | None] = [
+            None if number is None else layouts[number]
+            for number in fields["row_groups"]
+        ]
+
+    def _read_old_layout(self, values: Mapping[str, str]) -> None:
+        """Read the properties of versions 1 and 2, each of which may be missing."""
+        filters, rollups, fields = (
+            json.loads(values.get(f"loki_py.{key}") or "{}")
+            for key in ("text_filters", "tallies", "fields")
+        )
+        self.is_merged = not filters.get("in_grid")
+        self.filters = FilterLayout(
+            filters.get("start", 0),
+            np.array(filters.get("shelf_bytes", ()), np.int64),
+            in_grid=not self.is_merged,
+            has_metadata=False,
+        )
+        self.rollups = []
+        if rollups.get("bytes"):
+            place = rollups["start"], rollups["bytes"], rollups["unpacked"]
+            self.rollups = [RollupBlock(0, 0, self.rows, *place)]
+        parsers = fields.get("shapes", [""] * len(self.row_groups))
+        layouts = {p: PromotedColumns(p, fields["columns"]) for p in {*parsers} if p}
+        self.promoted = [layouts.get(parser) for parser in parsers]
+
+    @property
+    def memory_bytes(self) -> int:
+        """About what the footer takes in memory."""
+        # Tables and checksums are there twice: decoded, and beside Parquet's footer.
+        tables_bytes = len(self._chunks) + 2 * len(self._digests)
+        checksums_bytes = self.checksums.ends.nbytes + self.checksums.crcs.nbytes
+        return self.parquet.memory_bytes + 2 * (tables_bytes + checksums_bytes)
+
+    @property
+    def chunks(self) -> pl.DataFrame:
+        """The chunk table, `model.chunk_refs.CHUNK_COLUMNS`; decoded at each use."""
+        return table_of_text(self._chunks, CHUNK_COLUMNS)
+
+    @cached_property
+    def digests(self) -> PackDigests | None:
+        """The range digests, which only replicated flushes of version 3 have."""
+        return decode_pack_digests(self._digests.encode())
+
+    @cached_property
+    def metadata_names(self) -> frozenset[str]:
+        """The metadata names that have a column."""
+        return frozenset(self.metadata_columns)
+
+    def metadata_columns_in(self, row_groups: Iterable[int]) -> Mapping[str, str]:
+        """Return `metadata_columns` without those known to be null in these groups."""
+        if not self._metadata_used:
+            return self.metadata_columns
+        bits = reduce(or_, map(self._metadata_used.__getitem__, row_groups), 0)
+        columns = enumerate(self.metadata_columns.items())
+        return dict(pair for at, pair in columns if bits >> at & 1)
+
+    def may_have_metadata(self, name: str) -> bool:
+        return self.has_rest or name in self.metadata_columns
+
+
+def _set_of(names: Iterable[str] | None) -> frozenset[str] | None:
+    return None if names is None else frozenset(names)
+
+
+def _version_of(values: Mapping[str, str]) -> int:
+    version = values.get(pack_format.KEY_VERSION, "none")
+    newest = pack_format.FORMAT_VERSION
+    if version not in map(str, range(1, newest + 1)):
+        raise UnknownVersion(f"pack has version {version}; known are 1 to {newest}")
+    return int(version)
+
+
+def _metadata_columns_of(
+    values: Mapping[str, str], column_names: Sequence[str]
+) -> dict[str, str]:
+    if pack_format.KEY_METADATA in values:
+        return dict(json.loads(values[pack_format.KEY_METADATA]))
+    prefixed = (name for name in column_names if name.startswith("md:"))  # version 1
+    return {name.removeprefix("md:"): name for name in prefixed}

@@ -1,0 +1,142 @@
+"""The order of rows in packs, and where row groups end.
+
+Streams are sorted by service, in block files too. In a merged pack, each service is
+also cut into time slices, so the order is (service, slice, stream, time). The rows of
+one service and slice are a *segment*. Row groups end with segments, so that a query for
+one service or one hour reads little else. Pure.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.pack.schema import SERVICE
+from loki_py.model.batch import Rows, StreamIndex
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import run_starts
+from loki_py.model.stream_list import HeldStreams
+
+ROW_GROUP_BYTES = 1 << 20
+"""Approximate size of a row group: its lines, and a part of its metadata."""
+
+MERGED_ROW_GROUP_BYTES = 1_280 << 10
+"""The same in merged packs, where real logs compress 1 % better so."""
+
+ROW_GROUP_ROWS_MAX = 1 << 16
+"""Rows of a row group, however short its lines are."""
+
+SLACK_RATIO = 4
+"""A row group may differ from its size by this part of it, to end with a stream."""
+
+COLUMN_SHARE = 1 / 400
+"""Segments share a row group if they are smaller than this part of its size for each
+column, because even an empty column chunk takes some 150 bytes."""
+
+
+def pack_order_of(
+    streams: Sequence[LabelSet], fingerprints: npt.NDArray[np.uint64] | None = None
+) -> tuple[StreamIndex, StreamIndex]:
+    """Return by stream its rank in packs, and the rank of its service.
+
+    Args:
+        streams: distinct label sets.
+        fingerprints: theirs, if they are known.
+    """
+    codes, names = HeldStreams(streams).coded(SERVICE)
+    by_name = np.argsort(np.array(names.to_pylist(), object))
+    service = np.append(np.argsort(by_name) + 1, 0)[codes].astype(np.uint32)
+    if fingerprints is None:
+        fingerprints = np.array([labels.fingerprint for labels in streams], np.uint64)
+    ranks = np.empty(len(streams), np.uint32)
+    ranks[np.lexsort((fingerprints, service))] = np.arange(len(streams))
+    return ranks, service
+
+
+@dataclass(slots=True)
+class RowGroupCutter:
+    """Decides where row groups end while batches go by.
+
+    Attributes:
+        size_bytes: the size to aim at.
+        columns_count: the columns of the pack.
+    """
+
+    size_bytes: int
+    columns_count: int
+    _open_bytes: int = 0
+    _open_rows: int = 0
+
+    def cuts(self, weights: Rows, stream: StreamIndex, segments: Rows) -> list[int]:
+        """Return the rows of the next batch before which a row group ends.
+
+        Args:
+            weights: the bytes of each row.
+            segments: the rows that begin a segment, ascending.
+        """
+        offsets = np.append(0, np.cumsum(weights)) + self._open_bytes
+        walk = _Walk(self.size_bytes, offsets, run_starts(stream), -self._open_rows)
+        starts = segments.tolist()
+        if starts[:1] != [0]:
+            walk.fill(0, starts[0] if starts else len(weights))
+        for start, end in pairwise([*starts, len(weights)]):
+            walk.begin_segment(start, end, COLUMN_SHARE * self.columns_count)
+            walk.fill(start, end)
+        self._open_bytes = int(offsets[-1]) - walk.first_byte
+        self._open_rows = len(weights) - walk.first_row
+        return walk.cuts
+
+
+class _Walk:
+    """The cuts of one batch.
+
+    Args:
+        offsets: by row and for the end, the bytes since the open row group began.
+        first_row: where that row group began; not positive.
+    """
+
+    def __init__(
+        self, size_bytes: int, offsets: Rows, stream_starts: Rows, first_row: int
+    ) -> None:
+        self._size_bytes = size_bytes
+        self._offsets = offsets
+        self._stream_starts = stream_starts
+        self.first_row, self.first_byte = first_row, 0
+        self.cuts: list[int] = []
+
+    def begin_segment(self, start: int, end: int, share_min: float) -> None:
+        before = self._offsets.item(start) - self.first_byte
+        own = self._offsets.item(end) - self._offsets.item(start)
+        if max(before, own) >= share_min * self._size_bytes:
+            self._cut(start)
+
+    def fill(self, start: int, end: int) -> None:
+        """Divide the open row group and the rows up to `end` into equal parts."""
+        slack = self._size_bytes // SLACK_RATIO
+        while True:
+            left = self._offsets.item(end) - self.first_byte
+            row = self.first_row + ROW_GROUP_ROWS_MAX
+            if left > self._size_bytes + slack:
+                parts = max(round(left / self._size_bytes), 2)
+                row = min(row, self._row_near(self.first_byte + left // parts, slack))
+            row = max(row, start, self.first_row + 1)
+            if row >= end:
+                return
+            self._cut(row)
+
+    def _row_near(self, byte: int, slack: int) -> int:
+        """Return the row at this offset, or the start of a stream that is near it."""
+        row = int(self._offsets.searchsorted(byte))
+        near = int(self._stream_starts.searchsorted(row))
+        for start in self._stream_starts[max(near - 1, 0) : near + 1].tolist():
+            is_near = abs(self._offsets.item(start) - byte) <= slack
+            if is_near and start > self.first_row:
+                return int(start)
+        return row
+
+    def _cut(self, row: int) -> None:
+        if row > self.first_row:
+            self.cuts.append(row)
+            self.first_row, self.first_byte = row, self._offsets.item(row)

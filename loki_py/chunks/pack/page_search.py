@@ -1,0 +1,110 @@
+"""Search the lines of packs in their Parquet pages, and copy only the hits. Pure.
+
+Copying lines costs as much as decompressing them. So pages are decompressed straight
+into the kernel's memory, a few at a time, and searched while the CPU has them cached.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import zstandard
+
+from loki_py.base.kernels.sandbox import Filled, Output, run
+from loki_py.chunks.pack.parquet_footer import Excerpt
+from loki_py.chunks.pack.parquet_pages import TEXTS, pages_of
+from loki_py.model.batch import Rows
+from loki_py.model.runs import run_starts
+from loki_py.scan.line_search import Needle
+
+SLICE_BYTES = 2 << 20
+"""About so much is decompressed and searched per call."""
+
+
+class PageHits(NamedTuple):
+    """The result of a search among some rows.
+
+    Attributes:
+        rows, lines: the positions of those that may pass, and their lines.
+        line_bytes: by position, for all of them.
+    """
+
+    rows: Rows
+    lines: "pa.LargeStringArray"
+    line_bytes: Rows
+
+
+def searched_pages(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows, needle: Needle
+) -> PageHits | None:
+    """Return which of some rows may pass; None unless the pages are as we write them.
+
+    Args:
+        excerpt: of one column of texts.
+        data: the bytes of its ranges.
+        rows: ascending, counted through its row groups.
+    """
+    if (found := pages_of(excerpt, data)) is None:
+        return None
+    pages, frames = found[0], found[1].tobytes()
+    kind, chunk, values, _ = pages.T
+    if (kind != TEXTS).any() or np.bincount(chunk, values).tolist() != excerpt.rows:
+        return None
+    is_wanted = np.zeros(sum(excerpt.rows), np.bool_)
+    is_wanted[rows] = True
+    try:
+        parts = [*_searched(pages, frames, is_wanted, needle, excerpt)]
+    except (zstandard.ZstdError, _OtherPages):
+        return None
+    is_hit, sizes, text = (np.concatenate(each) for each in zip(*parts, strict=True))
+    line_bytes = sizes.take(rows).astype(np.int64)
+    hits = np.flatnonzero(is_hit.take(rows))
+    offsets = np.append(0, line_bytes.take(hits).cumsum())
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(text)]
+    lines = pa.Array.from_buffers(pa.large_string(), len(hits), buffers)
+    return PageHits(hits, lines, line_bytes)
+
+
+class _OtherPages(Exception):
+    """Pages have nulls, or other sizes than their headers say."""
+
+
+def _searched(
+    pages: Rows,
+    frames: bytes,
+    is_wanted: npt.NDArray[np.bool_],
+    needle: Needle,
+    excerpt: Excerpt,
+) -> Iterator[tuple[npt.NDArray[Any], ...]]:
+    """Yield for some pages at a time: which lines hit, all sizes, the hits' bytes."""
+    reader = zstandard.ZstdDecompressor().stream_reader(
+        frames, read_size=len(frames), read_across_frames=True
+    )
+    counts = np.ascontiguousarray(pages[:, 2:])
+    before = np.cumsum(np.vstack([[0, 0], counts]), axis=0)
+    starts = run_starts(before[:-1, 1] // SLICE_BYTES).tolist()
+    for first, end in pairwise([*starts, len(pages)]):
+        (row, start), (row_end, stop) = before[first].tolist(), before[end].tolist()
+        count, size_bytes = row_end - row, stop - start
+        _, is_hit, sizes, text, (is_valid, text_bytes) = run(
+            *("find_in_pages", Filled(size_bytes, partial(_read_into, reader))),
+            *(counts[first:end], end - first, excerpt.columns[0].is_nullable),
+            *(*needle.terms, is_wanted[row:row_end], Output(np.int64, count + 1)),
+            *(Output(np.bool_, count), Output(np.uint32, count)),
+            *(Output(np.uint8, size_bytes), Output(np.uint32, 2)),
+        )
+        if not is_valid:
+            raise _OtherPages
+        yield is_hit.copy(), sizes.copy(), text[:text_bytes].copy()
+
+
+def _read_into(reader: "zstandard.ZstdDecompressionReader", room: memoryview) -> None:
+    while room:
+        size_bytes = reader.readinto(room)
+        if not size_bytes:
+            raise _OtherPages
+        room = room[size_bytes:]

@@ -1,0 +1,225 @@
+"""Count chunks by their rollups, and find the rows that are left to read. Pure.
+
+The functions take many packs at once, because a step on the few thousand rollups of one
+pack costs less than the call that makes it.
+"""
+
+from collections.abc import Callable, Sequence
+from itertools import accumulate, pairwise
+from typing import NamedTuple, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.chunks.pack.footer import RollupBlock
+from loki_py.chunks.pack.rollups import (
+    HOUR_NS,
+    MINUTE_NS,
+    Kinds,
+    RollupColumns,
+    RollupTable,
+    bounds_of,
+    slots_of,
+)
+from loki_py.chunks.pack.selection import PackChunks, PackSelection
+from loki_py.model.batch import Rows
+from loki_py.model.rollups import ROLLUP_NAMES, RollupQuery, Rollups
+from loki_py.model.runs import StreamRuns
+
+SAMPLED_SLOTS = 128
+"""Slots that are compared with a query's steps to choose the resolution."""
+
+_PACK_SHIFT = 40
+"""Rows of several packs are told apart by the pack's number in the higher bits."""
+
+_Mask: TypeAlias = npt.NDArray[np.bool_]
+Excluded: TypeAlias = Callable[[StreamRuns], _Mask]
+
+
+class PackRollups(NamedTuple):
+    """Chunks, and the intact ones of their `blocks_for`.
+
+    Attributes:
+        exclude: marks the spans that must be read anyway.
+    """
+
+    chunks: PackChunks
+    tables: Sequence[RollupTable]
+    exclude: Excluded | None = None
+
+
+def blocks_for(
+    packs: Sequence[PackChunks], query: RollupQuery
+) -> list[list[RollupBlock]]:
+    """Return for chunks of one scan the blocks that can count them, if any can."""
+    found = []
+    for chunks, chosen_ns in zip(packs, _intervals_for(packs, query), strict=True):
+        footer, starts = chunks.footer, chunks.row_first
+        interval_ns = chosen_ns if footer.version > 2 else 0
+        blocks = [each for each in footer.rollups if each.interval_ns == interval_ns]
+        if len(blocks) > 1:
+            ends = starts + chunks.rows
+            blocks = [
+                block
+                for block in blocks
+                if ends.searchsorted(block.row_first, side="right")
+                < starts.searchsorted(block.row_first + block.rows)
+            ]
+        found.append(blocks if _have_metadata(chunks, query.rollup_metadata) else [])
+    return found
+
+
+def _have_metadata(chunks: PackChunks, wanted: frozenset[str] | None) -> bool:
+    """Return whether rollups are split by all metadata that may be a wanted label."""
+    footer = chunks.footer
+    split_by: Sequence[str] = ROLLUP_NAMES
+    if footer.version == 2:
+        split_by = () if footer.has_rest else ROLLUP_NAMES[:1]
+    if wanted is None:
+        return not footer.has_rest and {*chunks.selection.metadata_columns} <= {
+            *split_by
+        }
+    names = wanted.difference(split_by)
+    if not footer.has_rest and (names := names & footer.metadata_names):
+        names = names.intersection(chunks.selection.metadata_columns)
+    used = np.unique(chunks.stream).tolist() if names else []
+    # Metadata that is named like a label of its stream becomes `<name>_extracted`.
+    return all(
+        f"{name}_extracted" not in wanted
+        and all(chunks.streams[stream].get(name) for stream in used)
+        for name in names
+    )
+
+
+def _intervals_for(packs: Sequence[PackChunks], query: RollupQuery) -> list[int | None]:
+    """Return by pack hours if all of them fit the query, else minutes if most do."""
+    low, high = _bounds_by_pack(packs)
+    scanned = np.stack([low, high]).clip(packs[0].start_ns, packs[0].end_ns - 1)
+    found: list[int | None] = [None] * len(packs)
+    for interval_ns, share in ((HOUR_NS, 1), (MINUTE_NS, 0.5)):
+        first, last = slots_of(scanned, interval_ns)
+        count = min(int((last - first).max()) + 1, SAMPLED_SLOTS)
+        slots = first + (last - first) * np.arange(count)[:, None] // max(count - 1, 1)
+        times = (t.clip(low, high).ravel() for t in bounds_of(slots | 1, interval_ns))
+        fitting = _fit(next(times), next(times), packs[0], query).reshape(slots.shape)
+        for at in np.flatnonzero(fitting.mean(axis=0) >= share).tolist():
+            found[at] = found[at] or interval_ns
+        if all(found):
+            break
+    return found
+
+
+def _bounds_by_pack(packs: Sequence[PackChunks]) -> Rows:
+    return np.array([chunks.bounds_ns for chunks in packs], np.int64).T
+
+
+def _fit(min_ns: Rows, max_ns: Rows, scan: PackChunks, query: RollupQuery) -> _Mask:
+    is_inside = (min_ns >= scan.start_ns) & (max_ns < scan.end_ns)
+    return is_inside & query.are_alike(min_ns, max_ns)
+
+
+class _Joined(NamedTuple):
+    """The tables of several packs as one, with times clipped to those of the chunks.
+
+    Attributes:
+        edges: where the rollups of each pack begin, and the end.
+    """
+
+    columns: RollupColumns
+    min_ns: Rows
+    max_ns: Rows
+    kinds: Kinds
+    edges: Sequence[int]
+
+    @classmethod
+    def of(cls, packs: Sequence[PackRollups]) -> "_Joined":
+        owner = np.repeat(np.arange(len(packs)), [len(each.tables) for each in packs])
+        tables = [table for each in packs for table in each.tables]
+        near = [_near(table, each.chunks) for each in packs for table in each.tables]
+        counts = np.array([len(each.row) for each in near])
+        row, rows, time, kind, *sums = (
+            np.concatenate(column, dtype=np.int64) for column in zip(*near, strict=True)
+        )
+        times_counts = np.array([len(table.min_ns) for table in tables])
+        kinds_counts = np.array([len(table.kinds) for table in tables])
+        row += (owner << _PACK_SHIFT).repeat(counts)
+        time += (times_counts.cumsum() - times_counts).repeat(counts)
+        kind += (kinds_counts.cumsum() - kinds_counts).repeat(counts)
+        kinds: Kinds = {}
+        numbers = [kinds.setdefault(k, len(kinds)) for t in tables for k in t.kinds]
+        bounds = _bounds_by_pack([each.chunks for each in packs])
+        low, high = bounds.take(owner.repeat(times_counts), axis=1)
+        return cls(
+            RollupColumns(row, rows, time, np.take(numbers, kind), *sums),
+            np.concatenate([table.min_ns for table in tables]).clip(low, high),
+            np.concatenate([table.max_ns for table in tables]).clip(low, high),
+            kinds,
+            [0, *accumulate(np.bincount(owner, counts).astype(np.int64).tolist())],
+        )
+
+
+def _near(table: RollupTable, chunks: PackChunks) -> RollupColumns:
+    """Return the rollups from the first row of the chunks to the last."""
+    rows = chunks.row_first[0], chunks.row_first[-1] + chunks.rows[-1]
+    near = slice(*table.columns.row.searchsorted(rows).tolist())
+    return RollupColumns(*(column[near] for column in table.columns))
+
+
+def counted(
+    packs: Sequence[PackRollups], query: RollupQuery
+) -> tuple[Rollups, list[PackSelection | None]]:
+    """Return the rollups that fit the query, and by pack the rows that they leave.
+
+    Args:
+        packs: of one scan; each has a table.
+    """
+    scan, joined = packs[0].chunks, _Joined.of(packs)
+    columns, time = joined.columns, joined.columns.time
+    stream, is_selected = _streams_of(columns, [each.chunks for each in packs])
+    is_counted = is_selected & _fit(joined.min_ns, joined.max_ns, scan, query).take(
+        time
+    )
+    is_outside = (joined.max_ns < scan.start_ns) | (joined.min_ns >= scan.end_ns)
+    left: list[PackSelection | None] = []
+    for (chunks, _, exclude), span in zip(packs, pairwise(joined.edges), strict=True):
+        own = slice(*span)
+        if exclude is not None:
+            times = joined.min_ns[time[own]], joined.max_ns[time[own]]
+            is_counted[own] &= ~exclude(StreamRuns(stream[own], *times))
+        if columns.entries[own].sum(where=is_counted[own]) == chunks.rows.sum():
+            left.append(None)
+            continue
+        is_done = is_counted[own] | is_outside[time[own]]
+        starts = columns.row[own][is_done] % (1 << _PACK_SHIFT)
+        left.append(_without(chunks, starts, starts + columns.rows[own][is_done]))
+    some = slice(None) if is_counted.all() else np.flatnonzero(is_counted)
+    values = {
+        name: pa.array([each[at] for each in joined.kinds], pa.large_string())
+        for at, name in enumerate(ROLLUP_NAMES)
+    }
+    _, _, time, kind, *sums = (column[some] for column in columns)
+    return Rollups(stream[some], joined.min_ns.take(time), kind, values, *sums), left
+
+
+def _streams_of(
+    columns: RollupColumns, packs: Sequence[PackChunks]
+) -> tuple[npt.NDArray[np.uint32], _Mask]:
+    """Return the stream of each rollup, and whether its span lies within the chunks."""
+    starts = np.concatenate(
+        [each.row_first + (at << _PACK_SHIFT) for at, each in enumerate(packs)]
+    )
+    ends = starts + np.concatenate([each.rows for each in packs])
+    # By chunk, where the stretch of adjoining chunks ends that it is part of.
+    last = np.flatnonzero(np.append(starts[1:] != ends[:-1], True))
+    reach = np.repeat(ends[last], np.diff(last, prepend=-1))
+    counts = np.diff(columns.row.searchsorted(starts), append=len(columns.row))
+    stream = np.concatenate([each.stream for each in packs]).repeat(counts)
+    return stream, columns.row + columns.rows <= reach.repeat(counts)
+
+
+def _without(chunks: PackChunks, starts: Rows, ends: Rows) -> PackSelection | None:
+    """Return the rows outside some spans, which ascend and may repeat."""
+    is_gap = np.flatnonzero(starts[1:] > ends[:-1])
+    starts = np.append(starts[:1], starts[is_gap + 1])
+    return chunks.selection.without(starts, np.append(ends[is_gap], ends[-1:])) or None

@@ -1,0 +1,139 @@
+"""Count the rows of a pack into blocks of rollups; see `rollups`. Pure."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.base.encoding.writer_options import ipc_options
+from loki_py.chunks.pack.footer import RollupBlock
+from loki_py.chunks.pack.rollups import (
+    HOUR_NS,
+    MINUTE_NS,
+    SUMS,
+    Kinds,
+    dense_ids,
+    narrowed,
+    slots_of,
+)
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.rollups import ROLLUP_NAMES
+
+BLOCK_ROLLUPS = 8_192
+"""A block is closed once it has this many. A query reads the blocks of its streams."""
+
+_Mask: TypeAlias = npt.NDArray[np.bool_]
+
+
+class _Groups(NamedTuple):
+    """Entries or rollups in file order.
+
+    Attributes:
+        is_first: whether it begins a span.
+        sums: by the names in SUMS.
+    """
+
+    is_first: _Mask
+    slot: Rows
+    kind: Rows
+    sums: Sequence[Rows]
+
+
+def _summed(
+    starts_run: _Mask, slot: Rows, kind: Rows, sums: Sequence[Rows]
+) -> tuple[_Groups, _Mask]:
+    """Return the sums by run, slot and kind, and which of them begin a run."""
+    is_first = starts_run.copy()
+    is_first[1:] |= slot[1:] != slot[:-1]
+    kinds = int(kind.max()) + 1
+    keys, group = dense_ids((np.cumsum(is_first) - 1) * kinds + kind)
+    span, kind = np.divmod(keys, kinds)
+    source = np.flatnonzero(is_first)[span]
+    begins = np.diff(span, prepend=-1) > 0
+    totals = [np.bincount(group, each).astype(np.int64) for each in sums]
+    return _Groups(begins, slot[source], kind, totals), begins & starts_run[source]
+
+
+@dataclass(slots=True)
+class _OpenBlock:
+    """The rollups of one resolution that are not encoded yet."""
+
+    interval_ns: int
+    row_first: int = 0
+    groups: list[_Groups] = field(default_factory=list)
+    kinds: Kinds = field(default_factory=dict)
+
+    def add(self, groups: _Groups, kinds: Sequence[tuple[str | None, ...]]) -> None:
+        numbers = [self.kinds.setdefault(each, len(self.kinds)) for each in kinds]
+        self.groups.append(groups._replace(kind=np.array(numbers)[groups.kind]))
+
+    def encode(self) -> tuple[RollupBlock, bytes]:
+        """Return the block, without its offset, and begin the next one."""
+        is_first, slot, kind, sums = (
+            np.concatenate(column, axis=-1) for column in zip(*self.groups, strict=True)
+        )
+        columns = {
+            "is_first": is_first,
+            "slot": narrowed(np.diff(slot, prepend=slot[0])),
+            "kind": narrowed(kind),
+            **dict(zip(SUMS, map(narrowed, sums), strict=True)),
+        }
+        kinds = dict(zip(ROLLUP_NAMES, zip(*self.kinds, strict=True), strict=True))
+        header = {"first_slot": str(slot[0]), "kinds": json.dumps(kinds)}
+        table = pa.table(columns, metadata=header)
+        sink = pa.BufferOutputStream()
+        with pa.ipc.new_stream(sink, table.schema, options=ipc_options()) as writer:
+            writer.write_table(table)
+        plain = sink.getvalue()
+        data = pa.compress(plain, codec="zstd", asbytes=True)
+        place = self.row_first, int(sums[0].sum())
+        self.row_first, self.groups, self.kinds = sum(place), [], {}
+        return RollupBlock(self.interval_ns, *place, 0, len(data), len(plain)), data
+
+
+class RollupWriter:
+    """Makes the rollups of a pack from its rows, in file order."""
+
+    def __init__(self) -> None:
+        self._open = [_OpenBlock(MINUTE_NS), _OpenBlock(HOUR_NS)]
+        self._blocks: list[tuple[RollupBlock, bytes]] = []
+
+    def append(self, batch: EntryBatch, line_bytes: Rows, metadata_bytes: Rows) -> None:
+        """Count one or more rows, which have ROLLUP_NAMES as columns if at all."""
+        kinds, kind = _kinds_of(batch)
+        starts_run = np.append(True, batch.stream[1:] != batch.stream[:-1])
+        slot = slots_of(batch.timestamp_ns, MINUTE_NS)
+        sums = [np.ones(len(batch), np.int64), line_bytes, metadata_bytes]
+        minutes, starts_run = _summed(starts_run, slot, kind, sums)
+        slot = slots_of(minutes.slot, 2 * HOUR_NS // MINUTE_NS)
+        hours, _ = _summed(starts_run, slot, minutes.kind, minutes.sums)
+        for block, groups in zip(self._open, (minutes, hours), strict=True):
+            block.add(groups, kinds)
+            if sum(len(each.slot) for each in block.groups) >= BLOCK_ROLLUPS:
+                self._blocks.append(block.encode())
+
+    def close(self) -> list[tuple[RollupBlock, bytes]]:
+        """Return all blocks by resolution and row; their offsets are not set."""
+        self._blocks += [block.encode() for block in self._open if block.groups]
+        return sorted(self._blocks)
+
+
+def _kinds_of(batch: EntryBatch) -> tuple[list[tuple[str | None, ...]], Rows]:
+    """Return the combinations of values that occur, and which one each row has."""
+    kinds: list[tuple[str | None, ...]] = [()]
+    kind = np.zeros(len(batch), np.int64)
+    for name in ROLLUP_NAMES:
+        column = batch.metadata.get(name)
+        if column is None or column.null_count == len(column):
+            kinds = [(*each, None) for each in kinds]
+            continue
+        coded = column.dictionary_encode(null_encoding="encode")
+        values = coded.dictionary.to_pylist()
+        keys, kind = dense_ids(kind * len(values) + coded.indices.to_numpy())
+        pairs = (divmod(key, len(values)) for key in keys.tolist())
+        kinds = [(*kinds[before], values[own]) for before, own in pairs]
+    return kinds, kind

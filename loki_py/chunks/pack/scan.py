@@ -1,0 +1,118 @@
+"""Decode rows of packs for a query: search their lines, then decode the rest. Pure."""
+
+from collections.abc import Hashable, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby, pairwise
+from typing import NamedTuple
+
+import numpy as np
+
+from loki_py.chunks.pack.decoding import (
+    Decoded,
+    FetchedRows,
+    column_names_of,
+    decoded,
+    layout_of,
+    metadata_names_of,
+    verified,
+)
+from loki_py.chunks.pack.page_search import searched_pages
+from loki_py.chunks.pack.reader import FieldColumns, field_columns_of, row_read
+from loki_py.chunks.pack.selection import PackSelection
+from loki_py.model.batch import EntryBatch
+from loki_py.scan.line_fields import WantedFields
+from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Needle
+from loki_py.scan.spec import TIMES_ONLY, Columns
+
+
+class Scanned(NamedTuple):
+    """The rows that may pass, and the rows and line bytes that were decoded."""
+
+    batch: EntryBatch
+    rows: int
+    line_bytes: int
+
+    @classmethod
+    def of(cls, batch: EntryBatch) -> "Scanned":
+        line_bytes = 0 if batch.line is None else batch.total_line_bytes()
+        return cls(batch, len(batch), line_bytes)
+
+
+def scanned(
+    parts: Sequence[FetchedRows],
+    columns: Columns,
+    *,
+    fields: WantedFields | None = None,
+) -> Iterator[Scanned]:
+    """Yield `row_read` of each part, without the rows that the search rules out.
+
+    Neighbours that store the columns alike are decoded and searched together.
+
+    Raises: CorruptData.
+    """
+
+    def layout(part: FetchedRows) -> tuple[Hashable, FieldColumns | None] | None:
+        promoted = {*field_columns_of(part.selection, fields)}
+        if not part.selection or len(promoted) > 1:
+            return None
+        return layout_of(part.selection, columns), next(iter(promoted), None)
+
+    for shared, group in groupby(parts, layout):
+        alike = list(group)
+        selections = [part.selection for part in alike]
+        if shared is None:
+            for selection, fetched in alike:
+                read = row_read(selection, columns, fields=fields)
+                yield Scanned.of(read.decode(fetched))
+        elif promoted := shared[1]:
+            names = promoted.names(selections, columns)
+            rows = decoded(alike, names, coded=promoted.coded)
+            yield from _by_part(promoted.batch(rows, columns), rows)
+        elif found := _searched(alike, columns):
+            yield from found
+        else:
+            names = column_names_of(selections, columns)
+            rows = decoded(alike, names, as_views=columns.is_transient)
+            yield from _by_part(rows.batch(columns), rows)
+
+
+def _by_part(batch: EntryBatch, rows: Decoded) -> Iterator[Scanned]:
+    return (Scanned.of(batch.slice(*span)) for span in pairwise(rows.edges.tolist()))
+
+
+def _needle_of(selections: Sequence[PackSelection], columns: Columns) -> Needle | None:
+    rows_count = sum(each.rows_max for each in selections)
+    if not (columns.search and columns.line) or rows_count < SEARCHED_ROWS_MIN:
+        return None
+    names = {name for each in selections for name in each.metadata_columns}
+    has_rest = selections[0].footer.has_rest
+    return columns.search.needle_for(selections[0].streams, None if has_rest else names)
+
+
+def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] | None:
+    """Search the lines; decode other columns only in the row groups with a hit."""
+    selections = [part.selection for part in parts]
+    if (needle := _needle_of(selections, columns)) is None:
+        return None
+    is_in_time = all(each.is_in_time for each in selections)
+    times = [] if is_in_time else column_names_of(selections, TIMES_ONLY)
+    located = decoded(parts, times)
+    hits = searched_pages(*verified(parts, ["line"]), located.rows.numbers, needle)
+    if hits is None:
+        return None
+    rows, edges = hits.rows, located.edges
+    needle.note_hits(len(rows), len(hits.line_bytes))
+    batch = located.batch(TIMES_ONLY).take(rows)
+    wanted = replace(columns, line=False)
+    if len(rows) and (is_in_time or metadata_names_of(selections, wanted)):
+        pairs = zip(located.selections_of(rows), parts, strict=True)
+        matching = [FetchedRows(some, part.fetched) for some, part in pairs if some]
+        names = column_names_of([part.selection for part in matching], wanted)
+        batch = decoded(matching, names).batch(wanted)
+    batch = replace(batch, line=hits.lines, found=needle.found)
+    line_bytes = np.diff(np.append(0, hits.line_bytes.cumsum())[edges]).tolist()
+    spans = pairwise(rows.searchsorted(edges).tolist())
+    return [
+        Scanned(batch.slice(*span), *read)
+        for span, *read in zip(spans, np.diff(edges).tolist(), line_bytes, strict=True)
+    ]

@@ -1,0 +1,101 @@
+"""The columns of packs: names, types and Iceberg field ids (docs/formats/pack.md).
+
+A field id has the same meaning in every pack, so that one table can be made of all of
+them. Pure.
+"""
+
+from collections.abc import Iterable, Mapping
+
+import pyarrow as pa
+
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.model.batch import METADATA_COLUMNS_MAX
+from loki_py.model.rollups import ROLLUP_NAMES
+
+SERVICE = "service_name"
+"""The label by which streams are sorted, and its column."""
+
+REST = "metadata"
+"""The map column for the metadata names that have no column of their own."""
+
+FIELD_COLUMNS = tuple(f"_loki_field_{number}" for number in range(8))
+"""Hold promoted fields; the footer says which, for each row group."""
+
+UNPARSED = "_loki_unparsed"
+"""Holds a copy of each line that the promoted fields do not describe."""
+
+TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
+NANOS_PER_TICK = 1_000
+"""`timestamp` has µs, `nanos` the remainder."""
+
+METADATA_IDS = range(1_000, 2_000_000_000)
+"""Field ids of metadata columns; lower ones belong to the fixed columns."""
+
+_UNPARSED_ID = 100
+_FIXED = ("stream", "timestamp", "nanos", SERVICE, "labels", "line", REST)
+
+
+def metadata_id_of(name: str) -> int:
+    """Return the field id of a metadata name; writers need not agree on anything."""
+    return METADATA_IDS[crc32c(name.encode()) % len(METADATA_IDS)]
+
+
+def metadata_columns_of(names: Iterable[str]) -> dict[str, str]:
+    """Return the column of each metadata name that gets one.
+
+    A column has the same name, with `_` appended while that is taken. Case is ignored,
+    because some query engines ignore it. A name whose field id is taken gets no column.
+    """
+    taken = {"", *_FIXED, *FIELD_COLUMNS, UNPARSED}
+    ids = set()
+    columns: dict[str, str] = {}
+    for name in sorted(names, key=lambda name: name not in ROLLUP_NAMES):
+        if len(columns) == METADATA_COLUMNS_MAX:
+            break
+        if metadata_id_of(name) not in ids:
+            column = name
+            while column.lower() in taken:
+                column += "_"
+            taken.add(column.lower())
+            ids.add(metadata_id_of(name))
+            columns[name] = column
+    return columns
+
+
+def pack_schema(
+    metadata: Mapping[str, str], *, has_rest: bool, has_fields: bool
+) -> "pa.Schema":
+    """Return the schema that a pack is written with.
+
+    Labels are dictionary-encoded already, which saves hashing them for each row.
+
+    Args:
+        metadata: the column of each metadata name.
+    """
+    text, repeated = pa.large_string(), pa.dictionary(pa.int32(), pa.string())
+    columns = [
+        _column("stream", pa.int64(), 1, nullable=False),
+        _column("timestamp", TIMESTAMP_TYPE, 2, nullable=False),
+        _column("nanos", pa.int32(), 3, nullable=False),
+        _column(SERVICE, repeated, 4),
+        _column("labels", _map_of(repeated, 6), 5, nullable=False),
+        _column("line", text, 8, nullable=False),
+        *(_column(name, text, metadata_id_of(of)) for of, name in metadata.items()),
+    ]
+    if has_rest:
+        columns.append(_column(REST, _map_of(text, 10), 9))
+    if has_fields:
+        numbered = enumerate((UNPARSED, *FIELD_COLUMNS), _UNPARSED_ID)
+        columns += [_column(name, text, field_id) for field_id, name in numbered]
+    return pa.schema(columns)
+
+
+def _column(
+    name: str, kind: "pa.DataType", field_id: int, *, nullable: bool = True
+) -> "pa.Field":
+    return pa.field(name, kind, nullable, {"PARQUET:field_id": str(field_id)})
+
+
+def _map_of(kind: "pa.DataType", key_id: int) -> "pa.DataType":
+    key = _column("key", kind, key_id, nullable=False)
+    return pa.map_(key, _column("value", kind, key_id + 1))

@@ -1,0 +1,265 @@
+"""The rows of a pack that a scan wants, narrowed down step by step. Pure."""
+
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import pairwise
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.chunks.pack.footer import PackFooter
+from loki_py.errors import Undecodable
+from loki_py.model.batch import Rows, StreamIndex, Timestamps
+from loki_py.model.labels import LabelSet, labels_of_canonical
+from loki_py.model.runs import StreamRuns, run_starts
+
+PART_ROW_GROUPS_MAX = 32
+"""Row groups in one part of a selection that is split."""
+
+_FIRST_NS, _LAST_NS = -(1 << 63), (1 << 63) - 1
+
+
+@dataclass(frozen=True, eq=False)
+class PackSelection:
+    """Runs of rows in file order, each of one stream and one row group.
+
+    It stands for those of the rows whose time is in [start_ns, end_ns), and is false if
+    it has no runs.
+
+    Attributes:
+        streams: the label sets that `stream` refers to.
+        stream, row_group: by run.
+        row_first, rows: where each run lies, counted through the whole pack.
+        from_ns, through_ns: no row of the run is older, or newer.
+    """
+
+    footer: PackFooter
+    streams: Sequence[LabelSet]
+    start_ns: int
+    end_ns: int
+    stream: StreamIndex
+    row_group: Rows
+    row_first: Rows
+    rows: Rows
+    from_ns: Timestamps
+    through_ns: Timestamps
+
+    @classmethod
+    def of(
+        cls,
+        footer: PackFooter,
+        streams: Sequence[LabelSet],
+        stream: StreamIndex,
+        numbers: Sequence[Rows] | Rows,
+        *,
+        start_ns: int = _FIRST_NS,
+        end_ns: int = _LAST_NS + 1,
+    ) -> "PackSelection":
+        """Return the rows of some chunks, given in file order.
+
+        Args:
+            stream: by chunk, its position in `streams`.
+            numbers: begins with the columns `from`, `through`, `row_first` and `rows`.
+
+        Raises: Undecodable if a chunk ends after the pack's last row.
+        """
+        oldest, newest, first, rows = numbers[:4]
+        end = first + rows
+        if len(end) and end.max() > footer.rows:
+            raise Undecodable(f"chunk ends at row {end.max()} of {footer.rows}")
+        chunk, group, first, rows = _overlaps(
+            first, end, footer.row_starts, footer.row_ends
+        )
+        from_ns = np.maximum(oldest[chunk], footer.min_ns[group])
+        through_ns = np.minimum(newest[chunk], footer.max_ns[group])
+        # A row group with the end of one stream and the start of the next has wide
+        # bounds. Neighbours with one stream only narrow them, as chunks are sorted.
+        is_whole = rows == (footer.row_ends - footer.row_starts)[group]
+        continues = chunk[1:] == chunk[:-1]
+        before = np.flatnonzero(continues & is_whole[:-1])
+        np.maximum.at(from_ns, before + 1, footer.max_ns[group[before]])
+        after = np.flatnonzero(continues & is_whole[1:]) + 1
+        np.minimum.at(through_ns, after - 1, footer.min_ns[group[after]])
+        runs = stream[chunk], group, first, rows, from_ns, through_ns
+        whole = cls(footer, streams, start_ns, end_ns, *runs)
+        return whole.narrowed(start_ns=start_ns, end_ns=end_ns)
+
+    @classmethod
+    def whole(cls, footer: PackFooter) -> "PackSelection":
+        """Return all rows, by the pack's own table of chunks.
+
+        Raises: CorruptData.
+        """
+        chunks = footer.chunks
+        streams = tuple(map(labels_of_canonical, chunks["labels"]))
+        names = ("from", "through", "row_first", "rows")
+        numbers = [chunks[name].to_numpy() for name in names]
+        return cls.of(footer, streams, np.arange(len(chunks), dtype=np.uint32), numbers)
+
+    def __bool__(self) -> bool:
+        return bool(len(self.rows))
+
+    @cached_property
+    def row_groups(self) -> Rows:
+        """The row groups that have runs, ascending."""
+        return self.row_group[run_starts(self.row_group)]
+
+    @cached_property
+    def metadata_columns(self) -> Mapping[str, str]:
+        """The column of each metadata name that those row groups may have."""
+        return self.footer.metadata_columns_in(self.row_groups.tolist())
+
+    @cached_property
+    def rows_max(self) -> int:
+        return int(self.rows.sum())
+
+    @cached_property
+    def rows_stored(self) -> int:
+        """The rows of those row groups, selected or not."""
+        return int(self.footer.parquet.rows[self.row_groups].sum())
+
+    @property
+    def line_bytes_max(self) -> int:
+        """The lines of those row groups, which are decoded as a whole."""
+        return int(self.footer.line_bytes[self.row_groups].sum())
+
+    @property
+    def min_ns(self) -> int:
+        """No selected row is older."""
+        return max(int(self.from_ns.min(initial=_LAST_NS)), self.start_ns)
+
+    @property
+    def max_ns(self) -> int:
+        """No selected row is newer."""
+        return min(int(self.through_ns.max(initial=_FIRST_NS)), self.end_ns - 1)
+
+    @property
+    def is_in_time(self) -> bool:
+        """Whether all rows of the runs are known to be in [start_ns, end_ns)."""
+        oldest, newest = int(self.from_ns.min()), int(self.through_ns.max())
+        return self.start_ns <= oldest and newest < self.end_ns
+
+    @property
+    def runs(self) -> StreamRuns:
+        return StreamRuns(self.stream, self.from_ns, self.through_ns)
+
+    @property
+    def key(self) -> bytes:
+        """Identifies the runs within the pack; the time range is not part of it."""
+        return self.row_first.tobytes() + self.rows.tobytes()
+
+    def take(self, runs: "npt.NDArray[np.bool_] | Rows | slice") -> "PackSelection":
+        """Return some of the runs."""
+        return PackSelection(
+            *(self.footer, self.streams, self.start_ns, self.end_ns),
+            *(self.stream[runs], self.row_group[runs]),
+            *(self.row_first[runs], self.rows[runs]),
+            *(self.from_ns[runs], self.through_ns[runs]),
+        )
+
+    def narrowed(self, *, start_ns: int, end_ns: int) -> "PackSelection":
+        """Return the part that is also in [start_ns, end_ns)."""
+        start_ns, end_ns = max(start_ns, self.start_ns), min(end_ns, self.end_ns)
+        meets = (self.through_ns >= start_ns) & (self.from_ns < end_ns)
+        some = self.take(meets & (start_ns < end_ns))
+        return replace(some, start_ns=start_ns, end_ns=end_ns)
+
+    def within(self, starts: Rows, ends: Rows) -> "PackSelection":
+        """Return the rows that lie in some intervals, ascending and disjoint."""
+        own = self.row_first, self.row_first + self.rows
+        run, _, first, rows = _overlaps(*own, starts, ends)
+        return replace(self.take(run), row_first=first, rows=rows)
+
+    def without(self, starts: Rows, ends: Rows) -> "PackSelection":
+        """Return the rows that lie outside such intervals."""
+        starts, ends = np.append(0, ends), np.append(starts, self.footer.rows)
+        return self.within(starts[starts < ends], ends[starts < ends])
+
+    def leading(self, rows_count: int, *, newest_first: bool) -> npt.NDArray[np.bool_]:
+        """Return the runs of the row groups that probably have the first so many rows.
+
+        The estimate takes the rows of a run to be evenly spread over its time.
+        """
+        near, far = self.from_ns.astype(float), self.through_ns.astype(float)
+        first = float(self.min_ns)
+        if newest_first:
+            near, far, first = -far, -near, -float(self.max_ns)
+        far = np.nextafter(far, np.inf)
+        rate, begin = self.rows / (far - near), np.clip(first, near, far)
+
+        def rows_before(bound: float) -> float:
+            return float((rate * (np.clip(bound, near, far) - begin)).sum())
+
+        starts = run_starts(self.row_group)
+        bounds = np.minimum.reduceat(near, starts)
+        ordered = np.sort(bounds)
+        count = bisect_left(ordered, float(rows_count), lo=1, key=rows_before)
+        leads: npt.NDArray[np.bool_] = bounds <= ordered[count - 1]
+        return leads.repeat(np.diff(starts, append=len(self.rows)))
+
+    def split(self, line_bytes_max: int) -> "list[PackSelection]":
+        """Return parts of whole row groups, each with about so many bytes of lines."""
+        # Row groups with short lines may be large because of their metadata.
+        least = -(-line_bytes_max // PART_ROW_GROUPS_MAX)
+        sizes = np.maximum(self.footer.line_bytes[self.row_groups], least)
+        if sizes.sum() <= line_bytes_max:
+            return [self] if self else []
+        part = (np.cumsum(sizes) - sizes) // line_bytes_max
+        starts = run_starts(self.row_group)[run_starts(part)].tolist()
+        return [self.take(slice(*span)) for span in pairwise([*starts, len(self.rows)])]
+
+
+@dataclass(frozen=True, eq=False)
+class PackChunks:
+    """Some chunks of a pack in file order, as the index has them; at least one.
+
+    They stand for their rows whose time is in [start_ns, end_ns). The attributes are
+    like those of `PackSelection`.
+
+    Raises: Undecodable if they end after the pack's last row.
+    """
+
+    footer: PackFooter
+    streams: Sequence[LabelSet]
+    start_ns: int
+    end_ns: int
+    stream: StreamIndex
+    from_ns: Timestamps
+    through_ns: Timestamps
+    row_first: Rows
+    rows: Rows
+
+    def __post_init__(self) -> None:
+        if (end := self.row_first[-1] + self.rows[-1]) > self.footer.rows:
+            raise Undecodable(f"chunk ends at row {end} of {self.footer.rows}")
+
+    @cached_property
+    def bounds_ns(self) -> tuple[int, int]:
+        """The times of their oldest and their newest row."""
+        return int(self.from_ns.min()), int(self.through_ns.max())
+
+    @cached_property
+    def selection(self) -> PackSelection:
+        """The same rows by row group."""
+        numbers = self.from_ns, self.through_ns, self.row_first, self.rows
+        times = {"start_ns": self.start_ns, "end_ns": self.end_ns}
+        return PackSelection.of(
+            self.footer, self.streams, self.stream, numbers, **times
+        )
+
+
+def _overlaps(
+    starts: Rows, ends: Rows, other_starts: Rows, other_ends: Rows
+) -> tuple[Rows, Rows, Rows, Rows]:
+    """Intersect two lists of ascending, disjoint intervals.
+
+    Returns for each overlap its interval in each list, its start and its length.
+    """
+    first = other_ends.searchsorted(starts, side="right")
+    counts = other_starts.searchsorted(ends) - first
+    own = np.repeat(np.arange(len(starts)), counts)
+    other = np.arange(len(own)) + np.repeat(first - np.cumsum(counts) + counts, counts)
+    start = np.maximum(starts[own], other_starts[other])
+    return own, other, start, np.minimum(ends[own], other_ends[other]) - start

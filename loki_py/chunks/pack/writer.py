@@ -1,0 +1,352 @@
+"""Write a pack: sorted batches in, one Parquet object out.
+
+Pure but for the sink that is passed in. Memory is bounded by what one call of `append`
+brings, one row group, the chunk table, and the Bloom filters and rollups, which are
+about a tenth of what is written.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import numpy as np
+import polars as pl
+import pyarrow.parquet as pq
+
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.parquet_check import KEY_TENANT, KEY_WRITER
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.chunks.pack import format as pack_format
+from loki_py.chunks.pack.bloom_filters import WINDOW, Bytes, filter_of, partitions_of
+from loki_py.chunks.pack.columns import PackColumns
+from loki_py.chunks.pack.digests import (
+    PackDigests,
+    encode_pack_digests,
+    pack_digests_of,
+)
+from loki_py.chunks.pack.order import ROW_GROUP_BYTES, RowGroupCutter
+from loki_py.chunks.pack.promoted_fields import FieldPromoter
+from loki_py.chunks.pack.rollup_writer import RollupWriter
+from loki_py.chunks.pack.schema import SERVICE
+from loki_py.chunks.tables import text_of_table
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.chunk_refs import CHUNK_COLUMNS
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import run_starts
+from loki_py.scan.line_fields import LineParser
+
+METADATA_WEIGHT_RATIO = 4
+"""A byte of metadata counts as this part of a byte of lines: few queries read it."""
+
+# How Parquet's page headers begin. Their pages begin with the magic number of zstd.
+_DATA_HEADER, _DICTIONARY_HEADER = b"\x15\x00", b"\x15\x04"
+
+
+class ByteSink(Protocol):
+    """Takes bytes in order; a file, or what uploads parts."""
+
+    def write(self, data: Any, /) -> object: ...
+
+
+@dataclass(frozen=True, slots=True)
+class PackSummary:
+    """What was written, as the index needs it.
+
+    Attributes:
+        chunks: one row per chunk with the columns of
+            `model.chunk_refs.CHUNK_COLUMNS`.
+        object_bytes: size of the object.
+        sha256: hex digest of the whole object.
+        footer_bytes: bytes from the end that hold the summary.
+        rows: entries written.
+        line_bytes: bytes of their lines.
+    """
+
+    chunks: pl.DataFrame
+    object_bytes: int
+    sha256: str
+    footer_bytes: int
+    rows: int
+    line_bytes: int
+
+
+class PackWriter:
+    """Writes one pack of one tenant.
+
+    Args:
+        sink: where the bytes go, in order.
+        writer: the instance that writes, for people who look into the file.
+        metadata_names: every metadata name that will occur as a column.
+        has_rest: whether any batch has `metadata_rest`.
+        is_merged: whether the compactor writes it.
+        has_digests: whether to store range digests, by which replicas are compared.
+        parser: finds fields to promote; None to promote nothing.
+        row_group_bytes: where to cut; smaller in tests.
+    """
+
+    def __init__(
+        self,
+        sink: ByteSink,
+        *,
+        tenant: str,
+        writer: str,
+        metadata_names: Sequence[str],
+        has_rest: bool = False,
+        is_merged: bool = False,
+        has_digests: bool = True,
+        parser: LineParser | None = None,
+        row_group_bytes: int = ROW_GROUP_BYTES,
+    ) -> None:
+        assert row_group_bytes > 0
+        self._tenant, self._writer, self._is_merged = tenant, writer, is_merged
+        self._columns = PackColumns(
+            metadata_names, has_rest=has_rest, has_fields=parser is not None
+        )
+        self._sink = _CheckedSink(sink)
+        self._parquet = self._columns.parquet_writer(self._sink)
+        self._sink.drain()
+        self._cutter = RowGroupCutter(row_group_bytes, len(self._columns))
+        self._segment: tuple[str, int] | None = None
+        self._open: list[EntryBatch] = []
+        self._row_groups: list[dict[str, int]] = []
+        self._metadata_used: list[str] = []
+        self._filters: list[Bytes] = []
+        self._digests: list[PackDigests] | None = [] if has_digests else None
+        self._chunks = _ChunkList()
+        self._rollups = RollupWriter()
+        self._promoter = FieldPromoter(parser)
+
+    @property
+    def column_chunks_count(self) -> int:
+        """About how many column chunks were written; the footer grows with them."""
+        return len(self._row_groups) * len(self._columns)
+
+    def append(self, batch: EntryBatch, slices: Rows | None = None) -> None:
+        """Write rows that follow all earlier ones in the order of `pack_order`.
+
+        Args:
+            slices: by row, a number for its time slice; None if there is only one.
+        """
+        if len(batch) == 0:
+            return
+        checkpoint()
+        batch = self._columns.normalized(batch)
+        line_bytes, metadata_bytes = batch.line_bytes(), batch.metadata_bytes()
+        self._chunks.append(batch, line_bytes)
+        self._rollups.append(batch, line_bytes, metadata_bytes)
+        segments = self._segment_starts(batch, slices)
+        if self._digests is not None:
+            self._digests.append(pack_digests_of(batch))
+        weights = line_bytes + metadata_bytes // METADATA_WEIGHT_RATIO
+        start = 0
+        for cut in self._cutter.cuts(weights, batch.stream, segments):
+            if cut > start:
+                self._open.append(batch.slice(start, cut))
+            self._write_row_group()
+            start = cut
+        self._open.append(batch.slice(start, len(batch)))
+
+    def close(self) -> PackSummary:
+        """Write the footer and return what was written; the sink stays open."""
+        if self._open:
+            self._write_row_group()
+        chunks = self._chunks.chunks([g["rows"] for g in self._row_groups])
+        groups = pl.DataFrame(self._row_groups, schema=pack_format.ROW_GROUP_COLUMNS)
+        self._parquet.add_key_value_metadata(
+            {
+                pack_format.KEY_VERSION: str(pack_format.FORMAT_VERSION),
+                pack_format.KEY_METADATA: json.dumps(self._columns.metadata),
+                KEY_TENANT: self._tenant,
+                KEY_WRITER: self._writer,
+            }
+        )
+        properties = {
+            pack_format.KEY_FILTERS: self._write_filters(),
+            pack_format.KEY_ROLLUPS: self._write_rollups(),
+            pack_format.KEY_FIELDS: self._promoter.encode(),
+            pack_format.KEY_METADATA_USED: json.dumps(self._metadata_used),
+            pack_format.KEY_MERGED: json.dumps(self._is_merged),
+            pack_format.KEY_CHUNKS: text_of_table(chunks),
+            pack_format.KEY_ROW_GROUPS: text_of_table(groups),
+        }
+        if self._digests is not None:
+            properties[pack_format.KEY_DIGESTS] = encode_pack_digests(self._digests)
+        footer_bytes = self._sink.write_end(self._parquet, properties)
+        return PackSummary(
+            chunks,
+            self._sink.written,
+            self._sink.sha256.hexdigest(),
+            footer_bytes,
+            int(chunks["rows"].sum()),
+            int(chunks["bytes"].sum()),
+        )
+
+    def _segment_starts(self, batch: EntryBatch, slices: Rows | None) -> Rows:
+        """Return the rows that have another service or slice than the row before."""
+        if slices is None:
+            slices = np.zeros(len(batch), np.int64)
+        rows = np.union1d(run_starts(batch.stream), run_starts(slices))
+        runs = rows.tolist(), batch.stream[rows].tolist(), slices[rows].tolist()
+        starts = []
+        for row, stream, number in zip(*runs, strict=True):
+            segment = batch.streams[stream].get(SERVICE), number
+            if segment != self._segment:
+                starts.append(row)
+                self._segment = segment
+        return np.array(starts, np.int64)
+
+    def _write_row_group(self) -> None:
+        checkpoint()
+        parts, self._open = self._open, []
+        table = self._columns.table_of(parts, self._promoter.columns_of(parts))
+        checkpoint()
+        self._parquet.write_table(table, row_group_size=len(table))
+        self._sink.drain()
+        checkpoint()
+        self._filters.append(filter_of(parts))
+        columns = enumerate(self._columns.metadata.values())
+        used = (1 << at for at, name in columns if table[name].null_count < len(table))
+        self._metadata_used.append(f"{sum(used):x}")
+        self._row_groups.append(
+            {
+                "rows": len(table),
+                "line_bytes": sum(part.total_line_bytes() for part in parts),
+                "min_ns": min(int(part.timestamp_ns.min()) for part in parts),
+                "max_ns": max(int(part.timestamp_ns.max()) for part in parts),
+            }
+        )
+
+    def _write_filters(self) -> str:
+        """Write the Bloom filters; return where they are."""
+        start = self._sink.written
+        self._sink.write_ranges(partitions_of(self._filters))
+        sizes = [each.shape[1] for each in self._filters]
+        return json.dumps({"start": start, "partition_bytes": sizes, "window": WINDOW})
+
+    def _write_rollups(self) -> str:
+        """Write the rollups; return where they are."""
+        blocks = []
+        for block, data in self._rollups.close():
+            blocks.append(block._replace(offset=self._sink.written))
+            self._sink.write_ranges([data])
+        return json.dumps(blocks)
+
+
+class _ChunkList:
+    """Collects the chunk table; a chunk is consecutive rows of one stream."""
+
+    def __init__(self) -> None:
+        self._labels: list[LabelSet] = []
+        self._rows: list[int] = []
+        self._from: list[int] = []
+        self._through: list[int] = []
+        self._bytes: list[int] = []
+
+    def append(self, batch: EntryBatch, line_bytes: Rows) -> None:
+        """Add the batch's rows, one or more, in file order."""
+        starts = run_starts(batch.stream)
+        ends = np.append(starts[1:], len(batch))
+        labels = [batch.streams[s] for s in batch.stream[starts].tolist()]
+        rows = (ends - starts).tolist()
+        oldest = batch.timestamp_ns[starts].tolist()
+        newest = batch.timestamp_ns[ends - 1].tolist()
+        sizes = np.add.reduceat(line_bytes, starts).tolist()
+        if self._labels[-1:] == labels[:1]:
+            assert self._through[-1] <= oldest[0]
+            self._rows[-1] += rows.pop(0)
+            self._bytes[-1] += sizes.pop(0)
+            self._through[-1] = newest.pop(0)
+            del labels[0], oldest[0]
+        self._labels += labels
+        self._rows += rows
+        self._from += oldest
+        self._through += newest
+        self._bytes += sizes
+
+    def chunks(self, row_group_rows: Sequence[int]) -> pl.DataFrame:
+        """Return the chunk table of a pack with row groups of so many rows."""
+        rows = np.array(self._rows, dtype=np.int64)
+        ends = np.cumsum(rows)
+        row_group_ends = np.cumsum(np.array(row_group_rows, dtype=np.int64))
+        first = np.searchsorted(row_group_ends, ends - rows, side="right")
+        last = np.searchsorted(row_group_ends, ends)
+        return pl.DataFrame(
+            {
+                "fingerprint": [labels.fingerprint for labels in self._labels],
+                "labels": [labels.text for labels in self._labels],
+                "from": self._from,
+                "through": self._through,
+                "entries": rows,
+                "bytes": self._bytes,
+                "row_group_first": first,
+                "row_groups": last - first + 1,
+                "row_first": ends - rows,
+                "rows": rows,
+            },
+            schema=CHUNK_COLUMNS,
+        )
+
+
+class _CheckedSink:
+    """Passes bytes on, and records their size, hash and checksums.
+
+    Parquet writes to it as to a file, a page or its header at a time; `drain` passes
+    that on. So a Parquet writer that closes itself after an error writes nothing.
+    """
+
+    closed = False
+
+    def __init__(self, sink: ByteSink) -> None:
+        self._sink = sink
+        self._pending: list[bytes] = []
+        self._lengths: list[int] = []
+        self._crcs: list[int] = []
+        self.write = self._pending.append
+        self.sha256 = hashlib.sha256()
+        self.written = 0
+
+    def flush(self) -> None:
+        """Do nothing; called by Parquet."""
+
+    def drain(self) -> None:
+        """Pass on what Parquet wrote, with a checksum for each data page.
+
+        Headers and dictionaries share that of their page, which keeps the footer small.
+        If pages are not recognized, readers only fetch more than they need.
+        """
+        ranges: list[bytes] = []
+        parts: list[bytes] = []
+        for data in self._pending:
+            is_header = data[:2] in {_DATA_HEADER, _DICTIONARY_HEADER}
+            is_dictionary = bool(parts) and parts[-1][:2] == _DICTIONARY_HEADER
+            parts.append(data)
+            if not (is_header or is_dictionary):
+                ranges.append(b"".join(parts))
+                parts = []
+        self._pending.clear()
+        self.write_ranges([*ranges, b"".join(parts)])
+
+    def write_ranges(self, ranges: Iterable[bytes]) -> None:
+        """Pass on byte ranges that each get a checksum."""
+        for data in filter(None, ranges):
+            self._lengths.append(len(data))
+            self._crcs.append(crc32c(data))
+            self._pass_on(data)
+
+    def write_end(
+        self, parquet: "pq.ParquetWriter", properties: Mapping[str, str]
+    ) -> int:
+        """Write Parquet's footer; return how many bytes at the end readers need."""
+        parquet.close()
+        end, footer_bytes = pack_format.encode_end(
+            b"".join(self._pending), properties, self._lengths, self._crcs
+        )
+        self._pass_on(end)
+        return footer_bytes
+
+    def _pass_on(self, data: bytes) -> None:
+        self.sha256.update(data)
+        self._sink.write(data)
+        self.written += len(data)

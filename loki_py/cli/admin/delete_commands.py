@@ -1,0 +1,82 @@
+"""`loki-py delete`: delete lines, list what was deleted, and cancel it."""
+
+import json
+from typing import Annotated
+
+import typer
+
+from loki_py.cli.admin.inspect_commands import print_rows
+from loki_py.cli.connection import Connection
+from loki_py.cli.options import From, Span, Timezone, To, group_of, option
+from loki_py.client.connection import RequestFailed, path_of
+from loki_py.config.units import print_time
+
+PATH = "/loki/api/v1/delete"
+
+
+def create(
+    query: Annotated[str, typer.Argument(help="A log query; its lines are deleted.")],
+    *,
+    since: Annotated[str, typer.Option("--since", help="How far back.")] = "",
+    start: From = "",
+    end: To = "",
+    max_interval: Annotated[str, option("Sent to the server, which ignores it.")] = "",
+    timezone: Timezone = "Local",
+    connection: Connection,
+) -> None:
+    """Delete the lines that a query returns."""
+    if not since and not start:
+        raise typer.BadParameter("--from or --since is required")
+    start_ns, end_ns = Span(since, start, timezone, end).bounds()
+    request = [("query", query), ("start", str(start_ns // 10**9))]
+    if end:
+        request.append(("end", str(end_ns // 10**9)))
+    if max_interval:
+        request.append(("max_interval", max_interval))
+    connection.client().request("POST", path_of(PATH, request))
+    print("Deleted. `loki-py delete list` shows the request.")
+
+
+def list_requests(*, connection: Connection) -> None:
+    """List the delete requests that are not cancelled."""
+    found = json.loads(connection.client().get(PATH))
+    print_rows(
+        {
+            "id": each["request_id"],
+            "status": each["status"],
+            **{
+                name: print_time(int(each[name] * 10**9))
+                for name in ("created_at", "start_time", "end_time")
+            },
+            "query": each["query"],
+        }
+        for each in found
+    )
+
+
+def cancel(
+    request_id: Annotated[str, typer.Argument(metavar="ID", help="As listed.")],
+    *,
+    force: Annotated[
+        bool, typer.Option("--force", help="Cancel even if lines were destroyed.")
+    ] = False,
+    connection: Connection,
+) -> None:
+    """Cancel a delete request: its lines are back."""
+    request = [("request_id", request_id)] + ([("force", "true")] if force else [])
+    try:
+        connection.client().request("DELETE", path_of(PATH, request))
+    except RequestFailed as error:
+        if error.status != 400 or force:
+            raise
+        hint = "--force lifts the request, but lines that it has destroyed stay lost"
+        raise RequestFailed(f"{error}\n{hint}", status=400) from None
+    print("Cancelled.")
+
+
+app = group_of(
+    "Delete lines, list delete requests, cancel them.",
+    create=create,
+    list=list_requests,
+    cancel=cancel,
+)

@@ -1,0 +1,97 @@
+"""`loki-py verify` and `loki-py index`: check a store, and repair its index.
+
+They open the object store themselves, with the settings of the server.
+"""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from loki_py.cli.options import argument, option
+from loki_py.cli.terminal import say, shown
+
+if TYPE_CHECKING:
+    from loki_py.config.schema import Config
+
+PROGRESS_S = 2.0
+"""The pause between two lines of progress."""
+
+app = typer.Typer(help="Repair the index of a store.", no_args_is_help=True)
+
+Tenants = Annotated[list[str] | None, argument("None means all.", "TENANT…")]
+ConfigFile = Annotated[Path | None, option("That of the server.", "--config", "-c")]
+DataDir = Annotated[str, typer.Option(help="The server's directory. Default: ./data.")]
+Assignments = Annotated[
+    list[str] | None, typer.Option("--set", help="key.path=value of any key.")
+]
+
+
+def verify(
+    tenants: Tenants = None,
+    *,
+    config: ConfigFile = None,
+    data_dir: DataDir = "",
+    assignments: Assignments = None,
+) -> None:
+    """Check a bucket or directory against its index and checksums; change nothing."""
+    from loki_py.app.store_checks import verify_all  # noqa: PLC0415  # quick start
+
+    sizes: dict[str, int] = {}
+    next_s = 0.0
+
+    def show_progress(tenant: str, done_bytes: int, total_bytes: int) -> None:
+        nonlocal next_s
+        is_new, sizes[tenant] = tenant not in sizes, total_bytes
+        if is_new or time.monotonic() >= next_s:
+            next_s = time.monotonic() + PROGRESS_S
+            say(
+                f"{tenant}: {done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB read"
+            )
+
+    settings, count = settings_of(config, data_dir, assignments), 0
+    for each in verify_all(settings, tenants or (), show_progress):
+        count += 1
+        print(f"{shown(each.problem)}\n  repair: {each.repair}")
+    print(
+        f"tenants: {len(sizes)}, packs: {sum(sizes.values()) / 1e6:,.1f} MB, "
+        f"problems: {count}"
+    )
+    if count:
+        raise typer.Exit(1)
+
+
+@app.command()
+def rebuild(
+    tenants: Tenants = None,
+    *,
+    config: ConfigFile = None,
+    data_dir: DataDir = "",
+    assignments: Assignments = None,
+) -> None:
+    """Make the index match the packs; no server may write to the store."""
+    from loki_py.app.store_checks import rebuild_all  # noqa: PLC0415  # quick start
+
+    settings, has_problems = settings_of(config, data_dir, assignments), False
+    for tenant, found in rebuild_all(settings, tenants or ()):
+        has_problems |= bool(found.problems)
+        for line in (
+            *(f"missing, and no longer in the index: {key}" for key in found.lost),
+            *(f"left as it is: {problem}" for problem in found.problems),
+            *([] if found.problems else [f"{found.packs_count} packs"]),
+        ):
+            print(shown(f"{tenant} {found.day}: {line}"))
+    if has_problems:
+        raise typer.Exit(1)
+
+
+def settings_of(
+    config: Path | None, data_dir: str, assignments: list[str] | None
+) -> "Config":
+    from loki_py.cli import settings as reading  # noqa: PLC0415  # quick start
+
+    shortcuts = {"common.path_prefix": data_dir}
+    settings, _ = reading.read_config(config, shortcuts, (), assignments or ())
+    reading.start_logs(settings, ())
+    return settings

@@ -1,0 +1,129 @@
+"""`loki-py inspect`: print what a file holds, without loading all of it."""
+
+import json
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC
+from itertools import chain, islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
+
+import typer
+
+from loki_py.cli.terminal import shown, shown_json
+from loki_py.cli.times import print_timestamp
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+Row: TypeAlias = Mapping[str, Any]
+
+TIME_NAMES = {"from", "through"}
+"""Columns with nanoseconds whose names, which are Loki's, do not end in `_ns`."""
+
+ROWS_MEASURED = 200
+"""The first rows decide how wide the columns are."""
+
+
+def json_lines(rows: Iterable[Row]) -> Iterator[str]:
+    for row in rows:
+        yield json.dumps(dict(row), ensure_ascii=False, default=str)
+
+
+def aligned_lines(rows: Iterable[Row]) -> Iterator[str]:
+    """Yield a line of column names and one line for each row.
+
+    Numbers are aligned to the right; columns named `…_ns` are shown as times. If a row
+    has other columns than the one before, a new table starts.
+    """
+    rest = iter(rows)
+    first = list(islice(rest, ROWS_MEASURED))
+    names: list[str] = []
+    for row in chain(first, rest):
+        if list(row) != names:
+            names = list(row)
+            alike = [other for other in first if list(other) == names] or [row]
+            layout = "  ".join(_layout_of(name, alike) for name in names)
+            yield layout.format(*names).rstrip()
+        yield layout.format(*(_text(name, row[name]) for name in names)).rstrip()
+
+
+def _layout_of(name: str, rows: Sequence[Row]) -> str:
+    """Return the format of a column, such as `{:>8}`."""
+    values = [row[name] for row in rows]
+    width = max(len(name), *(len(_text(name, value)) for value in values))
+    is_number = all(value is None or isinstance(value, int | float) for value in values)
+    return f"{{:{'>' if is_number else '<'}{width}}}"
+
+
+def _text(name: str, value: Any) -> str:
+    if value is None:
+        return ""
+    is_time = name.endswith("_ns") or name in TIME_NAMES
+    if is_time and isinstance(value, int):
+        return print_timestamp(value, UTC, digits=True)
+    return str(value)
+
+
+app = typer.Typer(
+    help="Print what a file of a data directory holds.", no_args_is_help=True
+)
+
+File = Annotated[
+    Path,
+    typer.Argument(
+        exists=True, dir_okay=False, readable=True, help="A file in a data directory."
+    ),
+]
+Json = Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")]
+Check = Annotated[
+    bool, typer.Option("--check", help="Read the whole file and verify its checksums.")
+]
+
+
+@app.command()
+def wal(path: File, *, as_json: Json = False) -> None:
+    """Print the records and damaged parts of a WAL segment."""
+    from loki_py.cli.admin.inspect_wal import wal_rows  # noqa: PLC0415  # quick start
+
+    print_rows(wal_rows(_mapped(path)), as_json=as_json)
+
+
+@app.command()
+def blocks(path: File, *, check: Check = False, as_json: Json = False) -> None:
+    """Print the tenants, blocks and streams of a block file."""
+    from loki_py.chunks.inspect import block_file_rows  # noqa: PLC0415
+
+    print_rows(block_file_rows(_mapped(path), check=check), as_json=as_json)
+
+
+@app.command()
+def pack(path: File, *, check: Check = False, as_json: Json = False) -> None:
+    """Print the sections, row groups and chunks of a pack."""
+    from loki_py.chunks.inspect import pack_rows  # noqa: PLC0415
+
+    print_rows(pack_rows(_mapped(path), check=check), as_json=as_json)
+
+
+@app.command()
+def index(path: File, *, as_json: Json = False) -> None:
+    """Print the packs and chunks listed in an index file."""
+    from loki_py.index.inspect import index_rows  # noqa: PLC0415
+
+    print_rows(index_rows(_mapped(path)), as_json=as_json)
+
+
+def _mapped(path: Path) -> "pa.Buffer":
+    """Return the mapped file, of which only the parts that are used are read."""
+    import pyarrow as pa  # noqa: PLC0415
+
+    if path.stat().st_size == 0:
+        return pa.py_buffer(b"")
+    with pa.memory_map(str(path)) as file:
+        return file.read_buffer()
+
+
+def print_rows(rows: Iterable[Row], *, as_json: bool = False) -> None:
+    lines = map(shown_json, json_lines(rows)) if as_json else aligned_lines(rows)
+    for line in lines:
+        sys.stdout.write(f"{shown(line)}\n")

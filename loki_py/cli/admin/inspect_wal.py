@@ -1,0 +1,52 @@
+"""The records and damaged parts of a WAL segment as rows. Pure."""
+
+from collections.abc import Iterator
+from datetime import UTC
+from typing import Any
+
+import pyarrow as pa
+
+from loki_py.base.encoding.framing import Damaged, Frame
+from loki_py.cli.times import print_timestamp
+from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.ingester.wal.records import SeriesRecord
+from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
+
+
+def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
+    """Yield a row for the header and one for each record or damaged part.
+
+    Raises: UnknownVersion, BadMagic, BadChecksum, TruncatedData if the file is no
+        segment, or one that this version cannot read.
+    """
+    header = decode_header(buffer)
+    detail = f"segment {header.number} of {header.ingester}"
+    yield {"offset": 0, "kind": "header", "bytes": None, "detail": detail}
+    for found in iter_records_or_damage(buffer):
+        if isinstance(found, Damaged):
+            kind = "torn" if found.torn else "damaged"
+            yield _row(found.offset, kind, found.end, found.reason)
+        else:
+            yield _row(found.offset, *_described(found))
+
+
+def _row(offset: int, kind: str, end: int, detail: str) -> dict[str, Any]:
+    return {"offset": offset, "kind": kind, "bytes": end - offset, "detail": detail}
+
+
+def _described(frame: Frame) -> tuple[str, int, str]:
+    try:
+        record = decode(frame)
+    except (CorruptData, UnknownVersion) as error:
+        return "unreadable", frame.end, str(error)
+    if isinstance(record, SeriesRecord):
+        pairs = zip(record.ref.tolist(), record.labels, strict=True)
+        series = ", ".join(f"{ref}={labels}" for ref, labels in pairs)
+        return "series", frame.end, f"{record.tenant} {series}"
+    rows = len(record.timestamp_ns)
+    detail = f"{record.tenant} {rows} entries"
+    if rows:
+        first = print_timestamp(int(record.timestamp_ns.min()), UTC, digits=True)
+        last = print_timestamp(int(record.timestamp_ns.max()), UTC, digits=True)
+        detail += f" {first} to {last}"
+    return "entries", frame.end, detail

@@ -1,0 +1,227 @@
+"""`loki-py rules`: see, load, compare, check and try rules."""
+
+import difflib
+import json
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+from operator import attrgetter
+from pathlib import Path
+from typing import Annotated, Any, TypeAlias
+from urllib.parse import quote
+
+import typer
+
+from loki_py.cli.admin.inspect_commands import print_rows
+from loki_py.cli.connection import Connection
+from loki_py.cli.options import (
+    From,
+    Since,
+    Span,
+    Timezone,
+    To,
+    argument,
+    group_of,
+    option,
+)
+from loki_py.cli.terminal import read_text, shown
+from loki_py.client.connection import Connections, RequestFailed, path_of
+from loki_py.errors import ConfigInvalid, ValidationFailed
+from loki_py.ruler.groups import RuleGroup
+from loki_py.ruler.yaml_printing import print_group
+from loki_py.ruler.yaml_reading import read_named, read_namespaces
+
+PATH = "/loki/api/v1/rules"
+TEST_PATH = "/loki/api/v1/test_rules"
+_YAML = {"Content-Type": "application/yaml"}
+
+Files = Annotated[list[Path], argument("Rule files in Prometheus's format.", "FILE…")]
+Namespaces = Annotated[str, option("Only these, separated by commas.")]
+Place: TypeAlias = tuple[str, str]
+"""The names of a namespace and of a group in it."""
+Groups: TypeAlias = Mapping[Place, RuleGroup]
+Change: TypeAlias = tuple[Place, RuleGroup | None, RuleGroup | None]
+"""A group on the server and in the files; None where it is missing."""
+
+
+def list_groups(*, connection: Connection) -> None:
+    """List the groups of rules."""
+    print_rows(
+        {"namespace": namespace, "group": name, "rules": len(group.rules)}
+        for (namespace, name), group in _groups_at(connection.client()).items()
+    )
+
+
+def get(
+    namespace: Annotated[str, typer.Argument(help="All if not given.")] = "",
+    group: Annotated[str, typer.Argument(help="All of the namespace.")] = "",
+    *,
+    connection: Connection,
+) -> None:
+    """Print rules as YAML."""
+    _show(connection.client().get(_path_of(namespace, group)).decode().rstrip("\n"))
+
+
+def load(files: Files, *, connection: Connection) -> None:
+    """Store the groups of files; others stay."""
+    client = connection.client()
+    _carry_out(client, [each for each in _differences(client, files) if each[2]])
+
+
+def sync(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
+    """Make the rules those of the files: others are deleted."""
+    client = connection.client()
+    _carry_out(client, _differences(client, files, namespaces))
+
+
+def diff(files: Files, *, namespaces: Namespaces = "", connection: Connection) -> None:
+    """Print what sync would change."""
+    for place, *groups in _differences(connection.client(), files, namespaces):
+        old, new = (print_group(each).splitlines() if each else [] for each in groups)
+        name = "/".join(place)
+        for line in difflib.unified_diff(old, new, name, name, lineterm=""):
+            _show(line)
+
+
+def delete(
+    namespace: Annotated[str, typer.Argument()],
+    group: Annotated[str, typer.Argument(help="All of the namespace.")] = "",
+    *,
+    connection: Connection,
+) -> None:
+    """Delete a group, or a namespace with all of its groups."""
+    connection.client().request("DELETE", _path_of(namespace, group))
+    print("Deleted.")
+
+
+def lint(files: Files) -> None:
+    """Check files without a server."""
+    has_faults = False
+    for path in files:
+        try:
+            groups = groups_in([path])
+        except ConfigInvalid as error:
+            has_faults = True
+            _show(str(error))
+        else:
+            rules_count = sum(len(group.rules) for group in groups.values())
+            _show(f"{path}: {len(groups)} groups, {rules_count} rules")
+    if has_faults:
+        raise typer.Exit(1)
+
+
+def try_file(
+    file: Annotated[Path, typer.Argument(help="A rule file; it is not stored.")],
+    *,
+    since: Since = "6h",
+    start: From = "",
+    end: To = "",
+    timezone: Timezone = "Local",
+    connection: Connection,
+) -> None:
+    """Show when the rules of a file would have fired, and what they cost."""
+    groups_in([file])
+    path = path_of(TEST_PATH, Span(since, start, timezone, end).params())
+    body = read_text(file).encode()
+    response = json.loads(connection.client().post(path, body, _YAML))
+    for group in response["data"]["groups"]:
+        for rule in group["rules"]:
+            for line in trial_lines(group["name"], rule):
+                _show(line)
+
+
+def trial_lines(group: str, rule: Mapping[str, Any]) -> Sequence[str]:
+    cost = rule["cost"]
+    each = f"{cost['seconds'] * 1e3:.0f} ms and {cost['lines']} lines"
+    name = f"{group}/{rule['name']}"
+    lines = [f"{name}: {rule['evaluations']} evaluations of up to {each}"]
+    if rule["failed"]:
+        lines.append(f"  failed {rule['failed']} times: {rule['lastError'].strip()}")
+    if rule["type"] == "recording":
+        return [*lines, f"  recorded {rule['series']} series"]
+    lines.append(f"  fired {rule['fired']} times, {rule['pendingOnly']} only pending")
+    for alert in rule["alerts"]:
+        labels = ", ".join(f'{k}="{v}"' for k, v in alert["labels"].items())
+        until = alert["resolvedAt"] or "still"
+        lines.append(f"  {alert['firedAt']} - {until} {{{labels}}}")
+    return lines
+
+
+def groups_in(files: Sequence[Path]) -> Groups:
+    """Return the groups of files, which may also be what `loki-py rules get` prints.
+
+    The namespace of a file that names none is its name.
+
+    Raises: ConfigInvalid if a file is invalid, or two have the same group.
+    """
+    from loki_py.ruler.validation import check_groups  # noqa: PLC0415  # slow to import
+
+    found: dict[Place, RuleGroup] = {}
+    for path in files:
+        try:
+            read = read_named(read_text(path), namespace=path.stem)
+            for _, same in groupby(read, key=attrgetter("namespace")):
+                check_groups([each.group for each in same])
+        except ValidationFailed as error:
+            raise ConfigInvalid(f"{path}: {error}") from None
+        for place, group in ((each.place, each.group) for each in read):
+            if place in found:
+                raise ConfigInvalid(
+                    f"{path}: {'/'.join(place)} is also in another file"
+                )
+            found[place] = group
+    return found
+
+
+def _differences(
+    client: Connections, files: Sequence[Path], namespaces: str = ""
+) -> Sequence[Change]:
+    """Return the groups that differ, sorted; only of these namespaces, if any."""
+    wanted, there = groups_in(files), _groups_at(client)
+    names = {name.strip() for name in namespaces.split(",")} - {""}
+    return [
+        (place, there.get(place), wanted.get(place))
+        for place in sorted({*wanted, *there})
+        if there.get(place) != wanted.get(place) and (not names or place[0] in names)
+    ]
+
+
+def _carry_out(client: Connections, changes: Sequence[Change]) -> None:
+    for (namespace, name), before, after in changes:
+        if after is None:
+            client.request("DELETE", _path_of(namespace, name))
+            _show(f"deleted {namespace}/{name}")
+        else:
+            client.post(_path_of(namespace), print_group(after).encode(), _YAML)
+            _show(f"{'changed' if before else 'created'} {namespace}/{name}")
+    if not changes:
+        print("Nothing to change.")
+
+
+def _groups_at(client: Connections) -> Groups:
+    try:
+        text = client.get(PATH).decode()
+    except RequestFailed as error:
+        if error.status == 404:
+            return {}
+        raise
+    return {each.place: each.group for each in read_namespaces(text)}
+
+
+def _path_of(namespace: str, group: str = "") -> str:
+    # Loki unescapes names twice, so that they can have a slash.
+    names = [
+        quote(quote(name, safe=""), safe="") for name in (namespace, group) if name
+    ]
+    return "/".join([PATH, *names])
+
+
+def _show(line: str) -> None:
+    print(shown(line))
+
+
+app = group_of(
+    "List, load, compare, check and try rules.",
+    list=list_groups,
+    test=try_file,
+    **{each.__name__: each for each in (get, load, sync, diff, delete, lint)},
+)

@@ -1,0 +1,108 @@
+"""`loki-py sql`: query the stored logs of a tenant with DuckDB."""
+
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from loki_py.cli.admin.index_commands import (
+    Assignments,
+    ConfigFile,
+    DataDir,
+    settings_of,
+)
+from loki_py.cli.options import argument, option
+from loki_py.cli.terminal import inert_row, say, shown
+
+if TYPE_CHECKING:
+    from duckdb import DuckDBPyRelation
+
+    from loki_py.lake.table import Table
+
+BATCH_ROWS = 65_536
+
+TABLE_ROWS_MAX = 10_000
+"""A table is aligned in memory, so longer results are cut."""
+
+Format = Literal["table", "csv", "parquet"]
+
+
+def sql(
+    statement: Annotated[str, argument("DuckDB's SQL on the table `logs`.", "SQL")],
+    *,
+    org_id: Annotated[
+        str, option("Tenant. Default: the only one.", envvar="LOKI_ORG_ID")
+    ] = "",
+    output: Annotated[Format, option("Format.", "--output", "-o")] = "table",
+    file: Annotated[Path | None, option("Write CSV or Parquet to this file.")] = None,
+    config: ConfigFile = None,
+    data_dir: DataDir = "",
+    assignments: Assignments = None,
+) -> None:
+    """Run SQL on the flushed logs in a bucket or directory; no server is needed."""
+    from loki_py.lake.extra import require_extra  # noqa: PLC0415  # quick start
+
+    if output == "table" and file:
+        raise typer.BadParameter("--file needs -o csv or -o parquet")
+    if output == "parquet" and not file:
+        raise typer.BadParameter("-o parquet needs --file")
+    for module in ("duckdb", "fsspec"):
+        require_extra(module, needed_by="loki-py sql")
+    import duckdb  # noqa: PLC0415
+
+    from loki_py.app.store_checks import sql_database  # noqa: PLC0415
+
+    settings = settings_of(config, data_dir, assignments)
+    with sql_database(settings, org_id) as (database, table, pending):
+        _warn_of_gaps(table)
+        if pending:
+            say(f"warning: the lines of {pending} pending delete requests are included")
+        try:
+            if (result := database.sql(statement)) is not None:
+                _write(result, output, file)
+        except duckdb.Error as error:
+            say(f"loki-py: {error}")
+            raise typer.Exit(1) from None
+
+
+def _warn_of_gaps(table: "Table") -> None:
+    if table.missing_ns is None:
+        return
+    since = datetime.fromtimestamp(table.missing_ns // 1_000_000_000, UTC).isoformat()
+    advice = "`loki-py compact --closed` merges them, `loki-py verify` finds damage"
+    if table.outdated:
+        advice = "a compactor with lake.enabled rewrites the packs of older releases"
+    say(f"warning: some flushed lines from {since} on are left out; {advice}")
+
+
+def _write(result: "DuckDBPyRelation", output: Format, file: Path | None) -> None:
+    if file is not None:
+        (result.write_csv if output == "csv" else result.write_parquet)(str(file))
+        return
+    import polars as pl  # noqa: PLC0415
+
+    # By position, because names can repeat.
+    names = result.columns
+    numbers = range(1, len(names) + 1)
+    strings = result.project(", ".join(f"#{n}::VARCHAR AS c{n}" for n in numbers))
+    if output == "table":
+        _print_table(names, strings.limit(TABLE_ROWS_MAX + 1).fetchall())
+        return
+    header = pl.DataFrame([names], orient="row")
+    sys.stdout.write(shown(header.write_csv(include_header=False)))
+    for batch in strings.to_arrow_reader(BATCH_ROWS):
+        sys.stdout.write(shown(pl.DataFrame(batch).write_csv(include_header=False)))
+
+
+def _print_table(names: list[str], found: list[tuple[str | None, ...]]) -> None:
+    rows = [
+        [inert_row("NULL" if cell is None else cell) for cell in row]
+        for row in (names, *found[:TABLE_ROWS_MAX])
+    ]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        print("  ".join(map(str.ljust, row, widths)).rstrip())
+    if len(found) > TABLE_ROWS_MAX:
+        say(f"warning: only {TABLE_ROWS_MAX} rows are shown; -o csv prints all")

@@ -1,0 +1,224 @@
+"""Run an import from the command line: send, show progress, and sum up."""
+
+import contextlib
+import json
+import sys
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from urllib.parse import urlencode
+
+from rich.console import Console
+from rich.progress import DownloadColumn, Progress, TransferSpeedColumn
+
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.cli.connection import Connection
+from loki_py.cli.terminal import say, shown
+from loki_py.client.bodies import JSON_HEADERS
+from loki_py.client.connection import Connections, RequestFailed
+from loki_py.config.units import NS_PER_S, print_time
+from loki_py.errors import ValidationFailed
+from loki_py.importing.checkpoints import Checkpoints, default_folder
+from loki_py.importing.options import NotALog, Notes, Unreadable
+from loki_py.importing.pipeline import Import, Item, Totals
+from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
+from loki_py.model.batch import EntryBatch, joined
+from loki_py.wire.push_encoding import encode_push
+
+RETRIES = 10
+
+PROGRESS_S = 10
+"""The pause between lines of progress, where there is no terminal for a bar."""
+
+PREVIEW_ENTRIES = 3
+PREVIEW_CHARS = 300
+
+_NO_ENTRIES = b'{"streams":[{"stream":{"job":"import"},"values":[]}]}'
+
+
+@dataclass(frozen=True, slots=True)
+class HttpSink:
+    """A `pipeline.Sink` for the backfill route of a store."""
+
+    client: Connections
+    is_verbatim: bool = False
+
+    def __call__(self, tenant: str, batch: EntryBatch) -> BackfillResult:
+        try:
+            return self._post(tenant, encode_push(batch))
+        except RequestFailed as error:
+            if error.status == 413 and len(batch) > 1:  # a proxy may have a low limit
+                half = len(batch) // 2
+                result = self(tenant, batch.slice(0, half))
+                result.add(self(tenant, batch.slice(half, len(batch))))
+                return result
+            if error.status in {400, 413}:
+                return BackfillResult(refused=len(batch), errors=[str(error)])
+            raise
+
+    def check_apart(self, tenants: Collection[str]) -> None:
+        """Raise if the store refuses a tenant, or would mix them."""
+        found = {self._post(tenant, _NO_ENTRIES).tenant for tenant in tenants}
+        if len(found) < len(tenants):
+            raise ValidationFailed(
+                f"the store would mix the tenants {', '.join(sorted(tenants))}; start "
+                "it with `--set auth_enabled=true`, or choose one with --tenant"
+            )
+
+    def _post(self, tenant: str, body: bytes) -> BackfillResult:
+        headers = JSON_HEADERS | ({"X-Scope-OrgID": tenant} if tenant else {})
+        path = f"{BACKFILL_PATH}?{VERBATIM}" if self.is_verbatim else BACKFILL_PATH
+        try:
+            response = self.client.post(path, body, headers)
+        except RequestFailed as error:
+            if error.status == 404:
+                message = f"{error}; imports need a loki_py that has {BACKFILL_PATH}"
+                raise RequestFailed(message, status=404) from None
+            raise
+        return decoder_of(BackfillResult).decode(response)
+
+
+def run_import(
+    items: Sequence[Item],
+    connection: Connection,
+    *,
+    quiet: bool,
+    resumes: bool,
+    is_verbatim: bool = False,
+) -> int:
+    """Import the items and print the counts; return the exit status.
+
+    Raises: RequestFailed if the store cannot be reached or refuses all.
+    """
+    client = connection.client(retries_max=RETRIES)
+    if connection.retries < 0:
+        _check_reachable(client)
+    sink = HttpSink(client, is_verbatim)
+    command = json.dumps(
+        [client.server.url, connection.org_id, [i.name for i in items]]
+    )
+    with (
+        contextlib.closing(client),
+        Checkpoints(default_folder(), command, resumes=resumes) as checkpoints,
+        _progress(sum(item.size_bytes for item in items), quiet=quiet) as on_progress,
+    ):
+        sink.check_apart({item.tenant for item in items} - {""})
+        report = lambda item, message: say(f"{item.name}: {message}")  # noqa: E731
+        totals = Import(sink, checkpoints, report, on_progress).run(items)
+    tenants = sorted({item.tenant or connection.org_id for item in items})
+    for line in _summary_of(totals, client.server.url, tenants):
+        print(line)
+    return 1 if totals.failed else 0
+
+
+def preview(items: Sequence[Item]) -> int:
+    """Print what is recognized, and the first entries; return the exit status."""
+    status = 0
+    for item in items:
+        notes, entries = Notes(), []
+        try:
+            entries = _first_entries(item, notes)
+        except NotALog as error:
+            notes.warnings.append(f"skipped: {error}")
+        except (Unreadable, OSError) as error:
+            notes.problems.append(str(error))
+        facts = [f"{topic}: {value}" for topic, value in notes.recognized.items()]
+        print(shown(item.name))
+        for line in (*facts, *entries, *notes.warnings, *notes.problems):
+            print(shown(f"  {line}"))
+        status |= bool(notes.problems)
+    return status
+
+
+def _check_reachable(client: Connections) -> None:
+    """Report a wrong address at once, not after minutes of retries."""
+    try:
+        client.request("GET", "/ready")
+    except RequestFailed as error:
+        if not error.status:
+            raise
+
+
+def _first_entries(item: Item, notes: Notes) -> list[str]:
+    # A decoder holds its last entry back, so a short file has two batches.
+    if not (batches := list(islice(item.batches(notes), 2))):
+        return ["no entries"]
+    batch = joined(batches)
+    assert batch.line is not None
+    lines = [f"labels: {batch.streams[batch.stream[0]]}"]
+    levels = batch.metadata.get("detected_level")
+    for row in range(min(len(batch), PREVIEW_ENTRIES)):
+        when = print_time(int(batch.timestamp_ns[row]), fraction=True)
+        level = levels[row].as_py() if levels is not None else None
+        text = batch.line[row].as_py()[:PREVIEW_CHARS].replace("\n", "\n      ")
+        lines.append(f"  {when} {f'[{level}] ' if level else ''}{text}")
+    return lines
+
+
+@contextlib.contextmanager
+def _progress(total_bytes: int, *, quiet: bool) -> Iterator[Callable[[int], None]]:
+    """Yield a function that shows how many bytes are read."""
+    if sys.stderr.isatty() and not quiet:
+        columns = (
+            *Progress.get_default_columns(),
+            DownloadColumn(),
+            TransferSpeedColumn(),
+        )
+        with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+            task = bar.add_task("importing", total=total_bytes or None)
+            yield lambda done_bytes: bar.update(task, completed=done_bytes)
+        return
+    next_s = time.monotonic() + PROGRESS_S
+
+    def show(done_bytes: int) -> None:
+        nonlocal next_s
+        if not quiet and time.monotonic() >= next_s:
+            next_s = time.monotonic() + PROGRESS_S
+            say(f"{done_bytes / 1e6:,.0f} of {total_bytes / 1e6:,.0f} MB read")
+
+    yield show
+
+
+def _summary_of(totals: Totals, url: str, tenants: Sequence[str]) -> Iterator[str]:
+    result = totals.result
+    yield (
+        f"{totals.read} entries read, {result.stored + totals.resumed} stored, "
+        f"{totals.skipped + result.refused} skipped"
+    )
+    counts = {
+        "with errors": totals.failed,
+        "skipped as binary": totals.binary,
+        "finished by an interrupted run": totals.finished_before,
+    }
+    more = "".join(f", {count} {what}" for what, count in counts.items() if count)
+    yield f"sources: {totals.sources}{more}"
+    if totals.resumed:
+        yield f"resumed: an interrupted run had stored {totals.resumed} of the entries"
+    for cause, count in result.hidden.items():
+        if cause == RETENTION:
+            yield f"{count} entries are older than the store's retention, and hidden"
+        else:
+            yield (
+                f"{count} entries are hidden by a delete request; to keep them, run "
+                f"`loki-py delete cancel --force {cause}` and import again"
+            )
+    if totals.bounds_ns is not None and result.stored + totals.resumed:
+        yield from (
+            _link_of(totals, url, tenant) for tenant in tenants[:PREVIEW_ENTRIES]
+        )
+
+
+def _link_of(totals: Totals, url: str, tenant: str) -> str:
+    """Return the address of the web UI with the entries of the import."""
+    assert totals.bounds_ns is not None
+    first_ns, last_ns = totals.bounds_ns
+    pairs = sorted(totals.shared_labels or ())
+    matchers = ", ".join(f"{k}={json.dumps(v, ensure_ascii=False)}" for k, v in pairs)
+    state = {
+        "tenant": tenant,
+        "query": matchers and f"{{{matchers}}}",
+        "from": print_time(first_ns),
+        "to": print_time(last_ns + NS_PER_S),
+    }
+    return f"{url.rstrip('/')}/?{urlencode({k: v for k, v in state.items() if v})}"

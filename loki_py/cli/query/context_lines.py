@@ -1,0 +1,138 @@
+"""`query -A/-B/-C`: print each match with the lines around it in its stream."""
+
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import islice
+from typing import Annotated
+
+import typer
+
+from loki_py.cli.options import option
+from loki_py.cli.query.printing import (
+    Labels,
+    Look,
+    Row,
+    common_labels,
+    lines_of,
+    notes_of,
+    print_labels,
+)
+from loki_py.cli.query.runner import RangeQuery, print_lines
+from loki_py.cli.terminal import say
+from loki_py.client.answers import WrongKind
+from loki_py.client.connection import Connections
+from loki_py.client.paging import Page, fetch_page, pages
+from loki_py.config.units import NS_PER_S
+
+REACH_NS = 3_600 * NS_PER_S
+"""How far from a match its context is looked for."""
+
+LINES_MAX = 1_000
+PAGE_MIN = 50
+SEPARATOR = "--"
+
+
+def _lines(text: str, *names: str) -> object:
+    return option(
+        f"Lines of the same stream {text} each match.", *names, min=0, max=LINES_MAX
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Around:
+    """How many lines of context are shown; as in grep, -A and -B override -C."""
+
+    after: Annotated[int | None, _lines("after", "--after-context", "-A")] = None
+    before: Annotated[int | None, _lines("before", "--before-context", "-B")] = None
+    both: Annotated[int, _lines("around", "--context", "-C")] = 0
+
+    @property
+    def counts(self) -> tuple[int, int]:
+        """The number of earlier and of later lines."""
+        before = self.both if self.before is None else self.before
+        return before, self.both if self.after is None else self.after
+
+
+_Group = dict[Row, Row | None]
+"""Adjacent entries of a stream as stored, each to what the query made of it, if any."""
+
+
+def print_with_context(
+    client: Connections, request: RangeQuery, around: Around, look: Look, *, quiet: bool
+) -> None:
+    """Print the matches in groups with their context, merged where they overlap."""
+    whole = Page(request.start_ns, request.end_ns, request.batch, request.forward)
+    groups: list[_Group] = []
+    last: dict[Labels, _Group] = {}
+    try:
+        matches = list(_rows(client, request.query, whole, request.limit or None))
+    except WrongKind:
+        raise typer.BadParameter("-A, -B and -C need a log query") from None
+    for match in matches:
+        stored, context = _context_of(client, match, *around.counts)
+        group = last.get(stored.labels, {})
+        if not any(row in group for row in context):
+            group = last[stored.labels] = {}
+            groups.append(group)
+        for row in context if request.forward else reversed(context):
+            group.setdefault(row, None)
+        group[stored] = replace(match, labels=stored.labels)
+    common = common_labels(row for group in groups for row in group)
+    for note in () if quiet else notes_of(look, common):
+        print(note, file=sys.stderr)
+    for number, group in enumerate(groups):
+        if number and look.mode != "jsonl":
+            print(SEPARATOR)
+        lines = lines_of([match or row for row, match in group.items()], look, common)
+        print_lines(map(partial(_marked, look), lines, group.values()))
+
+
+def _marked(look: Look, text: str, match: Row | None) -> str:
+    if look.mode == "jsonl":
+        return f'{text.removesuffix("}")},"match":{"true" if match else "false"}}}'
+    return text if look.mode == "raw" else f"{'>' if match else ' '} {text}"
+
+
+def _context_of(
+    client: Connections, match: Row, before: int, after: int
+) -> tuple[Row, list[Row]]:
+    """Return the stored entry of a match, and it with its context, oldest first."""
+    selector, at_ns = print_labels(match.labels), match.timestamp_ns
+    instant = Page(at_ns, at_ns + 1, LINES_MAX, forward=True)
+    tied = list(_rows(client, selector, instant)) if match.labels else []
+    if not tied:
+        return match, [match]
+    # The query may have changed the line, or dropped some of the stream's labels.
+    stored = min(tied, key=lambda r: (r.line != match.line, r.labels != match.labels))
+    tied = [row for row in tied if row.labels == stored.labels]
+    place = tied.index(stored)
+
+    def beyond(known: list[Row], count: int, page: Page) -> list[Row]:
+        if len(known) >= count:
+            return known[:count]
+        # The selector also matches streams that have further labels.
+        rows = _rows(client, print_labels(stored.labels), page)
+        own = (row for row in rows if row.labels == stored.labels)
+        return [*known, *islice(own, count - len(known))]
+
+    earlier = Page(at_ns - REACH_NS, at_ns, max(before, PAGE_MIN), forward=False)
+    later = Page(at_ns + 1, at_ns + 1 + REACH_NS, max(after, PAGE_MIN), forward=True)
+    return stored, [
+        *reversed(beyond(tied[:place][::-1], before, earlier)),
+        stored,
+        *beyond(tied[place + 1 :], after, later),
+    ]
+
+
+def _rows(
+    client: Connections, query: str, page: Page, limit: int | None = None
+) -> Iterator[Row]:
+    """Yield the entries of a query, with the labels of their streams only."""
+    for found in pages(partial(fetch_page, client, query), page, entries_max=limit):
+        for warning in found.warnings:
+            say(f"warning: {warning}")
+        streams = [tuple(sorted(labels.items())) for labels in found.streams]
+        labels = (streams[stream] for stream in found.stream)
+        yield from map(Row, found.timestamp_ns, labels, found.lines)

@@ -1,0 +1,48 @@
+"""Print the physical plan that a server reports for a query."""
+
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from loki_py.cli.query.runner import QueryRunner, RangeQuery, print_lines
+from loki_py.cli.terminal import shown
+from loki_py.client.answers import ANSWER
+from loki_py.client.connection import QUERY_RANGE, RequestFailed
+from loki_py.client.paging import Page
+
+
+def explain(runner: QueryRunner, query: RangeQuery) -> None:
+    """Run the query's first request, and print its plan instead of its result.
+
+    Raises: RequestFailed.
+    """
+    limit = min(query.limit or query.batch, query.batch)
+    page = Page(query.start_ns, query.end_ns, limit, query.forward)
+    more = [("step", query.step), ("interval", query.interval), ("explain", "true")]
+    params = page.params(query.query) + [pair for pair in more if pair[1]]
+    body = runner.get(QUERY_RANGE, params)
+    stats = msgspec.json.decode(ANSWER.decode(body).data.stats)
+    if "plan" not in stats:
+        raise RequestFailed("this server does not explain queries")
+    lines = list(plan_lines(stats["plan"]))
+    if summary := stats.get("summary"):
+        read, matched = summary["totalLinesProcessed"], summary["totalPostFilterLines"]
+        lines.append(f"result: {matched:,} rows matched, {read:,} were read")
+    print_lines(shown(line, sys.stdout) for line in lines)
+
+
+def plan_lines(leaves: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Yield, for each leaf, its scan, what each step pruned, and its tasks."""
+    if not leaves:
+        yield "the query reads no entries"
+    for leaf in leaves:
+        yield f"scan {leaf['selector']}: {leaf['chunks']:,} chunks match"
+        for step in leaf["steps"]:
+            pruned = f"{step['pruned']:>12,} {step['unit']}"
+            yield f"  {step['step']:<10} {pruned} {step['reason']}"
+        yield f"  tasks: {leaf['tasksCount']:,}"
+        yield from (f"    {task}" for task in leaf["tasks"])
+        if more := leaf["tasksCount"] - len(leaf["tasks"]):
+            yield f"    and {more:,} more"

@@ -1,0 +1,161 @@
+"""Query results as text, as logcli prints them."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import tzinfo
+from typing import Any, Literal, TypeAlias
+
+from loki_py.cli.terminal import inert, inert_json, shown_json
+from loki_py.cli.times import print_timestamp
+from loki_py.client.answers import Rows
+from loki_py.model.labels import quote
+
+Labels: TypeAlias = tuple[tuple[str, str], ...]
+Mode: TypeAlias = Literal["default", "raw", "jsonl"]
+
+_BLUE, _RED, _BOLD, _PLAIN = "\x1b[34m", "\x1b[31m", "\x1b[1m", "\x1b[0m"
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One entry as it is shown, with its metadata among the labels."""
+
+    timestamp_ns: int
+    labels: Labels
+    line: str
+
+
+def rows_of(found: Rows) -> list[Row]:
+    plain = [tuple(sorted(labels.items())) for labels in found.streams]
+    labels = [plain[stream] for stream in found.stream]
+    if found.extras:
+        labels = [
+            tuple(sorted({**found.streams[stream], **extra.merged()}.items()))
+            for stream, extra in zip(found.stream, found.extras, strict=True)
+        ]
+    columns = zip(found.timestamp_ns, labels, found.lines, strict=True)
+    return [Row(*cells) for cells in columns]
+
+
+@dataclass(frozen=True, slots=True)
+class Look:
+    """How entries are shown.
+
+    Attributes:
+        zone: for timestamps; None is the local one.
+        label_width_min: labels are padded to this many characters.
+        labels_shown: if not empty, only these are shown.
+        labels_hidden: these are not shown.
+        is_inert: show control characters as symbols, and in JSON as escapes. Raw output
+            is never changed.
+    """
+
+    mode: Mode = "default"
+    zone: tzinfo | None = None
+    has_colours: bool = False
+    has_labels: bool = True
+    has_common_labels: bool = False
+    label_width_min: int = 0
+    labels_shown: Sequence[str] = ()
+    labels_hidden: Sequence[str] = ()
+    is_inert: bool = False
+
+    def blue(self, text: str) -> str:
+        return f"{_BLUE}{text}{_PLAIN}" if self.has_colours else text
+
+    def bold(self, text: str) -> str:
+        return f"{_BOLD}{text}{_PLAIN}" if self.has_colours else text
+
+    def red(self, text: str) -> str:
+        return f"{_RED}{text}{_PLAIN}" if self.has_colours else text
+
+
+def lines_of(rows: Sequence[Row], look: Look, common: Labels) -> Iterator[str]:
+    """Yield one string for each row; `common` are the labels that all rows share."""
+    if look.mode == "raw":
+        yield from (row.line.removesuffix("\n") for row in rows)
+        return
+    shown = {labels: shown_labels(labels, look, common) for labels in _distinct(rows)}
+    if look.mode == "jsonl":
+        lines = (_json_line(row, shown[row.labels], look) for row in rows)
+        yield from map(inert_json, lines) if look.is_inert else lines
+        return
+    printed = {labels: print_labels(visible) for labels, visible in shown.items()}
+    width = max(look.label_width_min, *map(len, printed.values()), 0)
+    for row in rows:
+        timestamp = look.blue(print_timestamp(row.timestamp_ns, look.zone))
+        line = row.line.strip()
+        if look.is_inert:
+            line = inert(line)
+        if look.has_labels:
+            labels = look.red(printed[row.labels].ljust(width))
+            yield f"{timestamp} {labels} {line}"
+        else:
+            yield f"{timestamp} {line}"
+
+
+def common_labels(rows: Iterable[Row]) -> Labels:
+    distinct = [set(labels) for labels in _distinct(rows)]
+    if not distinct:
+        return ()
+    return tuple(sorted(set.intersection(*distinct)))
+
+
+def notes_of(look: Look, common: Labels) -> Iterator[str]:
+    """Yield messages about labels that are not shown with the entries."""
+    common = tuple(pair for pair in common if pair[0] not in look.labels_shown)
+    if common:
+        yield f"Common labels: {look.red(print_labels(common))}"
+    if look.labels_hidden:
+        yield f"Ignoring labels key: {look.red(','.join(look.labels_hidden))}"
+    if look.labels_shown:
+        yield f"Print only labels key: {look.red(','.join(look.labels_shown))}"
+
+
+def print_labels(labels: Labels) -> str:
+    """Return the labels in LogQL syntax, including those with empty values."""
+    pairs = (f"{inert(name)}={quote(value)}" for name, value in labels)
+    return "{" + ", ".join(pairs) + "}"
+
+
+def print_samples(result: Any) -> str:
+    """Return a metric result as indented JSON, for standard output."""
+    return shown_json(json.dumps(result, indent=2, ensure_ascii=False))
+
+
+def stats_lines(
+    stats: Mapping[str, Any], look: Look, prefix: str = ""
+) -> Iterator[str]:
+    """Yield one line for each figure that is not 0: `Summary.ExecTime  0.0123`."""
+    for key, value in stats.items():
+        name = f"{prefix}{key[:1].upper()}{key[1:]}"
+        if isinstance(value, Mapping):
+            yield from stats_lines(value, look, f"{name}.")
+        elif value:
+            yield f"{look.blue(inert(name))}\t{json.dumps(value)}"
+
+
+def _distinct(rows: Iterable[Row]) -> Iterable[Labels]:
+    return dict.fromkeys(row.labels for row in rows)
+
+
+def shown_labels(labels: Labels, look: Look, common: Labels) -> Labels:
+    """Return the labels to show; the `common` ones only if `look` asks for them."""
+    wanted = look.labels_shown
+    hidden = () if look.has_common_labels or wanted else common
+    return tuple(
+        (name, value)
+        for name, value in labels
+        if (name, value) not in hidden and name not in look.labels_hidden
+        if not wanted or name in wanted
+    )
+
+
+def _json_line(row: Row, labels: Labels, look: Look) -> str:
+    fields: dict[str, Any] = {}
+    if look.has_labels:
+        fields["labels"] = dict(labels)
+    fields["line"] = row.line
+    fields["timestamp"] = print_timestamp(row.timestamp_ns, look.zone, digits=True)
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":"))

@@ -1,0 +1,72 @@
+"""Read the text of files, and print text so that it cannot control the terminal.
+
+Files and pipes get the text unchanged.
+"""
+
+import sys
+from pathlib import Path
+from typing import TextIO
+
+from loki_py.base.encoding.text import text_of
+from loki_py.errors import ConfigInvalid
+
+_UNCHANGED = {0x09, 0x0A}  # tab and line feed
+_PICTURES = 0x2400
+_DELETE, _DELETE_PICTURE = 0x7F, 0x2421
+# These change the direction of text or hide it.
+_DIRECTIONS = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
+
+_VISIBLE: dict[int, int | str] = {
+    **{code: _PICTURES + code for code in range(0x20) if code not in _UNCHANGED},
+    _DELETE: _DELETE_PICTURE,
+    **{code: f"\\x{code:02x}" for code in range(0x80, 0xA0)},
+    **{code: f"\\u{code:04x}" for code in _DIRECTIONS},
+}
+_IN_JSON = {code: f"\\u{code:04x}" for code in _VISIBLE if code >= _DELETE}
+"""The others are escaped in JSON already."""
+
+_ON_ONE_ROW: dict[int, int | str] = {**_VISIBLE, 0x0A: _PICTURES + 0x0A, 0x09: "    "}
+
+
+def inert(text: str) -> str:
+    """Return the text with control characters as symbols, such as `␛` for escape.
+
+    Tabs and line ends are kept.
+    """
+    return text if text.isprintable() else text.translate(_VISIBLE)
+
+
+def inert_row(text: str) -> str:
+    """Return the same for one row: line ends are symbols too, tabs are spaces."""
+    return text if text.isprintable() else text.translate(_ON_ONE_ROW)
+
+
+def inert_json(text: str) -> str:
+    """Return equivalent JSON without control characters."""
+    return text if text.isprintable() else text.translate(_IN_JSON)
+
+
+def shown(text: str, out: TextIO | None = None) -> str:
+    """Return foreign text as `out` should get it; the default is standard output."""
+    return inert(text) if (out or sys.stdout).isatty() else text
+
+
+def shown_json(text: str) -> str:
+    """Return JSON as standard output should get it."""
+    return inert_json(text) if sys.stdout.isatty() else text
+
+
+def say(text: str) -> None:
+    print(shown(text, sys.stderr), file=sys.stderr)
+
+
+def read_text(path: Path | None) -> str:
+    """Return the text of a file, or of standard input if the path is None.
+
+    Raises: ConfigInvalid with file and line if it is not text; OSError.
+    """
+    data = sys.stdin.buffer.read() if path is None else path.read_bytes()
+    try:
+        return text_of(data)
+    except ValueError as error:
+        raise ConfigInvalid(f"{path or 'standard input'}: {error}") from None

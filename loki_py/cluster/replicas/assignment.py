@@ -1,0 +1,215 @@
+"""Assign streams to replicas, as far as their range digests are equal.
+
+Each stream is read from one of the replicas that hold it. In time slices where replicas
+differ in any stream, all of them are read, and the entries are compared.
+
+Pure.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.cluster.protocols import Selection
+from loki_py.model.labels import LabelSet
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.range_digests import DIGESTS_MAX, RangeDigests
+from loki_py.scan.scopes import ALWAYS, END_NS, FIRST_NS, Scope, Spans
+from loki_py.scan.stream_numbers import StreamNumbers
+
+SPANS_MAX = 32
+"""Time spans in which replicas differ; if there are more, near ones are joined."""
+
+SPREAD_ROWS_MIN = 4_000_000
+"""With fewer entries, a single replica that holds all of them is read: each further
+one costs more than it helps."""
+
+INLINE_RUNS_MAX = 4_096
+"""Up to this many fragments times streams are assigned on the event loop."""
+
+_FRACTIONS = 1 << 20
+_Ints = npt.NDArray[np.int64]
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """What one instance holds for a scan; its digests refer to `streams`."""
+
+    fragments: Sequence[Fragment]
+    streams: Sequence[LabelSet]
+    digests: RangeDigests
+
+
+def are_few(fragments: Sequence[Fragment]) -> bool:
+    """Return whether assigning the fragments costs less than a thread does."""
+    return sum(len(fragment.streams) for fragment in fragments) <= INLINE_RUNS_MAX
+
+
+def assigned_fragments(
+    selections: Sequence[Selection], *, prefers_first: bool = False
+) -> tuple[list[Fragment], int]:
+    """Return the fragments of all selections, divided among replicas that are equal.
+
+    Also returns the number of chunks that no fragment covers. Blocking.
+    """
+    replicas = []
+    for each in selections:
+        digests = (
+            None if each.range_digests is None else each.range_digests(DIGESTS_MAX)
+        )
+        if digests is None:
+            return [fragment for each in selections for fragment in each.fragments], 0
+        replicas.append(Replica(each.fragments, each.streams, digests))
+    fragments = assigned(replicas, prefers_first=prefers_first)
+    matched = sum(each.chunks_matched for each in selections)
+    read = sum(np.count_nonzero(np.bincount(each.runs.stream)) for each in fragments)
+    return fragments, max(matched - int(read), 0)
+
+
+def assigned(
+    replicas: Sequence[Replica], *, prefers_first: bool = False
+) -> list[Fragment]:
+    """Return fragments with all entries; they overlap only where replicas differ.
+
+    Args:
+        prefers_first: whether the first replica is read unless the work is spread.
+    """
+    shift = max(replica.digests.shift for replica in replicas)
+    digests = [replica.digests.coarser(shift) for replica in replicas]
+    numbers = _numbers_of(replicas)
+    fraction = _fractions(numbers, replicas, digests, prefers_first=prefers_first)
+    if all(
+        _are_equal(numbers[0], digests[0], *rest)
+        for rest in zip(numbers[1:], digests[1:], strict=True)
+    ):
+        owners = (fraction * len(replicas)).astype(np.int64)
+        differing = np.zeros(0, np.int64)
+    else:
+        owners, differing = _compared(digests, numbers, fraction)
+    equal, unequal = _spans_of(differing, shift)
+    found: list[Fragment] = []
+    for position, (replica, own) in enumerate(zip(replicas, numbers, strict=True)):
+        owned = owners[own] == position
+        if equal and owned.any():
+            found += _cut(replica.fragments, Scope(owned, equal))
+        if unequal:
+            found += _cut(replica.fragments, Scope(np.ones_like(owned), unequal))
+    return found
+
+
+def _compared(
+    digests: Sequence[RangeDigests],
+    numbers: Sequence[_Ints],
+    fraction: npt.NDArray[np.float64],
+) -> tuple[_Ints, _Ints]:
+    """Return the replica that is read for each stream, and the slices that differ.
+
+    It is one of the replicas that hold the stream in most slices. Streams with similar
+    fingerprints are stored side by side and go to the same replica.
+    """
+    stream = np.concatenate(
+        [n[c.stream] for n, c in zip(numbers, digests, strict=True)]
+    )
+    slices = np.concatenate([each.slice for each in digests])
+    replica = np.repeat(np.arange(len(digests)), [len(each) for each in digests])
+    held = np.zeros((len(fraction), len(digests)), np.int64)
+    np.add.at(held, (stream, replica), 1)
+    best = held == held.max(axis=1, keepdims=True)
+    wanted = (fraction * best.sum(axis=1)).astype(np.int64)
+    owners = (np.cumsum(best, axis=1) > wanted[:, None]).argmax(axis=1)
+
+    # Group the digests by stream and slice. A group is fine if they are all equal and
+    # one of them is the owner's.
+    order = np.lexsort((replica, slices, stream))
+    stream, slices, replica = stream[order], slices[order], replica[order]
+    count = np.concatenate([each.count for each in digests])[order]
+    total = np.concatenate([each.total for each in digests])[order]
+    is_first = np.ones(len(stream), np.bool_)
+    is_first[1:] = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
+    is_equal = is_first.copy()
+    is_equal[1:] |= (count[1:] == count[:-1]) & (total[1:] == total[:-1])
+    starts = np.flatnonzero(is_first)
+    is_fine = np.logical_and.reduceat(is_equal, starts)
+    is_fine &= np.logical_or.reduceat(replica == owners[stream], starts)
+    return owners, np.unique(slices[starts[~is_fine]])
+
+
+def _numbers_of(replicas: Sequence[Replica]) -> list[_Ints]:
+    """Number the streams of each replica, so that equal streams get the same number."""
+    first = replicas[0].streams
+    own = np.arange(len(first))
+    if all(tuple(each.streams) == tuple(first) for each in replicas):
+        return [own] * len(replicas)
+    numbers = StreamNumbers()
+    return [
+        numbers.of(each.streams, np.arange(len(each.streams), dtype=np.uint32))
+        for each in replicas
+    ]
+
+
+def _are_equal(
+    first_numbers: _Ints, first: RangeDigests, numbers: _Ints, digests: RangeDigests
+) -> bool:
+    """Return whether a replica holds what the first holds, of the same streams."""
+    return first_numbers is numbers and (
+        np.array_equal(first.total, digests.total)
+        and np.array_equal(first.count, digests.count)
+        and np.array_equal(first.slice, digests.slice)
+        and np.array_equal(first.stream, digests.stream)
+    )
+
+
+def _fractions(
+    numbers: Sequence[_Ints],
+    replicas: Sequence[Replica],
+    digests: Sequence[RangeDigests],
+    *,
+    prefers_first: bool,
+) -> npt.NDArray[np.float64]:
+    """Return a number in [0, 1) by stream, which determines the replica that is read.
+
+    With many entries, it is the stream's rank by fingerprint, which spreads the work.
+    With few, all streams get one number, taken from the lowest fingerprint: different
+    queries then go to different replicas, and a repeated query to the same one.
+    """
+    streams_count = max(int(own.max(initial=-1)) for own in numbers) + 1
+    rows = sum(int(each.count.sum()) for each in digests)
+    is_spread = rows >= SPREAD_ROWS_MIN * len(digests)
+    if prefers_first and not is_spread:
+        return np.zeros(streams_count)
+    prints = np.zeros(streams_count, np.uint64)
+    for own, replica in zip(numbers, replicas, strict=True):
+        prints[own] = [each.fingerprint for each in replica.streams]
+    if not is_spread:
+        least = int(prints.min()) if streams_count else 0
+        return np.full(streams_count, least % _FRACTIONS / _FRACTIONS)
+    place = np.empty(streams_count)
+    place[np.argsort(prints, kind="stable")] = np.arange(streams_count)
+    return place / max(streams_count, 1)
+
+
+def _spans_of(differing: _Ints, shift: int) -> tuple[Spans, Spans]:
+    """Return the spans without the slices, and those of the slices."""
+    if not len(differing):
+        return ALWAYS, ()
+    gaps = np.diff(differing)
+    cuts = np.flatnonzero(gaps > 1)
+    if len(cuts) >= SPANS_MAX:
+        cuts = np.sort(cuts[np.argsort(gaps[cuts], kind="stable")[1 - SPANS_MAX :]])
+    first = [int(differing[0]), *differing[cuts + 1].tolist()]
+    last = [*differing[cuts].tolist(), int(differing[-1])]
+    unequal = tuple(
+        (start << shift, (end + 1) << shift)
+        for start, end in zip(first, last, strict=True)
+    )
+    edges = [FIRST_NS, *(edge for span in unequal for edge in span), END_NS]
+    equal = tuple(zip(edges[::2], edges[1::2], strict=True))
+    return equal, unequal
+
+
+def _cut(fragments: Sequence[Fragment], scope: Scope) -> list[Fragment]:
+    """Return what the fragments have in the scope."""
+    cut = (fragment.restrict(scope) for fragment in fragments)
+    return [fragment for fragment in cut if fragment is not None]

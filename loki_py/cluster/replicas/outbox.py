@@ -1,0 +1,139 @@
+"""Collect partial results from worker threads into messages to send."""
+
+import asyncio
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+from loki_py.base.runtime.scheduler import FairSemaphore, Job
+from loki_py.cluster.replicas.partials import (
+    Partial,
+    PartialHeader,
+    encode_counts,
+    encode_partial,
+)
+from loki_py.errors import Unavailable
+from loki_py.scan.spec import ReadStats
+from loki_py.wire.messages import MapResponse, encode_message
+
+MESSAGE_BYTES = 1 << 20
+"""Partial results are sent as soon as they have this size."""
+
+WAITING_BYTES_MAX = 16 << 20
+"""Messages waiting to be sent; beyond it, the threads that make them wait."""
+
+STALLED_S = 5.0
+"""How long these threads wait if no message can be sent, before they give up."""
+
+HEARTBEAT_S = 0.5
+"""After this long without a message, an empty one shows that work continues."""
+
+Take: TypeAlias = Callable[[Partial], None]
+
+
+class ReaderStalled(Unavailable):
+    """The caller does not read the messages."""
+
+
+@dataclass(slots=True)
+class Outbox:
+    """The messages of the response to one call. Made on the loop that sends them.
+
+    A thread that produces results faster than they are sent has to wait. The loop's own
+    thread never waits, so results added there must be small.
+    """
+
+    loop: asyncio.AbstractEventLoop
+    heartbeat_s: float = HEARTBEAT_S
+    message_bytes: int = MESSAGE_BYTES
+    waiting_bytes_max: int = WAITING_BYTES_MAX
+    stalled_s: float = STALLED_S
+    _loop_thread: int = field(default_factory=threading.get_ident)
+    _partials: list[PartialHeader] = field(default_factory=list)
+    _payload: list[Any] = field(default_factory=list)
+    _payload_bytes: int = 0
+    _messages: asyncio.Queue[bytes | None] = field(default_factory=asyncio.Queue)
+    _changed: threading.Condition = field(default_factory=threading.Condition)
+    _waiting_bytes: int = 0
+    _closed: bool = False
+
+    def take(self, partial: Partial) -> None:
+        """Add a partial result, from any thread, one call at a time. May block.
+
+        Raises: ReaderStalled.
+        """
+        for header, buffers in encode_partial(partial):
+            self._partials.append(header)
+            self._payload += buffers
+            self._payload_bytes += sum(map(len, buffers))
+            if self._payload_bytes > self.message_bytes:
+                self._put(self.cut({}))
+
+    def cut(self, stats: dict[str, int]) -> bytes:
+        """Return a message with everything added since the last one."""
+        message = encode_message(MapResponse(self._partials, stats), self._payload)
+        self._partials, self._payload, self._payload_bytes = [], [], 0
+        return message
+
+    def end(self, _work: asyncio.Future[Any]) -> None:
+        """Make `next` return None after the remaining messages."""
+        self._messages.put_nowait(None)
+
+    def close(self) -> None:
+        """Wake all waiting threads, and drop results from now on."""
+        with self._changed:
+            self._closed = True
+            self._changed.notify_all()
+
+    async def next(self) -> bytes | None:
+        """Return the next message, None at the end; an empty one if work takes long."""
+        try:
+            message = await asyncio.wait_for(self._messages.get(), self.heartbeat_s)
+        except TimeoutError:
+            return encode_message(MapResponse([]))
+        with self._changed:
+            self._waiting_bytes -= len(message or b"")
+            self._changed.notify_all()
+        return message
+
+    def _put(self, message: bytes) -> None:
+        """Queue a message once there is room; an empty queue has room for any."""
+        may_wait = threading.get_ident() != self._loop_thread
+        others_max = max(self.waiting_bytes_max - len(message), 0)
+        with self._changed:
+            while may_wait and not self._closed and self._waiting_bytes > others_max:
+                if not self._changed.wait(self.stalled_s):
+                    raise ReaderStalled(
+                        f"{self._waiting_bytes} bytes of a response wait, and the"
+                        f" caller read none for {self.stalled_s} s"
+                    )
+            if self._closed:
+                return
+            self._waiting_bytes += len(message)
+        self.loop.call_soon_threadsafe(self._messages.put_nowait, message)
+
+
+async def responses(
+    tenant: str, slots: FairSemaphore, work: Callable[[Take], Awaitable[ReadStats]]
+) -> AsyncIterator[bytes]:
+    """Run `work` once it is admitted, and yield its partial results as messages."""
+    outbox, until_sent = Outbox(asyncio.get_running_loop()), AsyncExitStack()
+
+    async def run() -> ReadStats:
+        await until_sent.enter_async_context(slots.slot(tenant))
+        with Job(tenant):  # so that it runs on the tenant's threads
+            return await work(outbox.take)
+
+    # Heartbeats start at once: a call that is queued here is not a lost ingester.
+    task = asyncio.create_task(run())
+    task.add_done_callback(outbox.end)
+    try:
+        while (message := await outbox.next()) is not None:
+            yield message
+        yield outbox.cut(encode_counts(await task))
+    finally:
+        outbox.close()
+        task.cancel()
+        await until_sent.aclose()

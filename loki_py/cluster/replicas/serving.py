@@ -1,0 +1,298 @@
+"""Let other processes read an ingester: its selections, fragments and partial results.
+
+Owns a pool of reading threads, and a session for each reader: the fragments that it may
+read. A session ends when its reader releases it, when it was not read for a while, or
+when there are too many. Reading it then fails, and the reader selects again.
+"""
+
+import asyncio
+import secrets
+import threading
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Protocol, TypeVar
+
+import numpy as np
+import polars as pl
+
+from loki_py.base.runtime.lru import Lru
+from loki_py.base.runtime.scheduler import (
+    TENANTS_AT_ONCE,
+    FairSemaphore,
+    FairThreadPool,
+)
+from loki_py.cluster.protocols import Selection, ServedIngester
+from loki_py.cluster.replicas.assignment import are_few
+from loki_py.cluster.replicas.outbox import Take, responses
+from loki_py.cluster.replicas.partials import encode_counts, leaf_spec_of
+from loki_py.errors import CorruptData, TenantInvalid, Unavailable
+from loki_py.logql.query_spec import LeafSpec
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
+from loki_py.scan.digests import KIND, digests_of
+from loki_py.scan.duplicates import DuplicateFilter
+from loki_py.scan.fragments import Fragment, no_rows, projected
+from loki_py.scan.overlaps import Overlaps
+from loki_py.scan.range_digests import DIGESTS_MAX, RangeDigests
+from loki_py.scan.scopes import Scope
+from loki_py.scan.spec import Columns, ReadStats, Scan
+from loki_py.wire import messages as wire
+from loki_py.wire.messages import ScopeDesc, encode_message
+from loki_py.wire.payloads import (
+    encode_batch,
+    encode_selection,
+    split_batch,
+)
+
+SESSIONS_MAX = 4_096
+IDLE_S_MAX = 120
+
+SCOPES_MAX = 4
+"""Scopes that a session caches; a reader needs two."""
+
+READ_THREADS = 2
+"""Threads that read for one tenant."""
+
+READS_MAX = 8
+"""Fragments that may be in memory while they are sent; no tenant gets them all."""
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Scoped:
+    """The fragments of a session that have rows in a scope, by number.
+
+    Attributes:
+        duplicates: shared by all calls for the scope; None if no fragments overlap.
+    """
+
+    fragments: Mapping[int, Fragment]
+    duplicates: DuplicateFilter | None = None
+
+
+@dataclass(slots=True)
+class Session:
+    """The fragments that one reader may read, and the label sets that they refer to."""
+
+    tenant: str
+    scan: Scan
+    fragments: Sequence[Fragment]
+    streams: Sequence[LabelSet]
+    _scopes: Lru[Scoped] = field(default_factory=lambda: Lru(SCOPES_MAX))
+    _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def scoped(self, request: ScopeDesc | None, bits: memoryview) -> Scoped:
+        """Return what the session has in a scope; computed once. Blocking."""
+        if request is None:
+            return Scoped(dict(enumerate(self.fragments)))
+        scope = scope_of(request, bits, self.streams)
+        key = scope.spans, bytes(bits)
+        with self._lock:
+            found = self._scopes.get(key)
+            if found is None:
+                cut = (
+                    f if scope.is_whole else f.restrict(scope) for f in self.fragments
+                )
+                left = {n: each for n, each in enumerate(cut) if each is not None}
+                overlaps = Overlaps.of([*left.values()])
+                found = Scoped(left, DuplicateFilter(overlaps) if overlaps else None)
+                self._scopes.put(key, found)
+            return found
+
+    def read(
+        self, scoped: Scoped, number: int, columns: Columns, stats: ReadStats
+    ) -> EntryBatch:
+        """Return a fragment's rows; of lines only those with the scan's literals."""
+        if not 0 <= number < len(self.fragments):
+            raise CorruptData(f"session has no fragment {number}")
+        fragment, duplicates = scoped.fragments.get(number), scoped.duplicates
+        if fragment is None:  # a reader's bounds may be wider than ours
+            return no_rows(self.streams, columns)
+        if duplicates and duplicates.overlaps.touch(fragment):
+            whole = fragment.read(columns.whole(), stats)
+            batch = projected(duplicates.unique(whole, fragment.origin, stats), columns)
+        else:
+            batch = fragment.read(columns, stats)
+        literals = self.scan.literals
+        if not (len(batch) and literals and columns.line and self.scan.columns.line):
+            return batch
+        lines = pl.Series(pl.from_arrow(batch.line))
+        mask = np.ones(len(batch), np.bool_)
+        for literal in literals:
+            mask &= lines.str.contains(literal, literal=True).to_numpy()
+        return batch.filter(mask)
+
+
+class LeafRunner(Protocol):
+    """Evaluates leaves of plans for queriers in other processes."""
+
+    async def run(self, scoped: Scoped, leaf: LeafSpec, take: Take) -> ReadStats:
+        """Evaluate the fragments; return what reading cost.
+
+        Args:
+            take: gets each partial result, on any thread, one call at a time, in the
+                order in which to merge them. Fragments that cannot change the result
+                are not read.
+
+        Raises: QueryInvalid, DataUnreadable, Unavailable.
+        """
+        ...
+
+    def close(self) -> None:
+        """Wait for the fragments being evaluated."""
+        ...
+
+
+def scope_of(
+    request: ScopeDesc, bits: memoryview, streams: Sequence[LabelSet]
+) -> Scope:
+    """Return the scope in a header.
+
+    Raises: CorruptData if it has too few bits for the label sets, or no time span.
+    """
+    if not request.spans:
+        raise CorruptData("scope has no time span")
+    if len(bits) != -(-len(streams) // 8):
+        raise CorruptData(f"scope of {len(streams)} streams has {len(bits)} bytes")
+    flags = np.unpackbits(np.frombuffer(bits, np.uint8), count=len(streams))
+    return Scope(flags.astype(np.bool_), tuple(request.spans))
+
+
+class ReadCalls:
+    """The calls that read; each takes header and payload. Used on one event loop.
+
+    Attributes:
+        sessions: by name.
+    """
+
+    def __init__(self, ingester: ServedIngester, *, leaves: LeafRunner) -> None:
+        self.sessions: Lru[Session] = Lru(SESSIONS_MAX, idle_s_max=IDLE_S_MAX)
+        self._ingester = ingester
+        self._leaves = leaves
+        self._reads = FairSemaphore(READS_MAX)
+        self._threads = FairThreadPool(
+            READ_THREADS * TENANTS_AT_ONCE, each_max=READ_THREADS, name="grpc-read"
+        )
+
+    def close(self) -> None:
+        self._threads.close()
+        self._leaves.close()
+
+    async def select(self, request: wire.SelectRequest, _: memoryview) -> bytes:
+        """Open a session with the fragments that match a scan, and describe them."""
+        scan = request.scan()
+        found = await self._ingester.select(request.tenant, scan)
+        header = wire.SelectResponse(
+            "", found.chunks_matched, sorted(found.packs_covered)
+        )
+        header.missing, header.skipped = (
+            list(found.missing),
+            encode_counts(found.skipped),
+        )
+        if not (fragments := found.fragments):
+            return encode_message(header)
+        digests = (
+            await self._range_digests_of(request.tenant, found)
+            if request.cells
+            else None
+        )
+        header.digests, header.evaluates = KIND, wire.PLANS
+        header.session = self.open(
+            Session(request.tenant, scan, fragments, fragments[0].streams)
+        )
+        return encode_selection(header, fragments, digests)
+
+    async def read(
+        self, request: wire.ReadRequest, bits: memoryview
+    ) -> AsyncIterator[bytes]:
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
+
+        def encoded() -> Iterator[bytes]:
+            stats = ReadStats()
+            batch = session.read(scoped, request.unit, request.columns.columns(), stats)
+            for part in split_batch(batch):
+                shape, rows = encode_batch(part, part.stream)
+                yield encode_message(
+                    wire.ReadResponse(shape, encode_counts(stats)), [rows]
+                )
+                stats = ReadStats()
+
+        messages = encoded()
+        async with self._reads.slot(request.tenant):
+            while message := await self._run(
+                request.tenant, lambda: next(messages, b"")
+            ):
+                yield message
+
+    async def digests(self, request: wire.DigestsRequest, bits: memoryview) -> bytes:
+        """Return digests of the rows that `read` sends if it reads lines."""
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
+        # The cost is not counted, because the entries are only compared.
+        read = partial(session.read, scoped, request.unit, Columns(), ReadStats())
+        async with self._reads.slot(request.tenant):
+            found = await self._run(request.tenant, lambda: digests_of(read()))
+        columns = [found.keys.tobytes(), found.timestamp_ns.tobytes()]
+        return encode_message(wire.DigestsResponse(len(found)), columns)
+
+    async def map(
+        self, request: wire.MapRequest, bits: memoryview
+    ) -> AsyncIterator[bytes]:
+        """Send the partial results of some fragments, in order."""
+        session = self._session_of(request.tenant, request.session)
+        scoped = await self._scoped(session, request.share, bits)
+        some = {n: scoped.fragments[n] for n in request.units if n in scoped.fragments}
+        leaf = leaf_spec_of(request.question)
+        work = partial(self._leaves.run, replace(scoped, fragments=some), leaf)
+        async for message in responses(request.tenant, self._reads, work):
+            yield message
+
+    async def release(self, request: wire.ReleaseRequest, _: memoryview) -> bytes:
+        for name in (request.session, *request.more):
+            self.sessions.drop(name)
+        return encode_message(wire.Done())
+
+    def open(self, session: Session) -> str:
+        """Store a session and return its name; ends idle and surplus sessions."""
+        name = secrets.token_hex(8)
+        self.sessions.put(name, session)
+        return name
+
+    def _session_of(self, tenant: str, name: str) -> Session:
+        session = self.sessions.get(name)
+        if session is None:
+            raise Unavailable(f"no session {name}; select again")
+        if session.tenant != tenant:
+            raise TenantInvalid(f"session {name} does not belong to tenant {tenant}")
+        return session
+
+    async def _scoped(
+        self, session: Session, request: ScopeDesc | None, bits: memoryview
+    ) -> Scoped:
+        scope = partial(session.scoped, request, bits)
+        is_quick = request is None or are_few(session.fragments)
+        return scope() if is_quick else await self._run(session.tenant, scope)
+
+    async def _range_digests_of(
+        self, tenant: str, found: Selection
+    ) -> RangeDigests | None:
+        """Return the digests of a selection, if all its fragments use one table."""
+        if not found.range_digests or any(
+            u.streams is not found.streams for u in found.fragments
+        ):
+            return None
+        count = partial(found.range_digests, DIGESTS_MAX)
+        return count() if found.are_digests_cached else await self._run(tenant, count)
+
+    def _run(self, tenant: str, work: Callable[[], T]) -> Awaitable[T]:
+        return asyncio.wrap_future(self._threads.of(tenant).submit(work))

@@ -1,0 +1,295 @@
+"""Read the ingesters of a ring, and fail if an acknowledged entry could be missing.
+
+An `EntrySource` over the ring. It first calls as many ingesters as a complete result
+needs, and the others if one of these fails or is slow. It stops waiting when the
+missing ones cannot be the only holders of an acknowledged entry. If more are missing,
+the query fails and the error names them; a partial result is never returned as a
+complete one.
+
+An instance that was lost during a query is left out for a while, if reads are complete
+without it, so that a repeated query does not fail again.
+"""
+
+import asyncio
+from asyncio import FIRST_COMPLETED
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Protocol, TypeVar
+
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.lru import Lru
+from loki_py.cluster.protocols import (
+    HeldPatterns,
+    InstanceLost,
+    ReadSource,
+    Selection,
+    Warned,
+)
+from loki_py.cluster.replicas.assignment import are_few, assigned_fragments
+from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.ring.desc import InstanceDesc
+from loki_py.ring.replication import ReadOutcome, ReadSet, ReadTracker
+from loki_py.scan.spec import Scan, Skipped
+
+TENANTS_MAX = 10_000
+"""Tenants of which we remember that ingesters still hold flushed data."""
+
+SUSPECT_NS = 10_000_000_000
+"""How long an instance that was lost during a query is left out, if possible."""
+
+
+@dataclass(slots=True)
+class Suspects:
+    """Instances that were recently lost during a query."""
+
+    _until_ns: dict[str, int] = field(default_factory=dict)
+
+    def add(self, instance_id: str, now_ns: int) -> None:
+        self.at(now_ns)
+        self._until_ns[instance_id] = now_ns + SUSPECT_NS
+
+    def at(self, now_ns: int) -> Collection[str]:
+        """Return the instances suspected now, and forget the others."""
+        self._until_ns = {n: u for n, u in self._until_ns.items() if u > now_ns}
+        return self._until_ns.keys()
+
+
+T = TypeVar("T")
+
+SPARE_S = 0.05
+"""How long to wait before calling the ingesters that were not needed at first."""
+
+
+class ReadRing(Protocol):
+    """The part of the ingester ring that reads need."""
+
+    def read_set(self) -> ReadSet: ...
+
+
+class ReplicatedSource:
+    """All ingesters of a ring, for one event loop.
+
+    Args:
+        own_id: the ingester of this process, if there is one. It is always read, and
+            preferred among equal replicas, because that takes no call.
+    """
+
+    def __init__(
+        self,
+        ring: ReadRing,
+        client_of: Callable[[InstanceDesc], ReadSource],
+        clock: Clock,
+        *,
+        replication_factor: int,
+        zone_aware: bool,
+        own_id: str = "",
+    ) -> None:
+        self._own_id = own_id
+        self._ring = ring
+        self._client_of = client_of
+        self._clock = clock
+        self._replication_factor = replication_factor
+        self._zone_aware = zone_aware
+        self._suspects = Suspects()
+        self._flushed = Lru[bool](TENANTS_MAX)
+        self._rotation = 0
+
+    def suspect(self, instance_id: str) -> None:
+        """Leave an instance out for a while, if reads are complete without it."""
+        self._suspects.add(instance_id, self._clock.monotonic_ns())
+
+    async def select(self, tenant: str, scan: Scan) -> Selection:
+        """Return what the ingesters hold; each replica has origins of its own.
+
+        Raises: QuorumNotReached.
+        """
+        all_of = bool(self._flushed.get(tenant))
+        responses = await self._responses(
+            lambda one: one.select(tenant, scan), all_of=all_of
+        )
+        own = responses.get(self._own_id)
+        names = sorted(responses, key=lambda name: (name != self._own_id, name))
+        found = [responses[name] for name in names]
+        covered = frozenset[str]().union(*(each.packs_covered for each in found))
+        if not covered:
+            self._flushed.drop(tenant)
+        elif not all_of:
+            # Query all ingesters for the packs they hold, or we read those twice.
+            self._flushed.put(tenant, True)
+            return await self.select(tenant, scan)
+        holding = [each for each in found if each.fragments]
+        fragments, left_out = (
+            [fragment for each in holding for fragment in each.fragments],
+            0,
+        )
+        if len(holding) > 1 and all(each.range_digests for each in holding):
+            assign = partial(
+                assigned_fragments, holding, prefers_first=holding[0] is own
+            )
+            fragments, left_out = (
+                assign() if are_few(fragments) else await asyncio.to_thread(assign)
+            )
+
+        def once(count: int) -> int:
+            """Divide a count over all replicas by the number of copies."""
+            return -(-count // min(self._replication_factor, len(found)))
+
+        total = Skipped.total_of(each.skipped for each in found)
+        skipped = total.outside_time, total.other_streams, total.held_locally
+        return Selection(
+            fragments,
+            covered,
+            once(sum(each.chunks_matched for each in found)),
+            self._warnings({name: each.missing for name, each in responses.items()}),
+            ingesters_count=len(found),
+            skipped=Skipped(*[*map(once, skipped), left_out]),
+        )
+
+    async def series(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Warned[Sequence[LabelSet]]:
+        """Return the label sets that any ingester has."""
+        found = await self._responses(
+            lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
+        )
+        return Warned(
+            tuple({labels for each in found.values() for labels in each.value}),
+            self._warnings({name: each.warnings for name, each in found.items()}),
+        )
+
+    async def labels(
+        self,
+        tenant: str,
+        matchers: Sequence[Matcher],
+        *,
+        name: str | None,
+        start_ns: int,
+        end_ns: int,
+    ) -> Warned[Collection[str]]:
+        """Return the label names, or values of one label, that any ingester has."""
+        found, warnings = await self.series(
+            tenant, matchers, start_ns=start_ns, end_ns=end_ns
+        )
+        if name is None:
+            return Warned({n for labels in found for n, _ in labels.pairs}, warnings)
+        return Warned({labels.get(name) for labels in found} - {""}, warnings)
+
+    async def patterns(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Sequence[HeldPatterns]:
+        """Return the ingesters' counts; see `PatternSources.patterns`."""
+        found = await self._responses(
+            lambda one: one.patterns(
+                tenant, matchers, start_ns=start_ns, end_ns=end_ns
+            ),
+            all_of=True,  # each has counted only a part of a busy stream
+        )
+        return tuple(found.values())
+
+    def _warnings(self, of_ingesters: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+        """Return what ingesters can no longer read, and what the ring may have lost."""
+        own = (f"ingester {n}: {t}" for n, texts in of_ingesters.items() for t in texts)
+        return (*own, *self._ring.read_set().warnings)
+
+    async def _responses(
+        self, call: Callable[[ReadSource], Awaitable[T]], *, all_of: bool = False
+    ) -> dict[str, T]:
+        """Return the responses of a complete read, by instance.
+
+        Args:
+            all_of: whether to wait briefly for more responses than that.
+
+        Raises: QuorumNotReached; RequestRejected if an instance refuses the request.
+        """
+        read_set = self._ring.read_set()
+        suspects = {instance.instance_id for instance in read_set.asked}
+        suspects.intersection_update(self._suspects.at(self._clock.monotonic_ns()))
+        for left_out in (suspects, ()) if suspects else ((),):
+            tracker = ReadTracker(read_set, self._replication_factor, self._zone_aware)
+            for name in left_out:
+                tracker.fail(name, InstanceLost(name, "was lost recently"))
+            if tracker.outcome is ReadOutcome.PENDING:
+                found = await self._collect(tracker, call, all_of=all_of)
+                if found is not None:
+                    return found
+        raise QuorumNotReached(tracker.reason_lost())
+
+    async def _collect(
+        self,
+        tracker: ReadTracker,
+        call: Callable[[ReadSource], Awaitable[T]],
+        *,
+        all_of: bool,
+    ) -> dict[str, T] | None:
+        """Collect responses until the read is complete; None if it cannot be."""
+        running: dict[asyncio.Future[T], str] = {}
+        found: dict[str, T] = {}
+
+        def begin(instances: Iterable[InstanceDesc]) -> None:
+            for one in instances:
+                running[asyncio.ensure_future(call(self._client_of(one)))] = (
+                    one.instance_id
+                )
+
+        asked = [
+            i for i in tracker.instances.asked if i.instance_id not in tracker.failed
+        ]
+        spare = [] if all_of else self._spare_of(asked, tracker)
+        try:
+            begin(instance for instance in asked if instance not in spare)
+            while running and tracker.outcome is ReadOutcome.PENDING:
+                done, _ = await asyncio.wait(
+                    running,
+                    timeout=SPARE_S if spare else None,
+                    return_when=FIRST_COMPLETED,
+                )
+                if not done or any(task.exception() for task in done):
+                    begin(spare)
+                    spare = []
+                for task in done:
+                    _note(task, running.pop(task), tracker, found)
+            if tracker.outcome is not ReadOutcome.WHOLE:
+                return None
+            if all_of and running:
+                done, _ = await asyncio.wait(running, timeout=SPARE_S)
+                found |= {running[t]: t.result() for t in done if not t.exception()}
+            return found
+        finally:
+            for task in running:
+                task.cancel()
+            await asyncio.gather(*running, return_exceptions=True)
+
+    def _spare_of(
+        self, asked: Sequence[InstanceDesc], tracker: ReadTracker
+    ) -> list[InstanceDesc]:
+        """Return the instances to call only if others fail or are slow.
+
+        The choice rotates: one instance, or one zone, but not ours.
+        """
+        own = {tracker.domain_of(i) for i in asked if i.instance_id == self._own_id}
+        domains = sorted(set(map(tracker.domain_of, asked)) - own)
+        if not domains:
+            return []
+        self._rotation += 1
+        spared = domains[self._rotation % len(domains)]
+        others = {i.instance_id for i in asked if tracker.domain_of(i) != spared}
+        if replace(tracker, answered=others).outcome is not ReadOutcome.WHOLE:
+            return []
+        return [instance for instance in asked if instance.instance_id not in others]
+
+
+def _note(
+    task: "asyncio.Future[T]", name: str, tracker: ReadTracker, found: dict[str, T]
+) -> None:
+    """Record the outcome of a call to one instance."""
+    try:
+        found[name] = task.result()
+    except RequestRejected:
+        raise
+    except LokiError as error:
+        tracker.fail(name, error)
+    else:
+        tracker.answer(name)

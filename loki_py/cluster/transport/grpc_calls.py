@@ -1,0 +1,92 @@
+"""Calls to an instance in another process, and their failures.
+
+If the connection or the other process fails, `InstanceLost` is raised. Errors that the
+other process raised on purpose are raised here with the same class, message and status.
+A class that only a newer peer knows becomes the nearest one with the same meaning: the
+caller's fault if the status is below 500, otherwise ours.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import grpc
+import msgspec
+
+from loki_py import errors
+from loki_py.cluster.protocols import InstanceLost
+from loki_py.cluster.transport import grpc_names as names
+from loki_py.errors import CorruptData, LokiError, RequestRejected, Unavailable
+from loki_py.wire.messages import Rejection
+
+TEXT_CHARS_MAX = 4_096
+"""Longer messages are truncated, because they are sent in a call's trailers."""
+
+_REJECTIONS = msgspec.json.Decoder(Rejection)
+_TEXTS = {
+    grpc.StatusCode.DEADLINE_EXCEEDED: "timed out",
+    grpc.StatusCode.UNAVAILABLE: "unreachable",
+}
+
+_OURS = {
+    name: kind
+    for name, kind in vars(errors).items()
+    if isinstance(kind, type) and issubclass(kind, LokiError)
+}
+
+
+@contextmanager
+def failures_of(instance_id: str) -> Iterator[None]:
+    """Raise errors of a call, and of decoding its response, as those of an instance.
+
+    Raises: LokiError, as it was raised there; InstanceLost.
+    """
+    try:
+        yield
+    except grpc.aio.AioRpcError as error:
+        raise error_of_call(instance_id, error) from error
+    except (grpc.aio.UsageError, CorruptData) as error:
+        raise InstanceLost(instance_id, str(error)) from error
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is None or not task.cancelling():
+            raise InstanceLost(instance_id, "the connection was closed") from None
+        raise
+
+
+def error_of_call(instance_id: str, error: "grpc.aio.AioRpcError") -> LokiError:
+    """Return the error for a failed call."""
+    for key, value in error.trailing_metadata() or ():
+        if key == names.ERROR_KEY:
+            try:
+                return error_of(_REJECTIONS.decode(value))
+            except msgspec.DecodeError:
+                break
+    code, details = error.code(), error.details() or ""
+    what = _TEXTS.get(code, code.name.lower())
+    return InstanceLost(instance_id, f"{what}: {details[:200]}")
+
+
+def rejection_of(error: Exception, *, stream: int = -1) -> Rejection:
+    """Return the error as it is sent to the peer.
+
+    It gets the full message of a `LokiError`, also if its own bytes were damaged. Of
+    any other exception it only learns that there was one.
+    """
+    if not isinstance(error, LokiError):
+        return Rejection("Unavailable", "internal error; see the log", 503, stream)
+    kind = next(k.__name__ for k in type(error).__mro__ if k.__name__ in _OURS)
+    status = getattr(error, "status", 0)
+    return Rejection(kind, str(error)[:TEXT_CHARS_MAX], status, stream)
+
+
+def error_of(rejection: Rejection) -> LokiError:
+    """Return the error that a peer sent."""
+    kind = _OURS.get(rejection.kind)
+    if kind is None:
+        kind = RequestRejected if 400 <= rejection.status < 500 else Unavailable
+    if issubclass(kind, RequestRejected):
+        return kind(rejection.text, status=rejection.status or None)
+    if issubclass(kind, CorruptData):
+        return Unavailable(rejection.text)
+    return kind(rejection.text)

@@ -1,0 +1,320 @@
+"""Call an ingester in another process: an `IngesterClient` over gRPC.
+
+Every call has a deadline. Errors are those of `grpc_calls`.
+"""
+
+import asyncio
+import weakref
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+import grpc
+import msgspec
+
+from loki_py.base.runtime.tasks import Tasks
+from loki_py.cluster.protocols import (
+    Arrivals,
+    Discard,
+    Following,
+    HeldPatterns,
+    InstanceLost,
+    PushAnswer,
+    Selection,
+    Warned,
+)
+from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
+from loki_py.cluster.transport import grpc_names as names
+from loki_py.cluster.transport.grpc_calls import error_of, failures_of
+from loki_py.cluster.transport.push_calls import PushCalls
+from loki_py.config.grpc_schema import IngesterClientConfig
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import BodyTooLarge, LokiError
+from loki_py.model.batch import EntryBatch
+from loki_py.model.labels import LabelSet
+from loki_py.model.matchers import Matcher
+from loki_py.ring.desc import InstanceDesc, Placement
+from loki_py.scan.spec import Scan
+from loki_py.wire import messages as wire
+from loki_py.wire.label_cache import LabelCache
+from loki_py.wire.messages import Header, decode_message, encode_message
+from loki_py.wire.payloads import (
+    decode_entries,
+    decode_labels,
+    decode_patterns,
+    encode_entries,
+)
+
+LONG_CALLS_S_MAX = {
+    "Flush": 3_600.0,
+    "Evict": 120.0,
+    "DropCopies": 120.0,
+    "Map": MAP_S_MAX,
+    "MapPacks": MAP_S_MAX,
+}
+"""The deadlines of methods that may take longer than the configured one."""
+
+RELEASE_S = 0.2
+"""How long the release of a session may wait to be sent together with others."""
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """What this process says about itself in its calls.
+
+    Attributes:
+        placement: of its pushes. With replicas, its selections ask for range digests.
+        stamp: returns `DataRing.stamp`; None for calls that do not rely on the ring.
+    """
+
+    placement: Placement
+    stamp: Callable[[], str | None] = lambda: None
+
+
+class PushEncoder:
+    """Encodes a push once for all instances that get the same batch.
+
+    The last encoded message is cached until the next iteration of the event loop.
+    """
+
+    def __init__(self) -> None:
+        self._last: tuple[EntryBatch, str, bytes, Sequence[int]] | None = None
+
+    def encode(self, tenant: str, batch: EntryBatch) -> tuple[bytes, Sequence[int]]:
+        """Return the message, and the positions of its streams in the batch."""
+        last = self._last
+        if last is not None and last[0] is batch and last[1] == tenant:
+            return last[2], last[3]
+        data, positions = encode_entries(wire.PushRequest, batch, tenant=tenant)
+        self._last = (batch, tenant, data, positions)
+        asyncio.get_running_loop().call_soon(self._forget)
+        return data, positions
+
+    def _forget(self) -> None:
+        self._last = None
+
+
+class GrpcIngester:
+    """One ingester or querier in another process; used on one event loop.
+
+    Args:
+        instance: its ring entry. Every call names its identity, in the newest version
+            of the protocol that it reads.
+        encoder, labels: shared by the clients of a pool.
+    """
+
+    def __init__(
+        self,
+        instance: InstanceDesc,
+        channel: Any,
+        config: IngesterClientConfig,
+        encoder: PushEncoder,
+        labels: LabelCache,
+        *,
+        caller: Caller,
+    ) -> None:
+        self.instance_id = instance.instance_id
+        self.channel = channel
+        self._encoder = encoder
+        self._labels = labels
+        self._deadline_s = config.call_ns_max / NS_PER_S
+        self._message_bytes_max = config.grpc.message_bytes_max
+        self._compares = caller.placement.replication_factor > 1
+        self._callee = names.CALLEE_KEY, instance.identity
+        self._placed = (
+            names.PLACEMENT_KEY,
+            msgspec.json.encode(caller.placement).decode(),
+        )
+        self._stamp = caller.stamp
+        self._methods = {}
+        version = min(instance.reads.get(names.CALLS, 1), names.CALLS_VERSION)
+        for name in wire.REQUESTS:
+            new = channel.unary_stream if name in wire.STREAMED else channel.unary_unary
+            self._methods[name] = new(names.method_of(name, version))
+        self._pushes = None
+        if version >= names.PUSH_MANY_VERSION:
+            self._pushes = PushCalls(
+                self.instance_id,
+                partial(self._call, timeout_s=self._deadline_s),
+                message_bytes_max=self._message_bytes_max,
+            )
+        self._ended: list[str] = []
+        self._releases = Tasks()
+
+    def _call(self, method: str, data: bytes, timeout_s: float | None = None) -> Any:
+        """Begin a call. Pushes are safe with any ring; reads could miss a holder."""
+        metadata = [self._callee]
+        if method in wire.PUSHES:
+            metadata.append(self._placed)
+        elif stamp := self._stamp():
+            metadata.append((names.RING_KEY, stamp))
+        return self._methods[method](data, timeout=timeout_s, metadata=metadata)
+
+    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        """Store the batch there; see `IngesterClient.push`.
+
+        Raises: InstanceLost if it is not known whether the batch was stored.
+        """
+        return await self._push("Push", tenant, batch)
+
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        return await self._push("Backfill", tenant, batch)
+
+    async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushAnswer:
+        data, positions = self._encoder.encode(tenant, batch)
+        if self._pushes and method == "Push" and len(data) <= self._message_bytes_max:
+            response = await self._pushes.send(data)
+        else:
+            response = await self._store(method, data, wire.PushResponse)
+        rejected = {positions[r.stream]: error_of(r) for r in response.rejected}
+        discards = []
+        for each in response.discards:
+            stream = -1 if each.stream < 0 else positions[each.stream]
+            discards.append(Discard(each.reason, each.entries, each.bytes, stream))
+        return PushAnswer(rejected, discards)
+
+    async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+        data, positions = encode_entries(wire.TransferRequest, batch, tenant=tenant)
+        response = await self._store("Transfer", data, wire.TransferResponse)
+        return PushAnswer({positions[r.stream]: error_of(r) for r in response.refused})
+
+    async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
+        if len(data) > self._message_bytes_max:
+            raise BodyTooLarge(
+                f"push is {len(data)} bytes between components; limit is "
+                f"{self._message_bytes_max}"
+            )
+        with failures_of(self.instance_id):
+            response = await self._call(method, data, self._deadline_s)
+            return decode_message(response, kind)[0]
+
+    async def select(self, tenant: str, scan: Scan) -> Selection:
+        """Return what the instance holds; its fragments are read on demand."""
+        request = wire.SelectRequest.of(tenant, scan, cells=self._compares)
+        with failures_of(self.instance_id):
+            header, payload = await self._unary("Select", request, wire.SelectResponse)
+            found = RemoteSelection(self, tenant, header, self._deadline_s + 1)
+            if header.session:
+                release = partial(self._forgotten, found.loop, header.session)
+                weakref.finalize(found, release).atexit = False
+            return found.decode(payload, self._labels)
+
+    async def series(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> Warned[Sequence[LabelSet]]:
+        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        with failures_of(self.instance_id):
+            header, payload = await self._unary("Series", request, wire.SeriesResponse)
+            return Warned(decode_labels(payload, self._labels), header.missing)
+
+    async def patterns(
+        self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
+    ) -> HeldPatterns:
+        request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
+        with failures_of(self.instance_id):
+            header, payload = await self._unary(
+                "Patterns", request, wire.PatternsResponse
+            )
+            rows = await asyncio.to_thread(decode_patterns, payload)
+        return HeldPatterns(header.writer, rows, tuple(header.covered))
+
+    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
+        request = wire.TailRequest(tenant, tuple(matchers))
+        with failures_of(self.instance_id):
+            call = self._call("Tail", encode_message(request))
+        return RemoteFollowing(self.instance_id, call, self._labels)
+
+    async def flush(self) -> None:
+        await self.fetch("Flush", wire.FlushRequest())
+
+    async def evict(
+        self, tenant: str, *, start_ns: int, end_ns: int, token: str
+    ) -> bool:
+        request = wire.EvictRequest(tenant, start_ns, end_ns, token)
+        return await self._are_gone("Evict", request)
+
+    async def drop_copies(self, tenant: str, *, end_ns: int) -> bool:
+        request = wire.DropCopiesRequest(tenant, end_ns)
+        return await self._are_gone("DropCopies", request)
+
+    async def drop_replaced(self, tenant: str, packs: Collection[str]) -> None:
+        await self.fetch("DropReplaced", wire.DropReplacedRequest(tenant, list(packs)))
+
+    async def _are_gone(self, method: str, request: Any) -> bool:
+        (data,) = await self.fetch(method, request)
+        with failures_of(self.instance_id):
+            return decode_message(data, wire.CopiesResponse)[0].are_gone
+
+    async def fetch(
+        self, method: str, request: Any, payload: bytes = b""
+    ) -> list[bytes]:
+        """Return all messages of a response; each is due by the usual deadline."""
+        data = encode_message(request, [payload])
+        timeout_s = LONG_CALLS_S_MAX.get(method, self._deadline_s)
+        clock = asyncio.get_running_loop().time
+        found: list[bytes] = []
+        with failures_of(self.instance_id):
+            call = self._call(method, data, timeout_s)
+            if method not in wire.STREAMED:
+                return [await call]
+            try:
+                async with asyncio.timeout(self._deadline_s) as bound:
+                    async for message in call:
+                        found.append(message)
+                        bound.reschedule(clock() + self._deadline_s)
+            except TimeoutError:
+                raise InstanceLost(self.instance_id, "timed out") from None
+        return found
+
+    async def _unary(
+        self, method: str, request: Any, kind: type[Header]
+    ) -> tuple[Header, memoryview]:
+        call = self._call(method, encode_message(request), self._deadline_s)
+        return decode_message(await call, kind)
+
+    def _forgotten(self, loop: asyncio.AbstractEventLoop, session: str) -> None:
+        """Release a session whose fragments are all garbage. Called on any thread."""
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(self._release_soon, session)
+
+    def _release_soon(self, session: str) -> None:
+        self._ended.append(session)
+        if len(self._ended) == 1:
+            loop = asyncio.get_running_loop()
+            loop.call_later(RELEASE_S, lambda: self._releases.start(self._release()))
+
+    async def _release(self) -> None:
+        (first, *more), self._ended = self._ended, []
+        with suppress(LokiError):  # the instance ends unused sessions by itself
+            await self.fetch("Release", wire.ReleaseRequest(first, more))
+
+
+@dataclass(frozen=True, slots=True)
+class RemoteFollowing:
+    """The response to a `Tail` call; a `Following`."""
+
+    _instance_id: str
+    _call: Any
+    _labels: LabelCache
+
+    async def begun(self) -> None:
+        """Wait for the first message, which is empty."""
+        await self.arrivals()
+
+    async def arrivals(self) -> Arrivals:
+        """Wait for the next batch."""
+        with failures_of(self._instance_id):
+            data = await self._call.read()
+            if data is grpc.aio.EOF:
+                raise InstanceLost(self._instance_id, "the tail ended")
+            header, payload = decode_message(data, wire.TailUpdate)
+            batch = decode_entries(header, payload, self._labels)
+        batches = (batch,) if len(batch) else ()
+        if header.is_dropped:
+            return Arrivals((), batches, header.dropped)
+        return Arrivals(batches)
+
+    def close(self) -> None:
+        self._call.cancel()

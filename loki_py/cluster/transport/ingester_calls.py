@@ -1,0 +1,203 @@
+"""The calls that an ingester serves for other processes.
+
+When a push is acknowledged, its accepted entries are on disk.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import closing
+from functools import cached_property
+from itertools import accumulate, pairwise
+from typing import TypeAlias
+
+import numpy as np
+import pyarrow as pa
+
+from loki_py.cluster.protocols import PushAnswer
+from loki_py.cluster.replicas.serving import ReadCalls
+from loki_py.cluster.transport.grpc_calls import rejection_of
+from loki_py.cluster.transport.grpc_server import Method, checked_request, reported
+from loki_py.errors import CorruptData, Overloaded
+from loki_py.model.batch import EntryBatch
+from loki_py.wire import messages as wire
+from loki_py.wire.label_cache import LabelCache
+from loki_py.wire.messages import encode_message
+from loki_py.wire.payloads import (
+    decode_entries,
+    encode_entries,
+    encode_labels,
+    encode_patterns,
+)
+
+PUSHES_BYTES_MAX = 512 << 20
+"""Bytes of all pushes being processed; further pushes are refused."""
+
+Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushAnswer]]
+
+
+_NOTHING = EntryBatch(
+    (), np.zeros(0, np.uint32), np.zeros(0, np.int64), pa.nulls(0, pa.large_string())
+)
+
+
+class IngesterCalls(ReadCalls):
+    """All calls of an ingester; a `grpc_server.Calls`."""
+
+    _pushes_bytes = 0
+
+    @cached_property
+    def _labels(self) -> LabelCache:
+        return LabelCache()
+
+    def methods(self) -> Mapping[str, Method]:
+        return {
+            "Push": self.push,
+            "PushMany": self.push_many,
+            "Backfill": self.backfill,
+            "Transfer": self.transfer,
+            "Select": self.select,
+            "Read": self.read,
+            "Digests": self.digests,
+            "Map": self.map,
+            "Release": self.release,
+            "Series": self.series,
+            "Patterns": self.patterns,
+            "Tail": self.tail,
+            "Flush": self.flush,
+            "Evict": self.evict,
+            "DropCopies": self.drop_copies,
+            "DropReplaced": self.drop_replaced,
+        }
+
+    async def push(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        return encode_message(await self._pushed(request, payload))
+
+    async def push_many(
+        self, request: wire.PushManyRequest, payload: memoryview
+    ) -> bytes:
+        """Store each push by itself; they share the fsync."""
+        edges = [0, *accumulate(request.sizes)]
+        if edges[-1] != len(payload):
+            raise CorruptData(f"pushes have {len(payload)} bytes, not {edges[-1]}")
+        # Copies, so that no tenant's head keeps the pushes of others in memory.
+        messages = (bytes(payload[start:end]) for start, end in pairwise(edges))
+        responses = await asyncio.gather(*map(self._response_to, messages))
+        return encode_message(wire.PushManyResponse(responses))
+
+    async def _response_to(self, message: bytes) -> wire.PushResponse:
+        try:
+            return await self._pushed(*checked_request(message, "Push"))
+        except Exception as error:  # noqa: BLE001  # it fails only this push
+            return wire.PushResponse(error=reported(error))
+
+    async def _pushed(
+        self, request: wire.PushRequest, payload: memoryview
+    ) -> wire.PushResponse:
+        response = await self._stored(request, payload, self._ingester.push)
+        discards = [
+            wire.Discarded(d.reason, d.entries_count, d.bytes, d.stream)
+            for d in response.discards
+        ]
+        return wire.PushResponse(_rejections(response), discards)
+
+    async def backfill(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        response = await self._stored(request, payload, self._ingester.backfill)
+        return encode_message(wire.PushResponse(_rejections(response), []))
+
+    async def transfer(self, request: wire.PushRequest, payload: memoryview) -> bytes:
+        """Store chunks of a leaving ingester."""
+        response = await self._stored(request, payload, self._ingester.take_over)
+        return encode_message(wire.TransferResponse(_rejections(response)))
+
+    async def _stored(
+        self, request: wire.PushRequest, data: memoryview, store: Store
+    ) -> PushAnswer:
+        if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
+            raise Overloaded(
+                f"pushes in progress have {self._pushes_bytes} bytes, and {len(data)} "
+                f"more arrived; limit is {PUSHES_BYTES_MAX}"
+            )
+        self._pushes_bytes += len(data)
+        try:
+            return await store(
+                request.tenant, decode_entries(request, data, self._labels)
+            )
+        finally:
+            self._pushes_bytes -= len(data)
+
+    async def series(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
+        found, missing = await self._ingester.series(
+            request.tenant,
+            request.matchers,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+        )
+        header = wire.SeriesResponse(len(found), list(missing))
+        return encode_message(header, [encode_labels(found)])
+
+    async def patterns(self, request: wire.SeriesRequest, _: memoryview) -> bytes:
+        held = await self._ingester.patterns(
+            request.tenant,
+            request.matchers,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+        )
+        header = wire.PatternsResponse(held.writer, list(held.covered))
+        rows = await asyncio.to_thread(encode_patterns, held.rows)
+        return encode_message(header, [rows])
+
+    async def tail(
+        self, request: wire.TailRequest, _: memoryview
+    ) -> AsyncIterator[bytes]:
+        """Send new entries until the caller ends the call.
+
+        A slow reader slows this down, and the ingester's bounded queue drops entries.
+        """
+        with closing(
+            self._ingester.tail(request.tenant, request.matchers)
+        ) as following:
+            await following.begun()
+            yield _tailed(_NOTHING)
+            while True:
+                new = await following.arrivals()
+                for batch in new.batches:
+                    yield _tailed(batch)
+                if new.dropped_count:
+                    yield _tailed(_NOTHING, dropped=new.dropped_count, is_dropped=True)
+                for batch in new.dropped:
+                    yield _tailed(batch, is_dropped=True)
+
+    async def flush(self, _request: wire.FlushRequest, _: memoryview) -> bytes:
+        # If the caller goes away, the threads go on, and no other flush may begin.
+        await asyncio.shield(self._ingester.flush())
+        return encode_message(wire.Done())
+
+    async def evict(self, request: wire.EvictRequest, _: memoryview) -> bytes:
+        work = self._ingester.evict(
+            request.tenant,
+            start_ns=request.start_ns,
+            end_ns=request.end_ns,
+            token=request.token,
+        )
+        # A flush that outlasts the deadline continues, so that a later call succeeds.
+        return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
+
+    async def drop_copies(
+        self, request: wire.DropCopiesRequest, _: memoryview
+    ) -> bytes:
+        work = self._ingester.drop_copies(request.tenant, end_ns=request.end_ns)
+        return encode_message(wire.CopiesResponse(await asyncio.shield(work)))
+
+    async def drop_replaced(
+        self, request: wire.DropReplacedRequest, _: memoryview
+    ) -> bytes:
+        await self._ingester.drop_replaced(request.tenant, request.packs)
+        return encode_message(wire.Done())
+
+
+def _tailed(batch: EntryBatch, **fields: int) -> bytes:
+    return encode_entries(wire.TailUpdate, batch, **fields)[0]
+
+
+def _rejections(response: PushAnswer) -> list[wire.Rejection]:
+    return [rejection_of(error, stream=n) for n, error in response.rejected.items()]

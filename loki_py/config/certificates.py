@@ -1,0 +1,149 @@
+"""TLS of a server whose certificate files may change, and expire, while it runs."""
+
+import contextlib
+import ssl
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from prometheus_client import CollectorRegistry, Gauge
+
+from loki_py.base.runtime.clock import Clock
+from loki_py.base.runtime.logs import logger_of
+from loki_py.config.grpc_schema import ServerTlsConfig
+from loki_py.config.units import NS_PER_S
+from loki_py.errors import ConfigInvalid
+
+DAY_S = 86_400
+WARN_BEFORE_S = 14 * DAY_S
+"""From this long before a certificate expires, a warning is logged every day."""
+
+WARN_LIFE_SHARE = 4
+"""But only in the last quarter of its lifetime, because some are valid for hours."""
+
+_log = logger_of("certificates")
+
+
+class ServerCertificates:
+    """One TLS context for a listener; each handshake uses the newest files.
+
+    If client certificates are required, sessions cannot be resumed, so that removing a
+    CA takes effect at once.
+
+    Attributes:
+        on_new_authorities: called on any thread when the client CAs have changed.
+    """
+
+    def __init__(self, config: ServerTlsConfig) -> None:
+        self._config = config
+        self._files: tuple[bytes, ...] = ()
+        self.on_new_authorities: list[Callable[[], object]] = []
+        self.load()
+        self.context = self._new_context()
+        self.context.sni_callback = self._choose
+
+    def load(self) -> None:
+        """Read the files, and use them if they changed.
+
+        Raises: ConfigInvalid; then the last good ones stay in use.
+        """
+        config = self._config
+        paths = (config.cert_file, config.key_file, config.client_ca_file)
+        try:
+            files = tuple(Path(path).read_bytes() for path in paths if path)
+            if files == self._files:
+                return
+            newest = self._new_context()
+        except (OSError, ValueError) as error:
+            raise ConfigInvalid(f"{config.cert_file}: {error}") from None
+        is_trust_new = config.is_mutual and files[2:] != self._files[2:]
+        self._files, self._newest = files, newest
+        for call in self.on_new_authorities if is_trust_new else ():
+            call()
+
+    def grpc_credentials(self) -> Any:
+        """Return credentials that give gRPC the newest files at each handshake."""
+        import grpc  # noqa: PLC0415  # a start without gRPC does not pay for it
+
+        def configured() -> Any:
+            with contextlib.suppress(ConfigInvalid):
+                self.load()
+            cert, key, *authority = self._files
+            return grpc.ssl_server_certificate_configuration(
+                [(key, cert)], root_certificates=authority[0] if authority else None
+            )
+
+        return grpc.dynamic_ssl_server_credentials(
+            configured(), configured, self._config.is_mutual
+        )
+
+    def _new_context(self) -> ssl.SSLContext:
+        config = self._config
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.set_alpn_protocols(["http/1.1"])
+        context.load_cert_chain(config.cert_file, config.key_file)
+        if config.is_mutual:
+            context.verify_mode = ssl.CERT_REQUIRED
+            context.load_verify_locations(config.client_ca_file)
+            context.options |= ssl.OP_NO_TICKET
+            context.num_tickets = 0
+        return context
+
+    def _choose(
+        self, connection: ssl.SSLObject, _name: str | None, _first: ssl.SSLContext
+    ) -> None:
+        connection.context = self._newest
+
+
+class ExpiryWatch:
+    """Reports when certificates expire: a metric for each file, and warnings in time.
+
+    Args:
+        files: with certificates, by the setting that names each.
+    """
+
+    def __init__(
+        self, files: Mapping[str, str], clock: Clock, registry: CollectorRegistry
+    ) -> None:
+        self._files = files
+        self._clock = clock
+        self._told: dict[str, tuple[bytes, int]] = {}
+        self._ends = Gauge(
+            "loki_py_certificate_expiry_timestamp_seconds",
+            "When the first certificate in a file runs out.",
+            ("setting",),
+            registry=registry,
+        )
+
+    def load(self) -> None:
+        """Check every file; an invalid one is reported by the code that uses it."""
+        for setting, path in self._files.items():
+            with contextlib.suppress(OSError, ValueError):
+                self._look_at(setting, Path(path))
+
+    def _look_at(self, setting: str, path: Path) -> None:
+        pem = path.read_bytes()
+        now_s = self._clock.now_ns() // NS_PER_S
+        if self._told.get(setting) == (pem, now_s // DAY_S):
+            return
+        from cryptography import x509  # noqa: PLC0415  # only needed with TLS
+
+        first = min(
+            x509.load_pem_x509_certificates(pem),
+            key=lambda one: one.not_valid_after_utc,
+        )
+        end_s = int(first.not_valid_after_utc.timestamp())
+        life_s = end_s - int(first.not_valid_before_utc.timestamp())
+        self._ends.labels(setting).set(end_s)
+        self._told[setting] = pem, now_s // DAY_S
+        left_s = end_s - now_s
+        if left_s > min(WARN_BEFORE_S, life_s // WARN_LIFE_SHARE):
+            return
+        _log.warning(
+            "certificate runs out soon" if left_s > 0 else "certificate has run out",
+            setting=setting,
+            file=str(path),
+            end=first.not_valid_after_utc.isoformat(),
+            days_left=left_s // DAY_S,
+        )

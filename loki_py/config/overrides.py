@@ -1,0 +1,141 @@
+"""Per-tenant limits from files that are read again while the process runs.
+
+Owns one task. A file that can not be read or understood changes nothing: the
+last good limits stay in force, and the metric and the log say so.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.encoding.text import text_of
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.reloading import failure_text
+from loki_py.base.runtime.tasks import TaskService
+from loki_py.config.limits import Limits, parse_overrides
+from loki_py.errors import ConfigInvalid
+
+UNHEEDED = "limit is not heeded as in Loki"
+
+_log = logger_of("overrides")
+
+
+class FileOverrides(TaskService):
+    """The limits in force: defaults, and what the files say per tenant.
+
+    Where several files name a tenant, the last one wins. A tenant's `Limits`
+    stay the same object until a file's text changes.
+
+    Args:
+        paths: none means that every tenant has the defaults.
+        check: raises ConfigInvalid for limits that a component cannot work with.
+    """
+
+    def __init__(
+        self,
+        paths: Sequence[Path],
+        defaults: Limits,
+        *,
+        period_ns: int,
+        registry: CollectorRegistry,
+        check: Callable[[Limits], None] = lambda _: None,
+    ) -> None:
+        self.defaults = defaults
+        self._paths = tuple(paths)
+        self._period_s = period_ns / 1e9
+        self._check = check
+        self._texts: tuple[str, ...] = ()
+        self.tenants: Mapping[str, Limits] = {}
+        new = Metrics(registry, "loki_runtime_config_")
+        self._succeeded = new.gauge(
+            "last_reload_successful",
+            "Whether the last runtime-config reload attempt was successful.",
+        )
+        self._succeeded_at = new.gauge(
+            "last_reload_success_timestamp_seconds",
+            "When the runtime-config was last read successfully.",
+        )
+        self._failures = new.counter(
+            "reload_failures", "Reload attempts of the runtime-config that failed."
+        )
+
+    def limits_of(self, tenant: str) -> Limits:
+        """Return the tenant's limits, the defaults if it has none."""
+        return self.tenants.get(tenant, self.defaults)
+
+    def load(self) -> None:
+        """Read the files and put their limits in force, all or none.
+
+        Raises: ConfigInvalid, naming the file. Whatever is raised, the metric says 0.
+        """
+        try:
+            texts = tuple(_read(path) for path in self._paths)
+            if texts != self._texts:
+                self.tenants = self._parse(texts)
+                self._texts = texts
+                _tell_remarks(self.tenants)
+        except Exception:
+            self._succeeded.set(0)
+            self._failures.inc()
+            raise
+        self._succeeded.set(1)
+        self._succeeded_at.set_to_current_time()
+
+    async def start(self) -> None:
+        """Read the files once, then again every period.
+
+        Raises: ConfigInvalid if the first reading fails or the defaults are bad.
+        """
+        with _errors_at("limits_config."):
+            self._check(self.defaults)
+        for name, remark in self.defaults.remarks().items():
+            _log.warning(UNHEEDED, key=f"limits_config.{name}", why=remark)
+        self.load()
+        await super().start()
+
+    async def _run(self) -> None:
+        while self._paths:
+            await asyncio.sleep(self._period_s)
+            try:
+                self.load()
+            except Exception as error:  # noqa: BLE001  # the file may be fixed
+                _log.error("overrides are not reloaded", error=failure_text(error))
+
+    def _parse(self, texts: Sequence[str]) -> Mapping[str, Limits]:
+        tenants: dict[str, Limits] = {}
+        for path, text in zip(self._paths, texts, strict=True):
+            with _errors_at(f"{path}: "):
+                for tenant, limits in parse_overrides(text, self.defaults).items():
+                    with _errors_at(f"overrides.{tenant}: "):
+                        self._check(limits)
+                    tenants[tenant] = limits
+        return tenants
+
+
+@contextmanager
+def _errors_at(place: str) -> Iterator[None]:
+    """Raise errors as ConfigInvalid, with the place in front of their text."""
+    try:
+        yield
+    except (OSError, ValueError, ConfigInvalid) as error:
+        raise ConfigInvalid(f"{place}{getattr(error, 'strerror', error)}") from None
+
+
+def _read(path: Path) -> str:
+    with _errors_at(f"{path}: "):
+        return text_of(path.read_bytes())
+
+
+def _tell_remarks(tenants: Mapping[str, Limits]) -> None:
+    """Warn once about each limit that does less than it does in Loki."""
+    tenants_of: dict[tuple[str, str], list[str]] = {}
+    for tenant, limits in tenants.items():
+        for remark in limits.remarks().items():
+            tenants_of.setdefault(remark, []).append(tenant)
+    for (limit, why), names in tenants_of.items():
+        key = f"overrides.{names[0]}.{limit}"
+        _log.warning(UNHEEDED, key=key, why=why, tenants=len(names))

@@ -1,0 +1,140 @@
+"""List and read the objects of source buckets; nothing is written there. Blocking.
+
+Errors are ObjectNotFound, Refused, or else Unavailable.
+"""
+
+import io
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from botocore.exceptions import BotoCoreError, ClientError
+from urllib3.exceptions import HTTPError
+
+from loki_py.base.runtime.tasks import backoff_s
+from loki_py.config.units import unix_ns_of
+from loki_py.errors import ObjectNotFound, Unavailable
+from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.routing import Prefix
+from loki_py.importing.options import Unreadable
+
+RANGE_BYTES = 8 << 20
+"""An object is fetched in ranges, so that no connection waits for the backfill."""
+
+TRIES_MAX = 3
+
+T = TypeVar("T")
+
+
+class Refused(Unreadable):
+    """S3 denies access, which may change while the object does not."""
+
+
+@dataclass(frozen=True, slots=True)
+class Version:
+    """The content that an object has now."""
+
+    ref: ObjectRef
+    etag: str
+    size_bytes: int
+    modified_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class Buckets:
+    """The buckets of one S3 service, for any thread."""
+
+    client: Any
+
+    def page_of(self, prefix: Prefix, token: str) -> tuple[dict[ObjectRef, str], str]:
+        """Return some objects with their ETags, and the token for more, or ""."""
+        more = {"ContinuationToken": token} if token else {}
+        page = _retried(
+            lambda: self.client.list_objects_v2(
+                Bucket=prefix.bucket, Prefix=prefix.prefix, **more
+            )
+        )
+        etags = {
+            ObjectRef(prefix.bucket, each["Key"]): each["ETag"].strip('"')
+            for each in page.get("Contents", ())
+        }
+        return etags, page.get("NextContinuationToken", "")
+
+    def version_of(self, ref: ObjectRef) -> Version:
+        head = _retried(lambda: self.client.head_object(Bucket=ref.bucket, Key=ref.key))
+        modified_ns = unix_ns_of(head["LastModified"])
+        return Version(ref, head["ETag"].strip('"'), head["ContentLength"], modified_ns)
+
+    def range_of(self, version: Version, offset: int) -> bytes:
+        """Return up to RANGE_BYTES; raise Unavailable if the object has changed."""
+        end = min(offset + RANGE_BYTES, version.size_bytes)
+
+        def fetch() -> bytes:
+            response = self.client.get_object(
+                Bucket=version.ref.bucket,
+                Key=version.ref.key,
+                IfMatch=f'"{version.etag}"',
+                Range=f"bytes={offset}-{end - 1}",
+            )
+            with response["Body"] as body:
+                if response["ContentLength"] != end - offset:
+                    raise Unreadable("the server does not return ranges of objects")
+                return bytes(body.read())
+
+        try:
+            return _retried(fetch)
+        except Refused as error:
+            if not offset:
+                raise
+            # Decoders take Unreadable for the end, and would store half an entry.
+            raise Unavailable(str(error)) from error
+
+
+class ObjectFile:
+    """Reads one version of an object from its start."""
+
+    def __init__(self, buckets: Buckets, version: Version) -> None:
+        self._buckets, self._version = buckets, version
+        self._range, self._offset = io.BytesIO(), 0
+
+    def read(self, size: int) -> bytes:
+        data = self._range.read(size)
+        if data or self._offset >= self._version.size_bytes:
+            return data
+        fetched = self._buckets.range_of(self._version, self._offset)
+        self._range, self._offset = io.BytesIO(fetched), self._offset + len(fetched)
+        return self._range.read(size)
+
+    def seekable(self) -> bool:
+        return False
+
+    def close(self) -> None:
+        self._range.close()
+
+
+def _retried(request: Callable[[], T]) -> T:
+    for failures in range(TRIES_MAX - 1):
+        try:
+            with aws_errors():
+                return request()
+        except Unavailable:
+            time.sleep(backoff_s(failures))
+    with aws_errors():
+        return request()
+
+
+@contextmanager
+def aws_errors() -> Iterator[None]:
+    """Raise the errors of boto3 as ours."""
+    try:
+        yield
+    except ClientError as error:
+        status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
+        if status == 404:
+            raise ObjectNotFound(str(error)) from error
+        kind = Refused if status in {400, 403} else Unavailable
+        raise kind(str(error)) from error
+    except (BotoCoreError, HTTPError, OSError) as error:
+        raise Unavailable(str(error)) from error

@@ -1,0 +1,130 @@
+"""What feeders have done, as small objects in our own store. Blocking.
+
+    @feeder/done/<prefix>/<2 characters>/<receipt>     empty: this version is stored
+    @feeder/partial/<object>/<attempt>-<count>         empty: so many entries are
+    @feeder/quarantine/<object>                        `Quarantined` as JSON
+
+`prefix`, `receipt`, `object` and `attempt` are digests, because a source's key need not
+be a valid one here. All methods raise Unavailable.
+"""
+
+import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from loki_py.base.encoding.typed_json import decoder_of
+from loki_py.errors import ObjectNotFound
+from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.routing import Prefix
+from loki_py.storage.abc import ObjectStore
+from loki_py.storage.removal import Reason, remove_object
+
+DIGEST_CHARS = 32
+
+_QUARANTINE = "@feeder/quarantine/"
+
+
+class Quarantined(msgspec.Struct, frozen=True):
+    """An object that was not imported, or not all of it.
+
+    Attributes:
+        etag: empty if S3 refused it; then each event and listing tries again.
+        stored: entries that were imported all the same.
+    """
+
+    bucket: str
+    key: str
+    etag: str
+    reason: str
+    stored: int
+
+    @property
+    def ref(self) -> ObjectRef:
+        return ObjectRef(self.bucket, self.key)
+
+
+def digest_of(*parts: str) -> str:
+    return hashlib.sha256(msgspec.json.encode(parts)).hexdigest()[:DIGEST_CHARS]
+
+
+def receipt_of(ref: ObjectRef, etag: str) -> str:
+    return digest_of(*ref, etag)
+
+
+@dataclass(frozen=True, slots=True)
+class Ledger:
+    """Shared by all feeders; losing any of it costs only time."""
+
+    store: ObjectStore
+
+    def has_receipt(self, prefix: Prefix, receipt: str) -> bool:
+        try:
+            self.store.size(_receipt_key(prefix, receipt))
+        except ObjectNotFound:
+            return False
+        return True
+
+    def add_receipt(self, prefix: Prefix, receipt: str) -> None:
+        self.store.put(_receipt_key(prefix, receipt), b"")
+
+    def receipts(self, prefix: Prefix) -> Iterator[str]:
+        """Yield them in ascending order."""
+        return (key[-DIGEST_CHARS:] for key in self.store.list(_done_folder(prefix)))
+
+    def remove_receipt(self, prefix: Prefix, receipt: str) -> None:
+        self._remove(_receipt_key(prefix, receipt), Reason.SOURCE_GONE)
+
+    def checkpoint(self, ref: ObjectRef, attempt: str) -> int:
+        """Return how many of the first entries are stored."""
+        keys = self.store.list(f"{_partial_folder(ref)}{attempt}-")
+        return max((int(key.rpartition("-")[2]) for key in keys), default=0)
+
+    def set_checkpoint(self, ref: ObjectRef, attempt: str, count: int) -> None:
+        key = f"{_partial_folder(ref)}{attempt}-{count}"
+        self.store.put(key, b"")
+        self.remove_checkpoints(ref, keep=key)
+
+    def remove_checkpoints(self, ref: ObjectRef, *, keep: str = "") -> None:
+        for key in set(self.store.list(_partial_folder(ref))) - {keep}:
+            self._remove(key, Reason.REPLACED)
+
+    def quarantined(self, ref: ObjectRef) -> Quarantined | None:
+        return self._record(_QUARANTINE + digest_of(*ref))
+
+    def all_quarantined(self) -> Iterator[Quarantined]:
+        return filter(None, map(self._record, self.store.list(_QUARANTINE)))
+
+    def quarantined_count(self) -> int:
+        return sum(1 for _ in self.store.list(_QUARANTINE))
+
+    def quarantine(self, record: Quarantined) -> None:
+        self.release(record.ref, Reason.REPLACED)  # objects are never changed
+        key = _QUARANTINE + digest_of(*record.ref)
+        self.store.put(key, msgspec.json.encode(record))
+
+    def release(self, ref: ObjectRef, reason: Reason) -> None:
+        self._remove(_QUARANTINE + digest_of(*ref), reason)
+
+    def _record(self, key: str) -> Quarantined | None:
+        """Return None also for a damaged record; its object is then read again."""
+        with suppress(ObjectNotFound, ValueError):
+            return decoder_of(Quarantined).decode(self.store.get(key))
+        return None
+
+    def _remove(self, key: str, reason: Reason) -> None:
+        remove_object(self.store, key, reason, quiet=True)
+
+
+def _done_folder(prefix: Prefix) -> str:
+    return f"@feeder/done/{digest_of(*prefix)}/"
+
+
+def _receipt_key(prefix: Prefix, receipt: str) -> str:
+    return f"{_done_folder(prefix)}{receipt[:2]}/{receipt}"
+
+
+def _partial_folder(ref: ObjectRef) -> str:
+    return f"@feeder/partial/{digest_of(*ref)}/"

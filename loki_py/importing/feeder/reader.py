@@ -1,0 +1,176 @@
+"""Import one object, and record the outcome in the ledger. Blocking."""
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import BinaryIO, cast
+
+import polars as pl
+import pyarrow as pa
+
+from loki_py.base.runtime.logs import logger_of
+from loki_py.errors import LokiError, ObjectNotFound, RequestRejected
+from loki_py.importing.feeder.buckets import Buckets, ObjectFile, Refused, Version
+from loki_py.importing.feeder.events import ObjectRef
+from loki_py.importing.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
+from loki_py.importing.feeder.routing import Route
+from loki_py.importing.files import batches_of
+from loki_py.importing.options import Notes, Unreadable
+from loki_py.importing.pipeline import Sink, parts_of
+from loki_py.importing.sources import Source
+from loki_py.model.backfill import BackfillResult
+from loki_py.model.batch import METADATA_COLUMNS_MAX, EntryBatch, with_names_in_rest
+from loki_py.model.tenants import check_tenant
+from loki_py.storage.removal import Reason
+
+OBJECT_METADATA = "s3_object"
+"""Structured metadata with an entry's object; it keeps equal lines of two apart."""
+
+CHECKPOINT_BYTES = 16 << 20
+"""Lines that are stored between two checkpoints."""
+
+REASON_CHARS_MAX = 1_000
+
+_CSV_ENDING = re.compile(r"(?i)\.[ct]sv(\.\w+)?$")
+
+_log = logger_of("feeder")
+
+
+class Outcome(StrEnum):
+    """What became of an object; its event is acknowledged unless that is FAILED."""
+
+    STORED = "stored"
+    KNOWN = "known"
+    IGNORED = "ignored"
+    GONE = "gone"
+    QUARANTINED = "quarantined"
+    FAILED = "failed"
+
+
+@dataclass(slots=True)
+class Reading:
+    """The progress of one object; written by its thread, read by any.
+
+    Attributes:
+        version: None until S3 has been asked.
+        result: includes the entries that an interrupted attempt had stored.
+    """
+
+    ref: ObjectRef
+    route: Route
+    version: Version | None = None
+    notes: Notes = field(default_factory=Notes)
+    result: BackfillResult = field(default_factory=BackfillResult)
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectReader:
+    """Imports objects, on any number of threads.
+
+    Attributes:
+        sink: raises RequestRejected only if trying again would not help.
+        count_bytes: called with the bytes that were read from a source.
+    """
+
+    buckets: Buckets
+    ledger: Ledger
+    sink: Sink
+    count_bytes: Callable[[int], None]
+
+    def read(self, reading: Reading, *, is_retry: bool) -> Outcome:
+        """Return once the entries, or the reason why there are none, are durable.
+
+        Args:
+            is_retry: read the object even if this version is quarantined.
+
+        Raises: Unavailable; the object must be read again later.
+        """
+        ref, ledger = reading.ref, self.ledger
+        before, outcome = ledger.quarantined(ref), Outcome.KNOWN
+        try:
+            version = reading.version = self.buckets.version_of(ref)
+            receipt = receipt_of(ref, version.etag)
+            if not ledger.has_receipt(reading.route.prefix, receipt):
+                if before and before.etag == version.etag and not is_retry:
+                    return Outcome.KNOWN
+                self._import(reading, version)
+                ledger.add_receipt(reading.route.prefix, receipt)
+                outcome = Outcome.STORED
+        except ObjectNotFound:
+            if is_retry:
+                ledger.release(ref, Reason.SOURCE_GONE)
+            outcome, before = Outcome.GONE, None
+        except RequestRejected as error:
+            self._quarantine(reading, error, before)
+            outcome, before = Outcome.QUARANTINED, None
+        finally:
+            self.count_bytes(reading.notes.read_bytes)
+        if before:
+            ledger.release(ref, Reason.REPLACED)
+        if outcome is not Outcome.KNOWN:
+            ledger.remove_checkpoints(ref)
+        return outcome
+
+    def _import(self, reading: Reading, version: Version) -> None:
+        """Store the entries after the last checkpoint.
+
+        Raises: RequestRejected, after all that can be stored, if an entry is missing.
+        """
+        ref, route, result = reading.ref, reading.route, reading.result
+        check_tenant(route.tenant)
+        attempt = digest_of(version.etag, str(version.modified_ns), repr(route))
+        result.stored = resumed = self.ledger.checkpoint(ref, attempt)
+        position = unsaved_bytes = 0
+        for part in self._parts(reading, version):
+            position += len(part)
+            if position <= resumed:
+                continue
+            result.add(self.sink(route.tenant, part))
+            unsaved_bytes += part.total_line_bytes()
+            if unsaved_bytes >= CHECKPOINT_BYTES and not result.refused:
+                self.ledger.set_checkpoint(ref, attempt, position)
+                unsaved_bytes = 0
+        for warning in reading.notes.warnings:
+            _log.warning(warning, object=str(ref))
+        if result.hidden:
+            _log.warning("entries are hidden", object=str(ref), by=result.hidden)
+        if reading.notes.problems or result.refused:
+            raise Unreadable("; ".join([*reading.notes.problems, *result.errors]))
+
+    def _parts(self, reading: Reading, version: Version) -> Iterator[EntryBatch]:
+        """Yield the entries, each with the name of its object."""
+        bucket, key = version.ref
+        # Decoders name the service after a file, or after its folder if its name is
+        # only an ending. So the bucket is the default, not a service per object.
+        source = Source(
+            f"{bucket}/{'.csv' if _CSV_ENDING.search(key) else ''}",
+            version.size_bytes,
+            version.modified_ns,
+            lambda: cast("BinaryIO", ObjectFile(self.buckets, version)),
+        )
+        name = pa.scalar(str(version.ref), pa.large_string())
+        try:
+            for batch in batches_of(source, reading.route.options, reading.notes):
+                keep = list(batch.metadata)[: METADATA_COLUMNS_MAX - 1]
+                for part in parts_of(batch):
+                    yield with_names_in_rest(
+                        part.with_metadata(OBJECT_METADATA, pa.repeat(name, len(part))),
+                        keep=[*keep, OBJECT_METADATA],
+                    )
+        except LokiError:
+            raise
+        except (Exception, pl.exceptions.PanicException) as error:
+            # It would fail again, and its event would block those after it.
+            _log.exception("decoding failed", object=str(version.ref))
+            raise Unreadable(f"decoding failed: {error!r}") from error
+
+    def _quarantine(
+        self, reading: Reading, error: RequestRejected, before: Quarantined | None
+    ) -> None:
+        version = None if isinstance(error, Refused) else reading.version
+        etag, reason = version.etag if version else "", str(error)[:REASON_CHARS_MAX]
+        record = Quarantined(*reading.ref, etag, reason, reading.result.stored)
+        if record != before:
+            self.ledger.quarantine(record)
+        _log.warning("object quarantined", object=str(reading.ref), reason=reason)

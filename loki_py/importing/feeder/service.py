@@ -1,0 +1,261 @@
+"""Schedule the objects that events, listings and retries name, a few at a time.
+
+Owns a thread for each object that is being read. Used on one event loop.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Any
+from weakref import WeakValueDictionary
+
+from prometheus_client import CollectorRegistry
+
+from loki_py.base.runtime.logs import logger_of
+from loki_py.base.runtime.metrics import Metrics
+from loki_py.base.runtime.scheduler import WORKER_NICENESS
+from loki_py.base.runtime.tasks import backoff_s, in_own_thread
+from loki_py.base.system.linux import lower_thread_priority
+from loki_py.errors import (
+    LokiError,
+    NotReady,
+    Overloaded,
+    RequestRejected,
+    Unavailable,
+    ValidationFailed,
+)
+from loki_py.importing.feeder.buckets import Buckets
+from loki_py.importing.feeder.events import ObjectRef, notification_of
+from loki_py.importing.feeder.ledger import Ledger, Quarantined
+from loki_py.importing.feeder.reader import ObjectReader, Outcome, Reading
+from loki_py.importing.feeder.routing import Route, Router
+from loki_py.model.backfill import BackfillResult
+from loki_py.model.batch import EntryBatch
+from loki_py.storage.removal import Reason
+
+EVENTS_MAX = 100
+"""Notifications that are being handled; more are refused."""
+
+PUSH_TRIES_MAX = 8
+"""Of one batch, in about half a minute; then its object fails."""
+
+PUSH_PAUSE_S_MAX = 20.0
+
+STOP_S_MAX = 5.0
+"""How long a stop waits for the threads; each ends at its next batch."""
+
+RETRY_OBJECTS_MAX = 100
+"""Quarantined objects that a retry loads at a time."""
+
+_log = logger_of("feeder")
+
+
+class FeederMetrics:
+    """What the feeder counts."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        new = Metrics(registry, "loki_py_feeder_")
+        self.events = new.counter(
+            "events_total", "Notifications: done, failed or invalid.", "outcome"
+        )
+        self.objects = new.counter(
+            "objects_total",
+            "Objects: stored, known, ignored, gone, quarantined or failed.",
+            "outcome",
+        )
+        self.entries = new.counter("entries_total", "Entries that were stored.")
+        self.bytes = new.counter("read_bytes_total", "Bytes read from source buckets.")
+        self.errors = new.counter(
+            "errors_total", "Failed listings and calls of SQS.", "operation"
+        )
+        self.quarantined = new.gauge(
+            "quarantined_objects", "Objects in quarantine at the last listing or retry."
+        )
+
+
+class Feeder:
+    """Imports objects; no object is read by two of our threads at once.
+
+    Args:
+        new_client: returns a client of S3; may block.
+        push: the backfill.
+
+    Attributes:
+        buckets: there once the service has started.
+        readings: the objects that are being read.
+        outcomes: since the start.
+        last_error: why an object failed last.
+    """
+
+    buckets: Buckets
+
+    def __init__(
+        self,
+        router: Router,
+        ledger: Ledger,
+        metrics: FeederMetrics,
+        *,
+        new_client: Callable[[], Any],
+        push: Callable[[str, EntryBatch], Awaitable[BackfillResult]],
+        concurrency: int,
+    ) -> None:
+        self.router, self.ledger, self.metrics = router, ledger, metrics
+        self._new_client, self._push = new_client, push
+        self._concurrency = concurrency
+        self._slots = asyncio.Semaphore(concurrency)
+        self._locks = WeakValueDictionary[ObjectRef, asyncio.Lock]()
+        self._threads: set[asyncio.Task[Outcome]] = set()
+        self._events_count = 0
+        self._is_stopping = False
+        self.readings: dict[ObjectRef, Reading] = {}
+        self.outcomes = Counter[Outcome]()
+        self.last_error = ""
+
+    async def start(self) -> None:
+        self.buckets = Buckets(await asyncio.to_thread(self._new_client))
+        loop = asyncio.get_running_loop()
+
+        def sink(tenant: str, batch: EntryBatch) -> BackfillResult:
+            stored = asyncio.run_coroutine_threadsafe(self._store(tenant, batch), loop)
+            return stored.result()
+
+        count_bytes = self.metrics.bytes.inc
+        self._reader = ObjectReader(self.buckets, self.ledger, sink, count_bytes)
+
+    async def stop(self) -> None:
+        self._is_stopping = True
+        if self._threads:
+            await asyncio.wait(self._threads, timeout=STOP_S_MAX)
+        self.buckets.client.close()
+
+    async def notify(self, body: bytes | str) -> None:
+        """Import what a notification names; it may be acknowledged on return.
+
+        Raises: ValidationFailed; Unavailable if it must be sent again.
+        """
+        if self._events_count >= EVENTS_MAX:
+            raise Overloaded(f"the feeder is handling {EVENTS_MAX} notifications")
+        self._events_count += 1
+        outcome = "failed"
+        try:
+            notification = notification_of(body)
+            if url := notification.subscribe_url:
+                # Fetching it would let any caller choose where we send requests.
+                _log.warning("open this URL to confirm the SNS subscription", url=url)
+            if (await self.feed(notification.objects))[Outcome.FAILED]:
+                raise NotReady(f"an object was not imported: {self.last_error}")
+            outcome = "done"
+        except ValidationFailed:
+            outcome = "invalid"
+            raise
+        finally:
+            self._events_count -= 1
+            self.metrics.events.labels(outcome).inc()
+
+    async def feed(
+        self, refs: Iterable[ObjectRef], *, is_retry: bool = False
+    ) -> Counter[Outcome]:
+        """Import the objects; one that fails does not stop the others."""
+        outcomes = Counter[Outcome]()
+
+        async def work(shared: Iterator[ObjectRef]) -> None:
+            for ref in shared:
+                outcome = Outcome.IGNORED
+                if route := self.router.route_of(ref):
+                    outcome = await self._feed(ref, route, is_retry=is_retry)
+                outcomes[outcome] += 1
+                self.outcomes[outcome] += 1
+                self.metrics.objects.labels(outcome).inc()
+
+        shared = iter(refs)
+        await asyncio.gather(*(work(shared) for _ in range(self._concurrency)))
+        return outcomes
+
+    async def quarantined(self, count_max: int) -> list[Quarantined]:
+        """Return some quarantined objects, of all feeders."""
+        return await asyncio.to_thread(
+            lambda: list(islice(self.ledger.all_quarantined(), count_max))
+        )
+
+    async def count_quarantined(self) -> int:
+        count = await asyncio.to_thread(self.ledger.quarantined_count)
+        self.metrics.quarantined.set(count)
+        return count
+
+    async def retry(self, prefix: str) -> Counter[Outcome]:
+        """Read the quarantined objects again whose addresses start with `prefix`.
+
+        Those that are gone, or belong to no source any more, leave the quarantine.
+        """
+
+        def next_refs() -> list[ObjectRef]:
+            chosen = (r.ref for r in records if str(r.ref).startswith(prefix))
+            refs = list(islice(chosen, RETRY_OBJECTS_MAX))
+            for ref in refs:
+                if self.router.route_of(ref) is None:
+                    self.ledger.release(ref, Reason.SOURCE_GONE)
+            return refs
+
+        records = await asyncio.to_thread(self.ledger.all_quarantined)
+        outcomes = Counter[Outcome]()
+        while refs := await asyncio.to_thread(next_refs):
+            outcomes += await self.feed(refs, is_retry=True)
+        await self.count_quarantined()
+        return outcomes
+
+    async def _feed(self, ref: ObjectRef, route: Route, *, is_retry: bool) -> Outcome:
+        """Read an object; its lock and slot outlive a caller that is cancelled."""
+        if self._is_stopping:
+            return Outcome.FAILED
+        task = asyncio.create_task(self._read(Reading(ref, route), is_retry=is_retry))
+        self._threads.add(task)
+        task.add_done_callback(self._threads.discard)
+        return await asyncio.shield(task)
+
+    async def _read(self, reading: Reading, *, is_retry: bool) -> Outcome:
+        ref = reading.ref
+        async with self._locks.setdefault(ref, asyncio.Lock()), self._slots:
+            if self._is_stopping:
+                return Outcome.FAILED
+            self.readings[ref] = reading
+            try:
+                read = partial(self._read_nicely, reading, is_retry=is_retry)
+                return await in_own_thread(read, name="feeder")
+            except Exception as error:  # noqa: BLE001  # the other objects go on
+                report = (
+                    _log.warning if isinstance(error, LokiError) else _log.exception
+                )
+                report("object failed", object=str(ref), error=str(error))
+                self.last_error = f"{ref}: {error}"
+                return Outcome.FAILED
+            finally:
+                del self.readings[ref]
+
+    def _read_nicely(self, reading: Reading, *, is_retry: bool) -> Outcome:
+        lower_thread_priority(WORKER_NICENESS)
+        return self._reader.read(reading, is_retry=is_retry)
+
+    async def _store(self, tenant: str, batch: EntryBatch) -> BackfillResult:
+        """Backfill a batch, and wait out a busy or restarting ingester."""
+        why = ""
+        for failures in range(PUSH_TRIES_MAX):
+            if failures:
+                await asyncio.sleep(backoff_s(failures, max_s=PUSH_PAUSE_S_MAX))
+            if self._is_stopping:
+                raise NotReady("the feeder is stopping")
+            try:
+                result = await self._push(tenant, batch)
+            except (RequestRejected, Unavailable) as error:
+                if isinstance(error, RequestRejected) and _is_final(error.status):
+                    raise
+                why = str(error)
+            else:
+                self.metrics.entries.inc(result.stored)
+                return result
+        raise Unavailable(why)
+
+
+def _is_final(status: int) -> bool:
+    return status < 500 and status != 429

@@ -1,0 +1,49 @@
+"""Describe what the feeder of this process does, for its route."""
+
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from loki_py.importing.feeder.listing import Lister
+from loki_py.importing.feeder.reader import Outcome
+from loki_py.importing.feeder.service import Feeder
+from loki_py.importing.feeder.sqs import SqsConsumer
+
+QUARANTINED_SHOWN_MAX = 100
+
+
+@dataclass(frozen=True, slots=True)
+class FeederParts:
+    """The services of a feeder."""
+
+    feeder: Feeder
+    lister: Lister
+    queue: SqsConsumer | None
+
+    async def status(self) -> dict[str, Any]:
+        """Raise Unavailable if the quarantine cannot be read."""
+        feeder = self.feeder
+        quarantined = await feeder.quarantined(QUARANTINED_SHOWN_MAX)
+        quarantined_count = await feeder.count_quarantined()
+        return {
+            "objects": {each.value: feeder.outcomes[each] for each in Outcome},
+            "reading": [
+                {
+                    "object": str(each.ref),
+                    "tenant": each.route.tenant,
+                    "size_bytes": each.version.size_bytes if each.version else 0,
+                    "read_bytes": each.notes.read_bytes,
+                    "stored": each.result.stored,
+                }
+                for each in feeder.readings.values()
+            ],
+            "listings": [
+                {"prefix": str(prefix), **msgspec.to_builtins(listing)}
+                for prefix, listing in self.lister.listings.items()
+            ],
+            "last_error": feeder.last_error,
+            "sqs_error": self.queue.error if self.queue else "",
+            "quarantined_count": quarantined_count,
+            "quarantined": msgspec.to_builtins(quarantined),
+        }

@@ -1,0 +1,4 @@
+"""The write-ahead log, which is replayed after a crash.
+
+Reading order: `records`, `segment`, `segment_file`, `log`, `replay`.
+"""

@@ -1,0 +1,478 @@
+"""The write-ahead log of one ingester: one thread, one fsync per group of appends.
+
+Owns the segment files of one folder and one writer thread. The event loop appends; the
+thread takes everything queued, writes it, syncs once, and notifies the loop once per
+group.
+
+Guarantees:
+- An append that returned is on disk, fsynced (with sync "always").
+- Appends are in the file in the order of their calls.
+- A failed write or sync is never retried. The segment is abandoned: everything
+  not acknowledged fails with DurabilityFailed, and `segment` moves on. So the
+  invariant that callers build on: *after an append to segment n failed, nothing
+  is ever appended to n again*, and a series record that may be lost is never
+  relied on.
+
+Start: `start()`, then appends on the event loop. Stop: `await stop()`.
+"""
+
+import asyncio
+import contextlib
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from loki_py.base.encoding.checksum import Buffer
+from loki_py.base.system.folders import make_folder
+from loki_py.errors import DurabilityFailed, NotReady, Overloaded
+from loki_py.ingester.wal.records import Record
+from loki_py.ingester.wal.segment import (
+    SEGMENT_HEADER_BYTES,
+    SegmentHeader,
+    encode_record,
+)
+from loki_py.ingester.wal.segment_file import (
+    Disk,
+    SegmentFile,
+    delete_covered,
+    segment_numbers,
+    segment_path,
+)
+from loki_py.model.segment_refs import SegmentRef
+
+Sync = Literal["always", "interval", "never"]
+
+RETRY_NS_MIN = 50_000_000
+RETRY_NS_MAX = 5_000_000_000
+"""The back-off after a disk failure; it doubles from the minimum to the maximum."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogSettings:
+    """How a log writes.
+
+    Attributes:
+        ingester: goes into every segment's header, for people.
+        sync: when written bytes are synced: `always` before an append returns,
+            `interval` at least every `sync_interval_ns`, `never` not by us.
+        queue_bytes_max: `check` refuses while this much waits for the disk.
+    """
+
+    ingester: str
+    sync: Sync = "always"
+    sync_interval_ns: int = 100_000_000
+    queue_bytes_max: int = 64 << 20
+
+
+@dataclass(slots=True)
+class LogStats:
+    """What a log has done since it started; each number only grows."""
+
+    records: int = 0
+    bytes: int = 0
+    groups: int = 0
+    syncs: int = 0
+    segments_abandoned: int = 0
+
+
+class SegmentWriter:
+    """The one file of a log that is open for writing, if any.
+
+    Attributes:
+        stats: counters; the caller counts records, this class the rest.
+        unavailable: why the last write failed; "" if it succeeded.
+        retry_at_ns: the end of the back-off, on the monotonic clock.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        disk: Disk,
+        settings: LogSettings,
+        monotonic_ns: Callable[[], int],
+    ) -> None:
+        self.stats = LogStats()
+        self.unavailable = ""
+        self.retry_at_ns = 0
+        self._folder = folder
+        self._disk = disk
+        self._sync = settings.sync
+        self._sync_interval_ns = settings.sync_interval_ns
+        self._monotonic_ns = monotonic_ns
+        self._file: SegmentFile | None = None
+        self._retry_ns = 0
+        self._synced_ns = 0
+        self._unsynced = False
+
+    @property
+    def number(self) -> int:
+        """The number of the open segment, 0 if none is open."""
+        return 0 if self._file is None else self._file.number
+
+    def is_backing_off(self) -> bool:
+        """Return whether we are still backing off after a disk failure."""
+        return bool(self.unavailable) and self._monotonic_ns() < self.retry_at_ns
+
+    def write(self, header: SegmentHeader, buffers: Sequence[Buffer]) -> int:
+        """Append to the header's segment, opening it if needed; sync if configured.
+
+        Returns the segment's length now.
+
+        Raises: DurabilityFailed; the segment must not be written to again.
+        """
+        if self.is_backing_off():
+            raise DurabilityFailed(self.unavailable)
+        if self.number != header.number:
+            self.close()
+        try:
+            if self._file is None:
+                self._file = SegmentFile(self._folder, header, self._disk)
+                self._synced_ns = self._monotonic_ns()
+            self._file.append(buffers)
+            if self._sync == "always":
+                self._sync_now(self._file)
+        except OSError as error:
+            raise self._give_up(header.number, error) from error
+        self._file.keep()
+        self._unsynced = self._sync == "interval"
+        self.unavailable, self._retry_ns = "", 0
+        self.stats.groups += 1
+        return self._file.bytes
+
+    def seconds_to_sync(self) -> float | None:
+        """Return how long the next sync may wait; None if none is due."""
+        if not self._unsynced:
+            return None
+        due_ns = self._synced_ns + self._sync_interval_ns
+        return max(0, due_ns - self._monotonic_ns()) / 1e9
+
+    def sync_acknowledged(self) -> None:
+        """Sync what was acknowledged before it was synced.
+
+        Raises: DurabilityFailed; the segment must not be written to again.
+        """
+        if self._file is None or not self._unsynced:
+            return
+        try:
+            self._sync_now(self._file)
+        except OSError as error:
+            raise self._give_up(self._file.number, error) from error
+        self._unsynced = False
+
+    def close(self) -> None:
+        """Close the file, synced as the setting requires.
+
+        Raises: DurabilityFailed; it is closed nevertheless.
+        """
+        self.sync_acknowledged()
+        if self._file is not None:
+            self._file.close()
+            self._file = None
+
+    def _sync_now(self, file: SegmentFile) -> None:
+        file.sync()
+        self._synced_ns = self._monotonic_ns()
+        self.stats.syncs += 1
+
+    def _give_up(self, number: int, error: OSError) -> DurabilityFailed:
+        if self._file is not None:
+            self._file.abandon()
+            self._file, self._unsynced = None, False
+            self.stats.segments_abandoned += 1
+        self._retry_ns = min(max(2 * self._retry_ns, RETRY_NS_MIN), RETRY_NS_MAX)
+        self.retry_at_ns = self._monotonic_ns() + self._retry_ns
+        self.unavailable = f"write-ahead log segment {number}: {error}"
+        return DurabilityFailed(self.unavailable)
+
+
+class _Append(NamedTuple):
+    header: SegmentHeader
+    buffers: list[Buffer]
+    bytes: int
+    records: int
+    done: "asyncio.Future[None]"
+
+
+class Log:
+    """Segment files of one folder, appended to by one thread.
+
+    `check`, `append` and `rotate` are called on the event loop only; what they
+    do takes effect in the order of the calls.
+    """
+
+    def __init__(
+        self,
+        folder: Path,
+        settings: LogSettings,
+        *,
+        disk: Disk | None = None,
+        monotonic_ns: Callable[[], int] = time.monotonic_ns,
+    ) -> None:
+        self._folder = folder
+        self._settings = settings
+        # Only the writer thread changes these; others may read plain attributes.
+        self._writer = SegmentWriter(folder, disk or Disk(), settings, monotonic_ns)
+        self._in_hand: list[_Append] = []
+        self._thread = threading.Thread(target=self._run, name="wal", daemon=True)
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._appended: dict[int, SegmentRef] = {}  # since `rotate`; event loop only
+        # Guarded by _changed, numbers may be read without it:
+        self._changed = threading.Condition()
+        self._queue: deque[_Append] = deque()
+        self._queued_bytes = 0
+        self._header = SegmentHeader(0, 0, settings.ingester)
+        self._bytes_by_segment: dict[int, int] = {}
+        self._released: set[SegmentRef] = set()
+        self._stopping = False
+
+    def start(self, *, segment_min: int = 1) -> None:
+        """Start after the existing segments; call on the event loop.
+
+        Makes the folder, writes nothing yet: a full disk does not prevent a
+        start. Existing segments are never appended to.
+
+        Args:
+            segment_min: the first segment's number is at least this.
+
+        Raises: OSError if the folder cannot be made or read.
+        """
+        make_folder(self._folder)
+        self._loop = asyncio.get_running_loop()
+        numbers = segment_numbers(self._folder)
+        self._bytes_by_segment = {
+            number: segment_path(self._folder, number).stat().st_size
+            for number in numbers
+        }
+        self._header = self._new_header(max([segment_min, *(n + 1 for n in numbers)]))
+        self._thread.start()
+
+    @property
+    def stats(self) -> LogStats:
+        """Counters, for metrics."""
+        return self._writer.stats
+
+    @property
+    def unavailable(self) -> str:
+        """Why the last attempt to write failed, "" while all is well."""
+        return self._writer.unavailable
+
+    @property
+    def segment(self) -> int:
+        """The number of the segment that the next append goes to."""
+        return self._header.number
+
+    @property
+    def size_bytes(self) -> int:
+        """Bytes of all existing segment files."""
+        with self._changed:
+            return sum(self._bytes_by_segment.values())
+
+    def check(self) -> None:
+        """Refuse early, before refs are given out and anything is encoded.
+
+        Raises:
+            Overloaded: too much waits for the disk already.
+            DurabilityFailed: a write has just failed; try later.
+            NotReady: the log is stopping.
+        """
+        if self._queued_bytes >= self._settings.queue_bytes_max:
+            raise Overloaded(
+                f"{self._queued_bytes} bytes wait for the write-ahead log; "
+                f"limit is {self._settings.queue_bytes_max}"
+            )
+        if self._writer.is_backing_off():
+            raise DurabilityFailed(self.unavailable)
+        if self._stopping:
+            raise NotReady("the write-ahead log is stopping")
+
+    def append(
+        self, records: Sequence[Record], *, segment: int
+    ) -> "asyncio.Future[None]":
+        """Return an awaitable that is done once the records are on disk.
+
+        Awaiting it raises DurabilityFailed if they may not be; `segment` of
+        the log has then moved on, and refs given out for the old one are void.
+
+        Args:
+            records: written next to each other, in order.
+            segment: `Log.segment` when the records' refs were chosen. If the
+                log has moved on since, the append fails.
+        """
+        assert self._loop is not None
+        assert records
+        done = self._loop.create_future()
+        header = self._header
+        buffers: list[Buffer] = []
+        if segment == header.number:
+            for record in records:
+                buffers += encode_record(record, header)
+        item = _Append(header, buffers, sum(map(len, buffers)), len(records), done)
+        with self._changed:
+            if segment != self._header.number:
+                done.set_exception(
+                    DurabilityFailed(f"segment {segment} was abandoned meanwhile")
+                )
+            elif self._stopping:
+                done.set_exception(NotReady("the write-ahead log is stopping"))
+            else:
+                if not self._queue:
+                    # Appends that are ready now, of other tenants, share the sync.
+                    self._loop.call_soon(self._wake)
+                self._queue.append(item)
+                self._queued_bytes += item.bytes
+                ref = self._appended.get(segment)
+                size_bytes = item.bytes + (
+                    ref.size_bytes if ref else SEGMENT_HEADER_BYTES
+                )
+                self._appended[segment] = SegmentRef(segment, header.seed, size_bytes)
+        return done
+
+    def _wake(self) -> None:
+        with self._changed:
+            self._changed.notify()
+
+    def rotate(self) -> list[SegmentRef]:
+        """Begin a new segment; return those with the appends since the last call.
+
+        There are several if a write failed. Cheap: the thread does the work.
+        """
+        with self._changed:
+            self._header = self._new_header(self._header.number + 1)
+            self._changed.notify()
+        appended, self._appended = self._appended, {}
+        return list(appended.values())
+
+    def release(self, refs: Iterable[SegmentRef]) -> None:
+        """Note segments whose entries are durable elsewhere; any thread."""
+        with self._changed:
+            self._released.update(refs)
+
+    def delete_released(self) -> None:
+        """Durably delete the released segments. Blocking; called on a worker thread.
+
+        Raises: OSError; the next call tries again.
+        """
+        with self._changed:
+            refs = sorted(self._released)
+            # The writer thread may not even have created these yet.
+            pending = {item.header.number for item in (*self._in_hand, *self._queue)}
+        delete_covered(self._folder, refs)
+        with self._changed:
+            for ref in refs:
+                if ref.number not in pending:
+                    self._released.discard(ref)
+                    self._bytes_by_segment.pop(ref.number, None)
+
+    async def stop(self) -> None:
+        """Write and sync what is queued, close the file, end the thread."""
+        with self._changed:
+            self._stopping = True
+            self._changed.notify()
+        if self._thread.is_alive():
+            await asyncio.to_thread(self._thread.join)
+
+    def _new_header(self, number: int) -> SegmentHeader:
+        seed = int.from_bytes(os.urandom(4), "little")
+        return SegmentHeader(number, seed, self._settings.ingester)
+
+    # The writer thread, from here to the end of the class.
+
+    def _run(self) -> None:
+        try:
+            while self._step():
+                pass
+        finally:
+            # Reached by `stop`, or after a bug: no append may wait forever.
+            with self._changed:
+                self._stopping = True
+                waiting = [*self._in_hand, *self._queue]
+                self._queue.clear()
+            self._settle(waiting, DurabilityFailed("the write-ahead log has ended"))
+
+    def _step(self) -> bool:
+        """Wait for work and do it; return False once stopped and done."""
+        with self._changed:
+            while not (self._queue or self._stopping or self._is_file_done()):
+                if not self._changed.wait(self._writer.seconds_to_sync()):
+                    break
+            group = self._in_hand = list(self._queue)
+            self._queue.clear()
+            stopping = self._stopping
+        for _, items in groupby(group, key=lambda item: item.header.number):
+            self._commit(list(items))
+        self._in_hand = []
+        with self._changed:
+            self._queued_bytes -= sum(item.bytes for item in group)
+            close = self._is_file_done() or (stopping and not group)
+        self._tidy(close=close)
+        return bool(group) or not stopping
+
+    def _commit(self, items: list[_Append]) -> None:
+        """Write the items, which belong to one segment, and settle their futures."""
+        header = items[0].header
+        buffers = [buffer for item in items for buffer in item.buffers]
+        try:
+            length = self._writer.write(header, buffers)
+        except DurabilityFailed as error:
+            self._fail(header.number, items, error)
+            return
+        with self._changed:
+            self._bytes_by_segment[header.number] = length
+        self.stats.records += sum(item.records for item in items)
+        self.stats.bytes += sum(item.bytes for item in items)
+        self._settle(items, None)
+
+    def _tidy(self, *, close: bool) -> None:
+        """Do what is due between groups: the interval's sync, the last close."""
+        number = self._writer.number
+        try:
+            if close:
+                self._writer.close()
+            elif self._writer.seconds_to_sync() == 0:
+                self._writer.sync_acknowledged()
+        except DurabilityFailed as error:
+            self._fail(number, [], error)
+
+    def _fail(
+        self, number: int, items: Sequence[_Append], error: DurabilityFailed
+    ) -> None:
+        """Move on from segment `number` and fail everything queued for it."""
+        with self._changed:
+            doomed = [item for item in self._queue if item.header.number == number]
+            kept = [item for item in self._queue if item.header.number != number]
+            self._queue = deque(kept)
+            self._queued_bytes -= sum(item.bytes for item in doomed)
+            if self._header.number == number:
+                self._header = self._new_header(number + 1)
+        self._settle([*items, *doomed], error)
+
+    def _is_file_done(self) -> bool:
+        """Return whether nothing more can come for the open file; under _changed."""
+        number = self._writer.number
+        if number in {0, self._header.number}:
+            return False
+        return not self._queue or self._queue[0].header.number > number
+
+    def _settle(self, items: Sequence[_Append], error: DurabilityFailed | None) -> None:
+        assert self._loop is not None
+        if not items:
+            return
+        # If the loop is closed, nothing waits for these futures any more.
+        with contextlib.suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(_settle_all, items, error)
+
+
+def _settle_all(items: Sequence[_Append], error: DurabilityFailed | None) -> None:
+    for item in items:
+        if item.done.done():
+            continue
+        if error is None:
+            item.done.set_result(None)
+        else:
+            item.done.set_exception(DurabilityFailed(*error.args))

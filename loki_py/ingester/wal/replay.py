@@ -1,0 +1,160 @@
+"""Read a WAL folder back after a stop or a crash; quarantine damage.
+
+Does I/O: maps one segment at a time. Whether bytes are records is decided by
+`ingester.wal.segment`.
+
+Guarantees:
+- Every record that was acknowledged and has not been changed since comes back,
+  in the order in which it was written.
+- Changed bytes are copied to `quarantine/` in the folder, the rest is replayed.
+  A torn tail, which was never acknowledged, is cut off.
+- Replaying twice gives the same records twice.
+- A segment is deleted here only if it has no readable header, and so no record.
+"""
+
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeAlias
+
+import pyarrow as pa
+
+from loki_py.base.encoding.checksum import crc32c
+from loki_py.base.encoding.framing import Damaged
+from loki_py.base.system.folders import make_folder, sync_folder
+from loki_py.base.system.linux import sync_file
+from loki_py.base.system.mapped_file import MappedFile
+from loki_py.errors import CorruptData, UnknownVersion
+from loki_py.ingester.wal.records import EntriesRecord, RecordKind, SeriesRecord
+from loki_py.ingester.wal.segment import decode, decode_header, iter_records_or_damage
+from loki_py.ingester.wal.segment_file import segment_numbers, segment_path
+from loki_py.model.segment_refs import SegmentRef
+
+QUARANTINE_FOLDER = "quarantine"
+REASONS_MAX = 100
+
+
+@dataclass(slots=True)
+class ReplayStats:
+    """What a replay found; complete once its iterator is exhausted.
+
+    Attributes:
+        bytes: length of the segments read.
+        torn_bytes: at the ends of segments, from writes that were cut off and
+            never acknowledged.
+        quarantined: spans of bytes that are damaged or cannot be decoded.
+        quarantined_bytes: their length.
+        reasons: what is wrong with the first REASONS_MAX of them, with file
+            and byte.
+    """
+
+    segments: int = 0
+    records: int = 0
+    bytes: int = 0
+    torn_bytes: int = 0
+    quarantined: int = 0
+    quarantined_bytes: int = 0
+    reasons: list[str] = field(default_factory=list)
+
+
+Replayed: TypeAlias = SeriesRecord | EntriesRecord | SegmentRef
+"""A ref follows the last record of its segment."""
+
+
+def replay(folder: Path, stats: ReplayStats) -> Iterator[Replayed]:
+    """Yield the records and the end of each segment, in the order of their numbers.
+
+    Columns of a record point into the mapped segment, which stays mapped as long as one
+    of them is in use, even after the file was deleted.
+
+    Raises:
+        UnknownVersion: a segment of another version, or a record of a kind that
+            this version does not know. Nothing of it was changed.
+        CorruptData: the disk cannot read a segment.
+        OSError: a file cannot be opened, or damage cannot be quarantined.
+    """
+    for number in segment_numbers(folder):
+        path, quarantined = segment_path(folder, number), stats.quarantined
+        segment = _mapped(path)
+        seed = _seed_of(segment)  # first, since a torn end is cut off the mapped file
+        yield from _records_of(path, segment, stats)
+        if seed is None:
+            path.unlink()
+        else:
+            size_bytes, is_intact = (
+                path.stat().st_size,
+                stats.quarantined == quarantined,
+            )
+            crc = None if is_intact else crc32c(segment.slice(0, size_bytes))
+            yield SegmentRef(number, seed, size_bytes, crc)
+
+
+def quarantined_copies(folder: Path) -> list[Path]:
+    """Return the files with damaged bytes that replays of this folder have found."""
+    return sorted((folder / QUARANTINE_FOLDER).glob("*.bytes"))
+
+
+def _seed_of(segment: "pa.Buffer") -> int | None:
+    try:
+        return decode_header(segment).seed
+    except CorruptData:
+        return None
+
+
+def _records_of(
+    path: Path, segment: "pa.Buffer", stats: ReplayStats
+) -> Iterator[SeriesRecord | EntriesRecord]:
+    stats.segments += 1
+    stats.bytes += len(segment)
+    copied = None
+    for item in iter_records_or_damage(segment):
+        if isinstance(item, Damaged):
+            _quarantine(path, segment, item, stats)
+            continue
+        if copied is not None and item.payload.equals(copied):
+            continue  # the other frame of a series record
+        copied = None if item.kind == RecordKind.ENTRIES else item.payload
+        try:
+            record = decode(item)
+        except UnknownVersion as error:
+            raise UnknownVersion(f"{path}: {error}") from error
+        except CorruptData as error:
+            # The writer's checksum is right, so the writer was wrong.
+            damage = Damaged(item.offset, item.end, str(error), torn=False)
+            _quarantine(path, segment, damage, stats)
+            continue
+        stats.records += 1
+        yield record
+
+
+def _mapped(path: Path) -> "pa.Buffer":
+    if path.stat().st_size == 0:
+        return pa.py_buffer(b"")  # nothing to map
+    mapped = MappedFile(path)
+    mapped.check(0, mapped.size_bytes)
+    return mapped.buffer()
+
+
+def _quarantine(
+    path: Path, segment: "pa.Buffer", damage: Damaged, stats: ReplayStats
+) -> None:
+    length = damage.end - damage.offset
+    if damage.torn:
+        stats.torn_bytes += length
+        os.truncate(path, damage.offset)
+        return
+    stats.quarantined += 1
+    stats.quarantined_bytes += length
+    if len(stats.reasons) < REASONS_MAX:
+        stats.reasons.append(f"{path}: {damage.reason}")
+    folder = path.parent / QUARANTINE_FOLDER
+    make_folder(folder)
+    # Replaying again makes no second copy, and other damage never overwrites this one.
+    damaged = segment.slice(damage.offset, length)
+    copy = folder / f"{path.stem}-{damage.offset}-{crc32c(damaged):08x}.bytes"
+    with copy.open("wb") as file:
+        file.write(damaged)
+        file.flush()
+        sync_file(file.fileno())
+    sync_folder(folder)

@@ -1,0 +1,175 @@
+"""One segment file that is being written, and the folder it is in.
+
+Does I/O, blocking. Which records go where, and what happens to those that the
+disk refuses, is the job of `ingester.wal.log`.
+"""
+
+import contextlib
+import os
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from loki_py.base.encoding.checksum import Buffer, crc32c
+from loki_py.base.system.folders import sync_folder
+from loki_py.base.system.linux import drop_cached, sync_data
+from loki_py.errors import CorruptData
+from loki_py.ingester.wal.segment import (
+    SEGMENT_HEADER_BYTES,
+    SegmentHeader,
+    decode_header,
+    encode_header,
+)
+from loki_py.model.segment_refs import SegmentRef
+
+SEGMENT_SUFFIX = ".wal"
+
+CACHED_BYTES_MAX = 1 << 20
+"""Synced bytes leave the page cache in such steps. Only a replay reads them, and the
+next write gets pages that are still in the CPU's cache."""
+
+_NUMBER_DIGITS = 10
+_WRITEV_BUFFERS_MAX = 1024
+"""More buffers in one call are refused by the kernel (IOV_MAX)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Disk:
+    """The calls that make bytes durable; tests give ones that fail.
+
+    Attributes:
+        writev: as `os.writev`; may write less than it is given.
+        sync: as `sync_data`; what was written before is on disk after it.
+    """
+
+    writev: Callable[[int, Sequence[Buffer]], int] = os.writev
+    sync: Callable[[int], None] = sync_data
+
+
+def segment_path(folder: Path, number: int) -> Path:
+    """Return the path of the segment with that number."""
+    return folder / f"{number:0{_NUMBER_DIGITS}d}{SEGMENT_SUFFIX}"
+
+
+def segment_numbers(folder: Path) -> list[int]:
+    """Return the numbers of the segments in the folder, ascending."""
+    paths = [p for p in folder.glob(f"*{SEGMENT_SUFFIX}") if p.stem.isdecimal()]
+    numbers = sorted(int(path.stem) for path in paths)
+    return [n for n in numbers if segment_path(folder, n) in paths]
+
+
+def is_covered(folder: Path, ref: SegmentRef) -> bool:
+    """Return whether the file with the ref's number is that segment, and no longer."""
+    try:
+        with segment_path(folder, ref.number).open("rb") as file:
+            header = decode_header(file.read(SEGMENT_HEADER_BYTES))
+            size_bytes = os.fstat(file.fileno()).st_size
+            if ref.crc is not None:
+                file.seek(0)
+                return crc32c(file.read()) == ref.crc
+    except (FileNotFoundError, CorruptData):
+        return False
+    return header.seed == ref.seed and size_bytes <= ref.size_bytes
+
+
+def delete_covered(folder: Path, refs: Iterable[SegmentRef]) -> None:
+    """Durably delete the segments that are `is_covered`; other files stay.
+
+    Raises: OSError.
+    """
+    covered = [ref.number for ref in refs if is_covered(folder, ref)]
+    for number in covered:
+        segment_path(folder, number).unlink(missing_ok=True)
+    if covered:
+        sync_folder(folder)
+
+
+class SegmentFile:
+    """A new segment, open for appending.
+
+    A method that raises OSError leaves the file in a state that only `abandon`
+    may touch: nothing is written to it again.
+
+    Attributes:
+        number: the segment's number.
+        bytes: its length up to the last `keep`.
+    """
+
+    __slots__ = (
+        "_descriptor",
+        "_disk",
+        "_path",
+        "_uncached",
+        "_written",
+        "bytes",
+        "number",
+    )
+
+    def __init__(self, folder: Path, header: SegmentHeader, disk: Disk) -> None:
+        """Make the file with its header, durably, under a name not yet there.
+
+        Raises: OSError, with nothing left behind as far as the disk allows.
+        """
+        self._path = segment_path(folder, header.number)
+        self._disk = disk
+        self.number = header.number
+        self.bytes = 0
+        self._written = self._uncached = 0
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC
+        self._descriptor = os.open(self._path, flags, 0o644)
+        try:
+            self.append([encode_header(header)])
+            self.sync()
+            sync_folder(folder)
+            self.keep()
+        except OSError:
+            self.abandon()
+            raise
+
+    def append(self, buffers: Sequence[Buffer]) -> None:
+        """Write all buffers; they are durable only after `sync`."""
+        for start in range(0, len(buffers), _WRITEV_BUFFERS_MAX):
+            part = buffers[start : start + _WRITEV_BUFFERS_MAX]
+            self._written += self._write_all(part)
+
+    def sync(self) -> None:
+        """Return once everything written is on disk."""
+        self._disk.sync(self._descriptor)
+        end = self._written - self._written % CACHED_BYTES_MAX
+        if end > self._uncached:
+            self._uncached = end
+            drop_cached(self._descriptor, end)
+
+    def keep(self) -> None:
+        """Mark everything written so far as acknowledged."""
+        self.bytes = self._written
+
+    def close(self) -> None:
+        """Close the descriptor; the file stays."""
+        os.close(self._descriptor)
+
+    def abandon(self) -> None:
+        """Truncate the file to its acknowledged length, and never touch it again.
+
+        Best effort on a disk that has just failed: what remains beyond that length is a
+        torn record, or one that was never acknowledged; replay accepts both.
+        """
+        with contextlib.suppress(OSError):
+            if self.bytes <= SEGMENT_HEADER_BYTES:
+                self._path.unlink()
+            else:
+                os.ftruncate(self._descriptor, self.bytes)
+        with contextlib.suppress(OSError):
+            os.close(self._descriptor)
+
+    def _write_all(self, buffers: Sequence[Buffer]) -> int:
+        wanted = sum(map(len, buffers))
+        written = self._disk.writev(self._descriptor, buffers)
+        while written < wanted:
+            # Rare: a signal or a disk that is almost full.
+            rest = memoryview(b"".join(map(memoryview, buffers)))[written:]
+            count = self._disk.writev(self._descriptor, [rest])
+            if count == 0:
+                raise OSError(f"disk took {written} of {wanted} bytes")
+            written += count
+        return wanted

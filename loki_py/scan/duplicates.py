@@ -1,0 +1,104 @@
+"""Drop the entries that several origins have, reading each of them once.
+
+An entry belongs to the first origin that claims its hash (`digests.py`). Only rows in
+overlaps are hashed, and only after a line search has dropped what cannot match.
+"""
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import EntryBatch
+from loki_py.model.runs import StreamRuns
+from loki_py.scan.digests import Digests, digests_of
+from loki_py.scan.overlaps import Overlaps
+from loki_py.scan.spec import ReadStats
+
+_Mask = npt.NDArray[np.bool_]
+
+_ALL_STREAMS = -1
+
+
+@dataclass(frozen=True, slots=True)
+class _Claim:
+    """Entries that belong to one origin.
+
+    Attributes:
+        digests: sorted by key.
+        streams: a bit for each stream number that may be among them.
+    """
+
+    origin: str
+    digests: Digests
+    streams: int
+    min_ns: int
+    max_ns: int
+
+
+class DuplicateFilter:
+    """The entries that were claimed during one scan. For any thread.
+
+    Reading the same rows again gives the same result.
+    """
+
+    def __init__(self, overlaps: Overlaps) -> None:
+        self.overlaps = overlaps
+        self._lock = threading.Lock()
+        self._claims: list[_Claim] = []
+
+    @property
+    def size_bytes(self) -> int:
+        return 16 * sum(len(claim.digests) for claim in self._claims)
+
+    def unique(self, batch: EntryBatch, origin: str, stats: ReadStats) -> EntryBatch:
+        """Return the rows that no other origin has claimed; they must be whole."""
+        times = batch.timestamp_ns
+        runs = StreamRuns(batch.stream, times, times)
+        rows = np.flatnonzero(self.overlaps.touched(batch.streams, runs))
+        if not len(rows):
+            return batch
+        if 2 * len(rows) > len(batch):  # hashing the others costs less than a copy
+            digests = digests_of(batch).take(rows)
+        else:
+            digests = digests_of(batch.take(rows))
+        number = self.overlaps.numbers.of(batch.streams, batch.stream[rows])
+        bits = np.packbits(np.bincount(number) > 0, bitorder="little")
+        streams = int.from_bytes(bits.tobytes(), "little")
+        keep = np.ones(len(batch), np.bool_)
+        keep[rows] = self.claim(digests, origin, stats, streams=streams)
+        return batch.filter(keep)
+
+    def claim(
+        self,
+        digests: Digests,
+        origin: str,
+        stats: ReadStats,
+        *,
+        streams: int = _ALL_STREAMS,
+    ) -> _Mask:
+        """Claim entries for an origin; return which of them belong to it."""
+        is_own = np.zeros(len(digests), np.bool_)
+        if not len(digests):
+            return is_own
+        order = digests.keys.argsort()
+        own = digests.take(order)
+        min_ns, max_ns = int(own.timestamp_ns.min()), int(own.timestamp_ns.max())
+        with self._lock:
+            for other in self._claims:
+                meets = other.min_ns <= max_ns and min_ns <= other.max_ns
+                if meets and other.origin != origin and other.streams & streams:
+                    is_new = ~own.held_in(other.digests)
+                    own, order = own.take(is_new), order[is_new]
+            if len(own):
+                self._claims.append(_Claim(origin, own, streams, min_ns, max_ns))
+        stats.duplicates += len(digests) - len(own)
+        is_own[order] = True
+        return is_own
+
+    def forget(self, is_done: Callable[[int, int], bool]) -> None:
+        """Free the claims for whose oldest and newest timestamp `is_done` is true."""
+        with self._lock:
+            self._claims = [c for c in self._claims if not is_done(c.min_ns, c.max_ns)]

@@ -1,0 +1,293 @@
+"""Fragments: the readable parts of heads, block files and packs that match a scan.
+
+A source lists fragments with their metadata and reads nothing. The querier's planner
+decides how each is read (`querier/plan/`). Each source has its own kind:
+`ingester.selection.HeadFragment`, `ingester.block_fragments.BlockFragment`,
+`querier.plan.pack_fragments.PackFragment`, and
+`cluster.replicas.remote_fragments.RemoteFragment` for an ingester in another process.
+"""
+
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.model.batch import EntryBatch, concat
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns, TimeRuns
+from loki_py.scan.digests import Digests
+from loki_py.scan.scopes import Scope
+from loki_py.scan.spec import ALL_METADATA, Columns, ReadStats
+
+
+class Fragment(ABC):
+    """Entries that can be read together. Methods block, and are for any thread.
+
+    Fragments of one origin never repeat an entry. Fragments of different origins may:
+    replicas, an entry pushed twice, a block file and the pack made from it.
+
+    Attributes:
+        is_local: whether the rows are in memory or in a mapped file, so that reading
+            waits for no other machine.
+    """
+
+    __slots__ = ()
+
+    is_local = True
+
+    @property
+    @abstractmethod
+    def streams(self) -> Sequence[LabelSet]:
+        """The label sets that `stream` columns index."""
+
+    @property
+    @abstractmethod
+    def origin(self) -> str:
+        """The head, block file or pack that the fragment is a part of."""
+
+    @property
+    @abstractmethod
+    def runs(self) -> StreamRuns:
+        """When each stream has entries; bounds are exact or wider."""
+
+    @property
+    @abstractmethod
+    def rows_max(self) -> int: ...
+
+    @property
+    def min_ns(self) -> int:
+        return int(self.runs.min_ns.min())
+
+    @property
+    def max_ns(self) -> int:
+        return int(self.runs.max_ns.max())
+
+    @property
+    def waits(self) -> bool:
+        """Whether `fetch` is likely to wait, so that it is worth a thread."""
+        return not self.is_local
+
+    @property
+    def run_bytes(self) -> npt.NDArray[np.int64] | None:
+        """The line bytes of each run; None if the lines must be read to know."""
+        return None
+
+    @property
+    def line_bytes_max(self) -> int:
+        """The lines that reading it decodes or copies; 0 if that is not known."""
+        return 0 if self.run_bytes is None else int(self.run_bytes.sum())
+
+    @property
+    def cache_key(self) -> str:
+        """Names the rows, whatever the scan's time range; "" if they may change."""
+        return ""
+
+    @abstractmethod
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        """Return the rows that match the scan's streams and time, in any order.
+
+        Raises: DataUnreadable, Unavailable.
+        """
+
+    def read_timestamps(
+        self, columns: Columns, stats: ReadStats
+    ) -> Sequence[TimeRuns] | None:
+        """Return the timestamps by stream; None if `read` is needed for the columns."""
+        del columns, stats
+        return None
+
+    def fetch(self, columns: Columns, stats: ReadStats) -> Callable[[], EntryBatch]:
+        """Do the part of `read` that waits; return the part that only computes."""
+        return lambda: self.read(columns, stats)
+
+    def restrict(self, scope: Scope) -> "Fragment | None":
+        """Return the rows in the scope; None if there are none."""
+        return ScopedFragment.of(self, scope)
+
+
+class PeerFragment(Fragment):
+    """A fragment in another process, which can also hash or evaluate its rows."""
+
+    __slots__ = ()
+
+    is_local = False
+
+    @property
+    @abstractmethod
+    def call_key(self) -> Hashable | None:
+        """Equal for fragments that one `evaluate` takes; None if the peer cannot."""
+
+    @abstractmethod
+    def evaluate(
+        self, fragments: "Sequence[Any]", query: Any, stats: ReadStats
+    ) -> Sequence[Any]:
+        """Return a `LeafSpec`'s partial results over fragments of this call key.
+
+        Raises: Unavailable.
+        """
+
+    @abstractmethod
+    def digests(self) -> Digests | None:
+        """Return a hash of each row of `read`; None if the peer hashes differently.
+
+        Raises: Unavailable.
+        """
+
+
+@dataclass(frozen=True, slots=True)
+class ScopedFragment(Fragment):
+    """The rows of a fragment that are in a scope; the others are read and dropped."""
+
+    whole: Fragment
+    scope: Scope
+    runs: StreamRuns = field()
+
+    @classmethod
+    def of(cls, whole: Fragment, scope: Scope) -> Fragment | None:
+        """Return the fragment itself if all of it is in the scope, None if nothing."""
+        all_runs = whole.runs
+        runs = scope.runs_of(all_runs)
+        if not len(runs.stream):
+            return None
+        is_in_time = scope.covers(whole.min_ns, whole.max_ns)
+        if is_in_time and scope.streams[all_runs.stream].all():
+            return whole
+        return cls(whole, scope, runs)
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.whole.streams
+
+    @property
+    def origin(self) -> str:
+        return self.whole.origin
+
+    @property
+    def rows_max(self) -> int:
+        return self.whole.rows_max
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        # The first rows of the whole fragment may all be outside the scope.
+        return self.scope.rows_of(self.whole.read(replace(columns, limit=0), stats))
+
+
+@dataclass(frozen=True, slots=True)
+class FragmentGroup(Fragment):
+    """One or more fragments over the same list of streams, read as one."""
+
+    members: Sequence[Fragment]
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.members[0].streams
+
+    @property
+    def origin(self) -> str:
+        return f"{self.members[0].origin} and {len(self.members) - 1} more"
+
+    @property
+    def runs(self) -> StreamRuns:
+        return StreamRuns.joined([member.runs for member in self.members])
+
+    @property
+    def rows_max(self) -> int:
+        return sum(member.rows_max for member in self.members)
+
+    @property
+    def line_bytes_max(self) -> int:
+        return sum(member.line_bytes_max for member in self.members)
+
+    @property
+    def min_ns(self) -> int:
+        return min(member.min_ns for member in self.members)
+
+    @property
+    def max_ns(self) -> int:
+        return max(member.max_ns for member in self.members)
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        batches = []
+        for member in self.members:
+            checkpoint()
+            batches.append(member.read(columns, stats))
+        return concat([batch for batch in batches if len(batch)] or batches[:1])
+
+
+@dataclass(frozen=True, slots=True)
+class BatchFragment(Fragment):
+    """Rows that are already in memory; they count as those of a head."""
+
+    batch: EntryBatch
+    origin: str = ""
+
+    @property
+    def streams(self) -> Sequence[LabelSet]:
+        return self.batch.streams
+
+    @property
+    def runs(self) -> StreamRuns:
+        return StreamRuns.of(self.batch.stream, self.batch.timestamp_ns)
+
+    @property
+    def rows_max(self) -> int:
+        return len(self.batch)
+
+    @property
+    def min_ns(self) -> int:
+        return int(self.batch.timestamp_ns.min())
+
+    @property
+    def max_ns(self) -> int:
+        return int(self.batch.timestamp_ns.max())
+
+    def read(self, columns: Columns, stats: ReadStats) -> EntryBatch:
+        batch = projected(self.batch, columns)
+        stats.head_rows += len(batch)
+        stats.head_bytes += 0 if batch.line is None else batch.total_line_bytes()
+        stats.metadata_bytes += batch.total_metadata_bytes()
+        return columns.search.matching(batch) if columns.search else batch
+
+
+def projected(batch: EntryBatch, columns: Columns) -> EntryBatch:
+    """Return the batch without the columns that are not wanted."""
+    names = batch.metadata if columns.metadata is ALL_METADATA else columns.metadata
+    return EntryBatch(
+        batch.streams,
+        batch.stream,
+        batch.timestamp_ns,
+        batch.line if columns.line else None,
+        {name: values for name, values in batch.metadata.items() if name in names},
+        None if columns.metadata == frozenset() else batch.metadata_rest,
+        found=batch.found if columns.line else "",
+    )
+
+
+def no_rows(streams: Sequence[LabelSet], columns: Columns) -> EntryBatch:
+    return EntryBatch(
+        streams,
+        np.zeros(0, np.uint32),
+        np.zeros(0, np.int64),
+        pa.nulls(0, pa.large_string()) if columns.line else None,
+    )
+
+
+def cache_key_of(tenant: str, *parts: str | bytes) -> str:
+    """Return a key that starts with the tenant and differs if any part differs."""
+    digest = hashlib.blake2b(digest_size=16)
+    for part in parts:
+        data = part.encode() if isinstance(part, str) else part
+        digest.update(len(data).to_bytes(8, "little") + data)
+    return f"{tenant}/{digest.hexdigest()}"
+
+
+def key_part_of(numbers: npt.NDArray[np.int64]) -> bytes:
+    """Return ascending numbers as a part of a cache key; short if they have no gap."""
+    if len(numbers) and numbers[-1] - numbers[0] == len(numbers) - 1:
+        return b"%d to %d" % (numbers[0], numbers[-1])
+    return numbers.tobytes()

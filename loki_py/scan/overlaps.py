@@ -1,0 +1,133 @@
+"""Where fragments of one scan may repeat each other's entries.
+
+That takes runs of one stream, from two origins, that share a timestamp. Only the bounds
+of runs are compared, and only of fragments that overlap another origin in time.
+
+Pure: nothing is read here.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import Timestamps
+from loki_py.model.labels import LabelSet
+from loki_py.model.runs import StreamRuns
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.scopes import END_NS, FIRST_NS
+from loki_py.scan.stream_numbers import StreamNumbers
+
+_Ints = npt.NDArray[np.int64]
+_Mask = npt.NDArray[np.bool_]
+
+
+class _Intervals(NamedTuple):
+    """Time ranges with both ends included, each of one key."""
+
+    key: _Ints
+    min_ns: Timestamps
+    max_ns: Timestamps
+
+    def covered(self, depth: int) -> "_Intervals":
+        """Return where at least `depth` intervals of a key meet; sorted, disjoint."""
+        keys, times = np.tile(self.key, 2), np.concatenate((self.min_ns, self.max_ns))
+        is_end = np.repeat([False, True], len(self.key))
+        order = np.lexsort((is_end, times, keys))
+        is_inside = np.where(is_end[order], -1, 1).cumsum() >= depth
+        edges = order[np.flatnonzero(np.diff(is_inside, prepend=False))]
+        return _Intervals(keys[edges[::2]], times[edges[::2]], times[edges[1::2]])
+
+    def meet(self, min_ns: Timestamps, max_ns: Timestamps) -> _Mask:
+        """Return which time ranges meet one of sorted, disjoint intervals."""
+        at = self.max_ns.searchsorted(min_ns)
+        met: _Mask = np.append(self.min_ns, END_NS)[at] <= max_ns
+        return met & (at < len(self.key))
+
+
+def _shared(key: _Ints, origin: _Ints, min_ns: _Ints, max_ns: _Ints) -> _Intervals:
+    """Return, for each key, when the intervals of two origins or more meet."""
+    count = int(origin.max(initial=0)) + 1
+    each = _Intervals(key * count + origin, min_ns, max_ns).covered(1)
+    return each._replace(key=each.key // count).covered(2)
+
+
+def overlap_in_time(fragments: Sequence[Fragment], origins: Sequence[str]) -> _Mask:
+    """Return which fragments share some time with a fragment of another origin."""
+    if len(set(origins)) < 2:
+        return np.zeros(len(fragments), np.bool_)
+    low = np.array([each.min_ns for each in fragments], np.int64)
+    high = np.array([each.max_ns for each in fragments], np.int64).clip(low)
+    return _shared(np.zeros_like(low), _numbered(origins), low, high).meet(low, high)
+
+
+def _numbered(names: Sequence[str]) -> _Ints:
+    numbers: dict[str, int] = {}
+    return np.array([numbers.setdefault(n, len(numbers)) for n in names], np.int64)
+
+
+class Overlaps:
+    """For each stream, the time ranges in which several origins have entries.
+
+    Attributes:
+        numbers: the same for equal label sets of different sources.
+    """
+
+    def __init__(self, intervals: _Intervals, numbers: StreamNumbers) -> None:
+        self.numbers = numbers
+        self._intervals = intervals
+        self._times = intervals._replace(key=np.zeros_like(intervals.key)).covered(1)
+        self._ends_ns = np.unique(intervals.max_ns)
+        self._positions = self._position_of(intervals.key, intervals.max_ns)
+
+    @classmethod
+    def of(cls, fragments: Sequence[Fragment]) -> "Overlaps | None":
+        """Return where the fragments overlap; None if nowhere."""
+        in_time = overlap_in_time(fragments, [each.origin for each in fragments])
+        some = [fragments[at] for at in np.flatnonzero(in_time).tolist()]
+        if not some:
+            return None
+        numbers, runs = StreamNumbers(), [each.runs for each in some]
+        streams = [
+            numbers.of(each.streams, own.stream)
+            for each, own in zip(some, runs, strict=True)
+        ]
+        origin = _numbered([each.origin for each in some]).repeat([*map(len, streams)])
+        joined = StreamRuns.joined(runs)
+        found = _shared(np.concatenate(streams), origin, joined.min_ns, joined.max_ns)
+        return cls(found, numbers) if len(found.key) else None
+
+    def touched(self, streams: Sequence[LabelSet], runs: StreamRuns) -> _Mask:
+        """Return which runs may have an entry that another origin has too."""
+        found = self._times.meet(runs.min_ns, runs.max_ns)
+        some = runs.take(found)
+        number = self.numbers.of(streams, some.stream)
+        at = self._positions.searchsorted(self._position_of(number, some.min_ns))
+        key, min_ns, max_ns = (each.take(at, mode="clip") for each in self._intervals)
+        found[found] = (
+            (key == number) & (min_ns <= some.max_ns) & (max_ns >= some.min_ns)
+        )
+        return found
+
+    def touch(self, fragment: Fragment) -> bool:
+        """Return whether any run of the fragment is `touched`."""
+        bounds = np.array([[fragment.min_ns], [fragment.max_ns]])
+        return bool(
+            self._times.meet(*bounds)[0]
+            and self.touched(fragment.streams, fragment.runs).any()
+        )
+
+    def widest_gap(self, fragment: Fragment) -> tuple[int, int] | None:
+        """Return the half-open range without overlap that has most of a fragment."""
+        starts = np.append(FIRST_NS, np.minimum(self._times.max_ns, END_NS - 1) + 1)
+        ends = np.append(self._times.min_ns, END_NS)
+        bounds = fragment.min_ns, fragment.max_ns + 1
+        widths = ends.clip(*bounds) - starts.clip(*bounds)
+        at = widths.argmax()
+        return (int(starts[at]), int(ends[at])) if widths[at] > 0 else None
+
+    def _position_of(self, number: _Ints, timestamp_ns: Timestamps) -> _Ints:
+        """Return one integer that sorts as stream and timestamp do among the ends."""
+        rank = self._ends_ns.searchsorted(timestamp_ns)
+        return number * (len(self._ends_ns) + 1) + rank

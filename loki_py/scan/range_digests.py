@@ -1,0 +1,160 @@
+"""Range digests: the count and hash sum of each stream's entries in each time slice.
+
+Replicas with the same entries of a stream and slice have equal digests there; those
+with different entries have unequal ones, but for a chance of 1 in 2^64. So most of what
+replicas hold is known to be equal without reading an entry.
+
+A slice is 2^shift ns long and begins at a multiple of that, so that slices of one
+length are made of those of a shorter one.
+
+Pure.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+
+from loki_py.model.batch import EntryBatch, StreamIndex
+from loki_py.scan.digests import keys_in_stream
+
+SHIFT_MIN = 33
+"""The shortest slice: 8.6 s."""
+
+SHIFT_MAX = 43
+"""The longest: 2.4 hours."""
+
+DIGESTS_MAX = 4_096
+"""The most digests that describe one selection, unless there are more streams."""
+
+_Ints = npt.NDArray[np.int64]
+_Sums = npt.NDArray[np.uint64]
+
+
+@dataclass(frozen=True, slots=True)
+class RangeDigests:
+    """Digests by stream and slice, each once: columns of equal length.
+
+    Attributes:
+        shift: the length of a slice is 2^shift ns.
+        stream: position of the stream.
+        slice: i64, the slice's start divided by its length.
+        count: i64, entries.
+        total: u64, the sum of the entries' hashes (`digests.keys_in_stream`).
+    """
+
+    shift: int
+    stream: StreamIndex
+    slice: _Ints
+    count: _Ints
+    total: _Sums
+
+    def __len__(self) -> int:
+        return len(self.slice)
+
+    def take(self, chosen: "npt.NDArray[np.bool_ | np.intp]") -> "RangeDigests":
+        return RangeDigests(
+            self.shift,
+            self.stream[chosen],
+            self.slice[chosen],
+            self.count[chosen],
+            self.total[chosen],
+        )
+
+    def coarser(self, shift: int) -> "RangeDigests":
+        """Return digests of the same entries with longer slices."""
+        assert shift >= self.shift
+        if shift == self.shift:
+            return self
+        slices = self.slice >> (shift - self.shift)
+        return _summed(shift, self.stream, slices, self.count, self.total)
+
+
+NO_DIGESTS = RangeDigests(
+    SHIFT_MIN,
+    np.zeros(0, np.uint32),
+    np.zeros(0, np.int64),
+    np.zeros(0, np.int64),
+    np.zeros(0, np.uint64),
+)
+
+
+def range_digests_of(batch: EntryBatch) -> RangeDigests:
+    """Return the digests with the shortest slices; the batch must have all columns."""
+    slices = batch.timestamp_ns >> SHIFT_MIN
+    ones = np.ones(len(batch), np.int64)
+    return _summed(SHIFT_MIN, batch.stream, slices, ones, keys_in_stream(batch))
+
+
+def added(parts: Sequence[RangeDigests]) -> RangeDigests:
+    """Return the sum of all parts, with the longest slices that any of them has."""
+    if not parts:
+        return NO_DIGESTS
+    shift = max(part.shift for part in parts)
+    same = [part.coarser(shift) for part in parts]
+    if len(same) == 1:
+        return same[0]
+    return _summed(
+        shift,
+        np.concatenate([part.stream for part in same]),
+        np.concatenate([part.slice for part in same]),
+        np.concatenate([part.count for part in same]),
+        np.concatenate([part.total for part in same]),
+    )
+
+
+def at_most(digests: RangeDigests, count_max: int) -> RangeDigests:
+    """Return at most `count_max` digests, if slices can be long enough for that."""
+    if len(digests) <= count_max:
+        return digests
+    streams_count = int((digests.stream[1:] != digests.stream[:-1]).sum()) + 1
+    first, last = int(digests.slice.min()), int(digests.slice.max())
+    shift = shift_of(
+        first << digests.shift,
+        last << digests.shift,
+        slices_max=count_max // streams_count,
+    )
+    return digests.coarser(max(shift, digests.shift))
+
+
+def shift_of(start_ns: int, end_ns: int, *, slices_max: int) -> int:
+    """Return the smallest shift that cuts the span into at most `slices_max` slices."""
+    for shift in range(SHIFT_MIN, SHIFT_MAX):
+        if (end_ns >> shift) - (start_ns >> shift) < slices_max:
+            return shift
+    return SHIFT_MAX
+
+
+def _summed(
+    shift: int, stream: StreamIndex, slices: _Ints, count: _Ints, total: _Sums
+) -> RangeDigests:
+    """Return each stream and slice once, in order.
+
+    Rows are usually in order, so neighbours are added first and sorted only if needed.
+    """
+    digests = RangeDigests(shift, stream, slices, count, total)
+    if not len(slices):
+        return digests
+    digests = _neighbours_added(digests)
+    later = (digests.stream[1:] > digests.stream[:-1]) | (
+        (digests.stream[1:] == digests.stream[:-1])
+        & (digests.slice[1:] > digests.slice[:-1])
+    )
+    if later.all():
+        return digests
+    order = np.lexsort((digests.slice, digests.stream))
+    return _neighbours_added(digests.take(order))
+
+
+def _neighbours_added(digests: RangeDigests) -> RangeDigests:
+    stream, slices = digests.stream, digests.slice
+    changes = (stream[1:] != stream[:-1]) | (slices[1:] != slices[:-1])
+    starts = np.flatnonzero(np.concatenate(([True], changes)))
+    return RangeDigests(
+        digests.shift,
+        stream[starts],
+        slices[starts],
+        np.add.reduceat(digests.count, starts),
+        np.add.reduceat(digests.total, starts),
+    )

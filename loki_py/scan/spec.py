@@ -1,0 +1,172 @@
+"""Scans: what a query needs from a reader, and what reading it cost."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
+
+from loki_py.model.matchers import Matcher
+from loki_py.scan.line_fields import WantedFields
+from loki_py.scan.line_search import LineSearch
+from loki_py.scan.needles import Needles
+
+ALL_METADATA = None
+"""Stands for "every structured-metadata name" in `Columns.metadata`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Columns:
+    """Which columns a reader must load beside stream and timestamp.
+
+    Attributes:
+        line: whether lines are needed.
+        metadata: the metadata names needed; ALL_METADATA (None) for all.
+        in_place: whether lines may come as views of where they lie, good for as
+            long as the batch is.
+        is_transient: whether no line outlives the batch. Else views into a decoded
+            buffer would keep all of it in memory.
+        search: finds lines that a reader may leave out; it may also keep them.
+        limit: if positive, a reader may leave out each row that this many others are
+            newer than, or older than unless `newest_first`.
+    """
+
+    line: bool = True
+    metadata: frozenset[str] | None = ALL_METADATA
+    in_place: bool = field(default=False, compare=False)
+    is_transient: bool = field(default=False, compare=False)
+    search: LineSearch | None = field(default=None, compare=False)
+    limit: int = field(default=0, compare=False)
+    newest_first: bool = field(default=True, compare=False)
+
+    def whole(self) -> "Columns":
+        """Return the same with all that identifies an entry: line and metadata."""
+        return replace(self, line=True, metadata=ALL_METADATA)
+
+
+TIMES_ONLY = Columns(line=False, metadata=frozenset())
+
+
+@dataclass(frozen=True, slots=True)
+class Scan:
+    """One selection of entries, as the logical plan needs it.
+
+    Attributes:
+        matchers: what streams must match, all of them.
+        start_ns, end_ns: the half-open interval [start_ns, end_ns).
+        columns: what to load.
+        newest_first: in which order the fragments are wanted.
+        literals: byte strings that every line of interest contains; a reader
+            may use them to skip rows, and may ignore them.
+        needles: the same and more, for readers that have Bloom filters.
+        fields: what readers that have it may return in place of lines.
+        rows_wanted: the limit of a log query that every row passes; else 0.
+    """
+
+    matchers: tuple[Matcher, ...]
+    start_ns: int
+    end_ns: int
+    columns: Columns = field(default_factory=Columns)
+    newest_first: bool = True
+    literals: tuple[str, ...] = ()
+    needles: Needles = field(default_factory=Needles)
+    fields: WantedFields | None = None
+    rows_wanted: int = 0
+
+
+@dataclass(slots=True)
+class ReadStats:
+    """What reading really cost. Processes exchange the counts under these names.
+
+    Attributes:
+        head_rows, head_bytes: entries and their line bytes read from heads.
+        block_rows, block_bytes: the same from local blocks and packs, uncompressed.
+        metadata_bytes: structured metadata of what was read.
+        compressed_bytes: bytes fetched from packs.
+        chunks_matched: chunks that the index named for the matchers and the time.
+        chunks_read: chunks of which anything was read.
+        units_read: fragments whose entries were read, here or in another process.
+        units_timed: fragments of which only timestamps were read.
+        units_repeated: fragments not read because others hold all of their entries.
+        units_unneeded: scan tasks not run because the limit was reached before.
+        chunks_repeated: chunks of packs not read because another replica's are equal.
+        chunks_deleted: chunks not read because tombstones cover them.
+        rows_filtered: entries of packs whose metadata ruled them out.
+        rows_promoted: entries whose promoted fields were read in place of the line.
+        blocks_searched: blocks whose lines were searched before rows were read.
+        blocks_without: those of them that hold nothing of what was sought.
+        duplicates: rows dropped as duplicates.
+        packs_fetched: packs of which anything was fetched.
+        groups_without: row groups that, by their Bloom filters, lack what is sought.
+        rows_without: the entries of wanted streams in them.
+        rows_summed: entries of packs that rollups counted.
+        results_asked: scan tasks that were looked up in the result cache.
+        results_found: those that were found, and so not read.
+        results_stored: partial results that were added to the cache.
+        shards: parts of the query that other queriers evaluated.
+    """
+
+    head_rows: int = 0
+    head_bytes: int = 0
+    block_rows: int = 0
+    block_bytes: int = 0
+    metadata_bytes: int = 0
+    compressed_bytes: int = 0
+    chunks_matched: int = 0
+    chunks_read: int = 0
+    units_read: int = 0
+    units_timed: int = 0
+    units_repeated: int = 0
+    units_unneeded: int = 0
+    chunks_repeated: int = 0
+    chunks_deleted: int = 0
+    rows_filtered: int = 0
+    rows_promoted: int = 0
+    blocks_searched: int = 0
+    blocks_without: int = 0
+    duplicates: int = 0
+    packs_fetched: int = 0
+    groups_without: int = 0
+    rows_without: int = 0
+    rows_summed: int = 0
+    results_asked: int = 0
+    results_found: int = 0
+    results_stored: int = 0
+    shards: int = 0
+
+    def add(self, other: "ReadStats") -> None:
+        for name, more in zip(_COUNTS, _counts_of(other), strict=True):
+            if more:  # most are 0
+                setattr(self, name, getattr(self, name) + more)
+
+
+_COUNTS = ReadStats.__slots__
+_counts_of = attrgetter(*_COUNTS)
+
+
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """Chunks that a selection passed over, each counted once.
+
+    A chunk is what one head, one block or one pack has of one stream.
+
+    Attributes:
+        outside_time: of another time; their stream may match or not.
+        other_streams: of streams that do not match; their time may match or not.
+        held_locally: of packs all of whose entries an ingester holds.
+        other_replicas: of replicas that equal another, which is read.
+    """
+
+    outside_time: int = 0
+    other_streams: int = 0
+    held_locally: int = 0
+    other_replicas: int = 0
+
+    @classmethod
+    def total_of(cls, each: "Iterable[Skipped]") -> "Skipped":
+        counts = [
+            (s.outside_time, s.other_streams, s.held_locally, s.other_replicas)
+            for s in each
+        ]
+        return cls(*map(sum, zip(*counts, strict=True)))
+
+
+NOTHING_SKIPPED = Skipped()
