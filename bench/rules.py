@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Self
 
 from client import report
+from e2e.harness import Api
 from server import Server, cpu_s_of
 
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.store import RuleStore
 from loki_py.storage.filesystem import FilesystemStore
-from tests.e2e.harness import Api
 
 NS_PER_S = 1_000_000_000
 APPS = 100

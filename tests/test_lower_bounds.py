@@ -18,8 +18,8 @@ TEST_TOOLS = (
     "pytest-timeout",
 )
 TESTS = (
-    "tests/api/test_otlp_grpc.py",
-    "tests/api/test_tokens.py",
+    "tests/api/push/test_otlp_grpc.py",
+    "tests/api/auth/test_tokens.py",
     "tests/cli/test_client_commands.py",
     "tests/config",
     "tests/e2e/test_conformance_http.py",
@@ -28,7 +28,7 @@ TESTS = (
     "tests/e2e/test_stop.py",
     "tests/e2e/test_stored_data.py",
     "tests/e2e/test_stored_faults.py",
-    "tests/transport",
+    "tests/cluster/transport",
 )
 """Together they use every dependency that needs no other server."""
 

@@ -6,7 +6,7 @@ import time
 import pytest
 from fakes.entry_batches import batch_of
 from prometheus_client import CollectorRegistry
-from test_deleted_for_good import API, HOUR, Store
+from test_permanent_deletion import API, HOUR, Store
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.cluster.protocols import PushAnswer

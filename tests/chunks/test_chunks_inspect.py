@@ -1,11 +1,11 @@
 """What `inspect` tells of packs and block files is what they hold."""
 
 import pyarrow as pa
+from chunks.block.test_block_files import SMALL as BLOCKS
+from chunks.block.test_block_files import encoded
+from chunks.pack.test_packs import SMALL as PACK
+from chunks.pack.test_packs import SMALL_SUMMARY
 from fakes.entry_batches import batch_of
-from test_block_files import SMALL as BLOCKS
-from test_block_files import encoded
-from test_packs import SMALL as PACK
-from test_packs import SMALL_SUMMARY
 
 from loki_py.chunks.inspect import NOT_CHECKED, OK, block_file_rows, pack_rows
 

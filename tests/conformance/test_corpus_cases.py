@@ -1,15 +1,10 @@
 """The recorded corpus, answered by the engine alone: parse, plan, run."""
 
 import functools
-import sys
-from pathlib import Path
-
-import pytest
-
-sys.path.insert(0, str(Path(__file__).parent))
 
 import answers
 import corpus
+import pytest
 from replay import error_text, same
 
 NOT_QUERIES = (

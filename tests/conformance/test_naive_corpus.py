@@ -1,14 +1,8 @@
 """The naive evaluator, which random tests trust, against the recorded corpus."""
 
-import sys
-from pathlib import Path
-
-import pytest
-
-sys.path.insert(0, str(Path(__file__).parent))
-
 import answers
 import corpus
+import pytest
 from naive.evaluate import QueryFailed, Question, answer
 from naive.rows import Entry
 from replay import same

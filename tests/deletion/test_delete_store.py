@@ -1,12 +1,12 @@
 """Delete requests as objects of a tenant."""
 
 import pytest
+from fakes.memory_store import MemoryStore
 
 from loki_py.deletion import store as store_module
 from loki_py.deletion.requests import RequestState, decode_request, encode_request
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import CorruptData, DataUnreadable, LimitExceeded
-from tests.fakes.memory_store import MemoryStore
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S

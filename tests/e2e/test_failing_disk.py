@@ -1,7 +1,7 @@
 """A disk that does not take the bytes: no acknowledgement, and no lasting harm.
 
 The system refuses to let files of the running server grow (RLIMIT_FSIZE), as a
-quota or a broken disk would. A failing fsync is injected in tests/wal.
+quota or a broken disk would. A failing fsync is injected in tests/ingester/wal.
 """
 
 import resource

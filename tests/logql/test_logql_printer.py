@@ -1,14 +1,8 @@
 """Printing: what is printed parses to the same tree, and looks as Loki's does."""
 
-import sys
-from pathlib import Path
-
 import pytest
-from hypothesis import HealthCheck, given, settings
-
-sys.path.insert(0, str(Path(__file__).parent))
-
 import queries
+from hypothesis import HealthCheck, given, settings
 
 from loki_py.logql.ast import Literal
 from loki_py.logql.parser import parse, parse_form

@@ -2,7 +2,9 @@
 
 import numpy as np
 import pytest
+from fakes.memory_store import MemoryStore
 from fakes.scans import Batches, batches_of, run_leaf
+from querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
@@ -13,8 +15,6 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.sources.catalog import Sources
 from loki_py.scan.spec import Columns, Scan
-from tests.fakes.memory_store import MemoryStore
-from tests.querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 
 S = 1_000_000_000
 ANY = (Matcher("app", MatchType.REGEXP, ".+"),)

@@ -4,6 +4,8 @@ import re
 from dataclasses import replace
 
 import pytest
+from fakes.format_pages import FORMATS
+from fakes.memory_store import MemoryStore
 
 from loki_py.errors import CorruptData
 from loki_py.ruler.alert_store import (
@@ -15,8 +17,6 @@ from loki_py.ruler.alert_store import (
 )
 from loki_py.ruler.alerts import RESTART_NS, Alert, AlertPolicy, after_outage
 from loki_py.ruler.groups import rule_id
-from tests.fakes.format_pages import FORMATS
-from tests.fakes.memory_store import MemoryStore
 
 S = 1_000_000_000
 START_NS = 1_700_000_000 * S

@@ -7,6 +7,7 @@ import hmac
 from urllib.parse import parse_qs
 
 import pytest
+from fakes.http_receiver import HttpReceiver
 from test_remote_writer import S, Writing, arrived, names, until
 
 from loki_py.base.runtime.clock import ManualClock
@@ -23,7 +24,6 @@ from loki_py.ruler.endpoints import (
     retry_after_s,
 )
 from loki_py.ruler.receivers import RemoteWriteTargets, alertmanager_target
-from tests.fakes.http_receiver import HttpReceiver
 
 KEYS = {"region": "eu-west-1", "access_key": "made-up", "secret_key": "not-secret"}
 ROLE = b"""<AssumeRoleResponse><AssumeRoleResult><Credentials>

@@ -4,6 +4,8 @@ import asyncio
 import json
 
 import pytest
+from fakes.certificates import Authority
+from fakes.http_receiver import HttpReceiver
 from prometheus_client import CollectorRegistry, generate_latest
 
 from loki_py.base.runtime.clock import ManualClock
@@ -12,8 +14,6 @@ from loki_py.ruler import notifier as notifiers
 from loki_py.ruler.metrics import NotifierMetrics
 from loki_py.ruler.notifier import Notice, Notifier
 from loki_py.ruler.receivers import Alertmanagers
-from tests.fakes.certificates import Authority
-from tests.fakes.http_receiver import HttpReceiver
 
 
 @pytest.fixture

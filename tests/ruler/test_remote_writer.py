@@ -4,6 +4,8 @@ import asyncio
 import re
 
 import pytest
+from fakes.format_pages import hex_example
+from fakes.http_receiver import HttpReceiver
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
@@ -13,8 +15,6 @@ from loki_py.ruler import remote_write, sample_files
 from loki_py.ruler.metrics import WriterMetrics
 from loki_py.ruler.remote_write import RemoteWriter, WriterSettings
 from loki_py.wire.remote_write import decompressed, encode_samples
-from tests.fakes.format_pages import hex_example
-from tests.fakes.http_receiver import HttpReceiver
 
 S = 1_000_000_000
 HOUR_NS = 3600 * S

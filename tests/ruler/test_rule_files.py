@@ -3,11 +3,11 @@
 import os
 
 import pytest
+from fakes.memory_store import MemoryStore
 
 from loki_py.errors import RequestRejected
 from loki_py.ruler.groups import RuleGroup
 from loki_py.ruler.store import RuleStore
-from tests.fakes.memory_store import MemoryStore
 
 ONE = "groups:\n  - name: one\n    rules:\n      - {record: a, expr: vector(1)}\n"
 

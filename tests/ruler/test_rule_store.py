@@ -5,12 +5,12 @@ import re
 
 import msgspec
 import pytest
+from fakes.format_pages import FORMATS
+from fakes.memory_store import MemoryStore
 
 from loki_py.errors import CorruptData
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 from loki_py.ruler.store import VERSIONS_RETAINED, RuleStore, decode_group
-from tests.fakes.format_pages import FORMATS
-from tests.fakes.memory_store import MemoryStore
 
 S = 1_000_000_000
 NOW = 1_700_000_000 * S

@@ -6,6 +6,7 @@ import time
 from collections import Counter
 
 import pytest
+from fakes.memory_store import MemoryStore
 from prometheus_client import CollectorRegistry, generate_latest
 from test_group_run import SHOP, World, named
 
@@ -27,7 +28,6 @@ from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
 from loki_py.ruler.service import IDLE_POLLS, Ruler
 from loki_py.ruler.store import RuleStore
-from tests.fakes.memory_store import MemoryStore
 
 MS = 1_000_000
 S = 1_000 * MS

@@ -1,6 +1,6 @@
 """The simulated network and disk behave like the real things.
 
-etcd and the bucket are the fakes of `tests/kv` and `tests/storage`, whose contract
+etcd and the bucket are the fakes of `tests/ring/kv` and `tests/storage`, whose contract
 tests run on them and on real servers.
 """
 

@@ -1,0 +1,124 @@
+"""Samples of insights: bounded in lines, bytes and reading, and evenly spread."""
+
+import asyncio
+
+import numpy as np
+import pytest
+from fakes.entry_batches import batch_of
+from querier.test_store_reader import NOW, Bucket, S
+
+from loki_py.analysis.insights import reservoir, service
+from loki_py.analysis.insights.patterns import top_patterns
+from loki_py.analysis.insights.service import InsightQuerier, SampleRequest
+from loki_py.base.runtime.clock import ManualClock
+from loki_py.config.limits import Limits, StaticOverrides
+from loki_py.querier.exec.executor import QueryExecutor
+from loki_py.querier.service import Querier
+from loki_py.querier.sources.catalog import Sources
+from loki_py.querier.sources.packs import StoreReader
+
+LINES = 4_000
+SPAN_NS = LINES * S
+
+
+@pytest.fixture
+def sampled():
+    """Return a function: (time, line, level) rows to their sample, read from a pack."""
+    bucket, clock = Bucket(), ManualClock(NOW + SPAN_NS)
+    executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
+    reader, overrides = StoreReader(bucket.store, clock), StaticOverrides(Limits())
+    querier = Querier(Sources([], reader), executor, overrides, clock)
+    insights = InsightQuerier(querier, executor, overrides, clock)
+
+    def sampled(rows, stages="", size=200):
+        entries = [
+            ({"a": "b"}, t, line, {"detected_level": lv}) for t, line, lv in rows
+        ]
+        bucket.flush(batch_of(entries))
+        request = SampleRequest('{a="b"}' + stages, NOW, NOW + SPAN_NS, size)
+        return asyncio.run(insights.compute("t", lambda _: [], request)).samples[0]
+
+    yield sampled
+    executor.close()
+    reader.close()
+
+
+def steady(text="line {}"):
+    return [(NOW + n * S, text.format(n), "info") for n in range(LINES)]
+
+
+def quarters_of(sample):
+    return np.bincount((sample.lines["timestamp_ns"].to_numpy() - NOW) * 4 // SPAN_NS)
+
+
+def test_sample_is_spread_over_the_range(sampled):
+    sample = sampled(steady())
+
+    assert (len(sample.lines), sample.total) == (200, LINES)
+    assert quarters_of(sample) == pytest.approx([50] * 4, abs=20)
+
+
+def test_lines_of_one_timestamp_are_sampled_evenly(sampled):
+    sample = sampled([(NOW, str(n), "info") for n in range(LINES)])
+
+    numbers = sample.lines["line"].cast(int).to_numpy()
+    assert np.bincount(numbers * 4 // LINES) == pytest.approx([50] * 4, abs=20)
+
+
+def test_rare_errors_are_all_there_with_their_own_weight(sampled):
+    sample = sampled(
+        [*steady(), *((NOW + n, f"lost {n}", "error") for n in range(1, 8))]
+    )
+
+    found = top_patterns(sample, patterns_max=9)
+
+    assert [(each["pattern"], each["lines"], each["level"]) for each in found] == [
+        ("line <_>", LINES, "info"),
+        ("lost <_>", 7, "error"),
+    ]
+
+
+def test_long_lines_make_the_sample_smaller(sampled, monkeypatch):
+    monkeypatch.setattr(reservoir, "STRATUM_BYTES_MAX", 5_000)
+
+    sample = sampled(steady("{:0100}"))
+
+    assert (len(sample.lines), sample.total) == (50, LINES)
+
+
+def test_large_range_is_read_in_windows(sampled, monkeypatch):
+    monkeypatch.setattr(service, "READ_BYTES_MAX", 40_000)
+
+    sample = sampled(steady("{:0100}"), size=100)
+
+    assert sample.total == pytest.approx(LINES, rel=0.05)
+    assert quarters_of(sample) == pytest.approx([25] * 4, abs=15)
+    times_s = (sample.lines["timestamp_ns"].to_numpy() - NOW) // S
+    assert all(np.ptp(times_s[times_s // 200 == n]) <= 20 for n in set(times_s // 200))
+
+
+def test_windows_widen_until_a_rare_line_is_found(sampled, monkeypatch):
+    monkeypatch.setattr(service, "READ_BYTES_MAX", 1_000)
+
+    sample = sampled(steady(), ' |= "line 3999"')
+
+    assert (sample.total, sample.is_sampled) == (1, False)
+
+
+def test_words_with_many_values_become_wildcards_and_rare_messages_stay(sampled):
+    names = ["ann", "bo", "cy", "di", "ed"]
+    lines = [f"user {name} has logged in" for name in names] * 3
+    lines += ["disk is full, giving up", "user accounts are locked now"]
+
+    sample = sampled([(NOW + n, line, "info") for n, line in enumerate(lines)])
+
+    assert [each["pattern"] for each in top_patterns(sample, patterns_max=9)] == [
+        "user <_> has logged in",
+        *lines[-2:],
+    ]
+
+
+def test_lines_with_keys_of_their_own_stay_sparse(sampled):
+    sample = sampled(steady('{{"key_{0}":"v","n":{0}}}'), size=LINES)
+
+    assert len(sample.cells) == 4 * LINES

@@ -1,0 +1,73 @@
+"""The kernels are what their source says, and can harm nothing outside their memory."""
+
+import gc
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import numpy as np
+import pytest
+import wasmtime
+
+from loki_py.base.kernels import sandbox as module
+from loki_py.base.kernels.sandbox import Output, run
+
+ROOT = Path(__file__).parents[3]
+
+
+def test_the_compiled_file_is_what_the_source_gives(tmp_path):
+    made = tmp_path / "kernels.wasm"
+    subprocess.run([ROOT / "scripts" / "kernels", made], check=True)
+
+    assert (
+        made.read_bytes() == (ROOT / "loki_py/base/kernels/kernels.wasm").read_bytes()
+    )
+
+
+def number_of(digit, *, spare_bytes=0):
+    """Return the output of a kernel that reads the digit."""
+    view = b"\x01\0\0\0" + digit + bytes(11 + spare_bytes)
+    return run(
+        "scale_numbers", 1, view, 1, bytes(8), np.ones(1), Output(np.float64, 1)
+    )[0]
+
+
+def test_a_kernel_that_leaves_its_memory_raises_and_the_next_call_works():
+    """In a process of its own: chDB, which other tests load, takes over SIGSEGV."""
+    command = [sys.executable, __file__]
+
+    assert subprocess.run(command, capture_output=True).stdout == b"survived\n"
+
+
+def leave_the_memory():
+    with pytest.raises(wasmtime.Trap, match="out of bounds"):
+        run("decode_json", *[2**32 - 16] * 17)
+
+    assert number_of(b"2")[0] == 2
+
+
+def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
+    monkeypatch.setattr(module, "KEPT_BYTES_MAX", 4 << 20)
+    count = number_of(b"2", spare_bytes=8 << 20)
+
+    number_of(b"3")
+    gc.collect()
+
+    assert count[0] == 2
+    assert module._of_thread[threading.get_ident()].size_bytes < 4 << 20
+
+
+def test_outputs_outlive_the_release_of_all_memories():
+    count = number_of(b"2")
+
+    module.release_memories()
+    number_of(b"3")
+    gc.collect()
+
+    assert count[0] == 2
+
+
+if __name__ == "__main__":
+    leave_the_memory()
+    sys.stdout.write("survived\n")

@@ -1,0 +1,130 @@
+"""A writer of numbered lines, and a reader that checks every response against them."""
+
+import http.client
+import itertools
+import json
+import threading
+import time
+from collections import Counter
+
+from e2e_cluster.harness import NS_PER_S, until
+
+STREAMS = 30
+PUSH_PAUSE_S = 0.2
+QUERY_PAUSE_S = 0.2
+LINES_MAX = 1_000_000
+
+
+class Numbered:
+    """Pushes a line to each stream until it is acknowledged, then the next ones.
+
+    Attributes:
+        writers, readers: the processes that get the requests, in turn.
+        acked: every line below this number is acknowledged.
+        good, warned: counts of right responses, and of those that name a possible loss.
+        wrong: what was wrong with the others that had the status 200.
+        failed, refused: the errors of queries and of pushes.
+    """
+
+    def __init__(self, writers, readers=None, *, name="numbered"):
+        self.writers, self.readers = list(writers), list(readers or writers)
+        self.name, self.start_ns = name, time.time_ns()
+        self.acked = self.good = self.warned = 0
+        self.wrong, self.failed, self.refused = [], [], []
+        self._stopping = threading.Event()
+        self._busy = {self._push: threading.Lock(), self._query: threading.Lock()}
+        self._threads = [
+            threading.Thread(target=self._repeat, args=args, daemon=True)
+            for args in ((self._push, PUSH_PAUSE_S), (self._query, QUERY_PAUSE_S))
+        ]
+
+    def __enter__(self):
+        for thread in self._threads:
+            thread.start()
+        self.goes_on()
+        return self
+
+    def __exit__(self, *_):
+        self._stopping.set()
+        for thread in self._threads:
+            thread.join(90)
+            assert not thread.is_alive()
+
+    def goes_on(self, requests=10):
+        """Return after so many more pushes and queries have succeeded."""
+        acked, responses = self.acked, self.good + self.warned
+        until(
+            lambda: (
+                self.wrong
+                or (
+                    self.acked >= acked + requests * STREAMS
+                    and self.good + self.warned >= responses + requests
+                )
+            ),
+            seconds=90,
+        )
+        assert self.wrong == []
+
+    def route(self, writers, readers):
+        """Change who gets requests, as a load balancer does: after the running ones."""
+        with self._busy[self._push], self._busy[self._query]:
+            self.writers, self.readers = list(writers), list(readers)
+
+    def _repeat(self, request, pause_s):
+        for turn in itertools.count():
+            if self._stopping.wait(pause_s):
+                return
+            with self._busy[request]:
+                try:
+                    request(turn)
+                except (OSError, http.client.HTTPException) as error:
+                    errors = self.refused if request == self._push else self.failed
+                    errors.append(repr(error))
+
+    def _push(self, turn):
+        streams = [
+            (
+                {"app": "numbered", "stream": str(n % STREAMS)},
+                [(self.start_ns + n, f"{self.name} {n}")],
+            )
+            for n in range(self.acked, self.acked + STREAMS)
+        ]
+        with self.writers[turn % len(self.writers)].api() as api:
+            answer = api.push(streams)
+        if answer.status == 204:
+            self.acked += STREAMS
+        else:
+            self.refused.append(answer.text)
+
+    def _query(self, turn):
+        acked, selector = self.acked, '{app="numbered"}'
+        wants_lines = turn // len(self.readers) % 2
+        with self.readers[turn % len(self.readers)].api() as api:
+            if wants_lines:
+                start = self.start_ns - 600 * NS_PER_S
+                answer = api.query_range(selector, start=start, limit=LINES_MAX)
+            else:
+                query = f"sum(count_over_time({selector}[1h]))"
+                answer = api.get("/loki/api/v1/query", query=query)
+        if answer.status != 200:
+            self.failed.append(answer.text)
+            return
+        body = json.loads(answer.body)
+        check = self._lacks_in_lines if wants_lines else self._lacks_in_count
+        lacking, surplus = check(body["data"]["result"], acked)
+        is_warned = any("may be missing" in text for text in body.get("warnings", ()))
+        if surplus or (lacking and not is_warned):
+            self.wrong.append(f"{lacking} of {acked} lines lacking, {surplus} too many")
+        elif is_warned:
+            self.warned += 1
+        else:
+            self.good += 1
+
+    def _lacks_in_lines(self, result, acked):
+        found = Counter(value[1] for each in result for value in each["values"])
+        sent = [f"{self.name} {n}" for n in range(self.acked + STREAMS)]
+        return len(set(sent[:acked]) - found.keys()), (found - Counter(sent)).total()
+
+    def _lacks_in_count(self, result, acked):
+        count = int(result[0]["value"][1]) if result else 0
+        return max(acked - count, 0), max(count - self.acked - STREAMS, 0)

@@ -1,0 +1,37 @@
+"""Streams that are spread over more ingesters than they have replicas."""
+
+import time
+
+import pytest
+from e2e_cluster.harness import Cluster, Load, check_found
+
+SETTINGS = {
+    "common.replication_factor": "2",
+    "limits_config.shard_streams": "{desired_rate: 1B}",
+    "pattern_ingester.enabled": "true",
+}
+
+
+@pytest.mark.nightly
+def test_spread_streams_are_found_whole_and_once(tmp_path):
+    """Lines before and after each flush, and patterns once they are stored."""
+    with Cluster(tmp_path, **SETTINGS) as cluster:
+        nodes = cluster.add("node-0", "node-1", "node-2")
+        with Load(nodes) as load:
+            load.grows(2_000)
+            load.answered()
+        with nodes[0].api() as api:
+            for n in range(60):
+                line = time.time_ns(), f"order {n} took {n} ms"
+                assert api.push([({"test": "one"}, [line])]).status == 204
+
+        def counted():
+            with nodes[1].api() as api:
+                found = api.get("/loki/api/v1/patterns", query='{test="one"}').data()
+            return sum(count for each in found for _, count in each["samples"])
+
+        for node in nodes:
+            check_found(load, [node])
+            with node.api() as api:
+                api.flush()
+        assert counted() == 60

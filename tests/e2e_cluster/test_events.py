@@ -1,0 +1,531 @@
+"""A year of operation, done as docs/operations.md says, with etcd, MinIO and memcached.
+
+A writer and a reader run throughout. Each test prints its figures as a JSON line. Times
+are the defaults, except where a test would only wait for a heartbeat timeout.
+"""
+
+import contextlib
+import json
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from e2e_cluster.harness import QUICK, Cluster, Node, until
+from e2e_cluster.numbered import Numbered
+from fakes.etcd_server import EtcdCluster
+from fakes.kubernetes_api import KubernetesApi
+from fakes.memcached_server import MemcachedServer
+from fakes.minio_server import MinioServer
+from fakes.wires import Wire
+
+from bench.ports import free_port
+
+pytestmark = pytest.mark.nightly
+
+REPAIR_S_MAX = 120
+RELEASED = "f25f94c5"
+ZONES = "common.ring.zone_awareness_enabled"
+ZONE = "common.ring.instance_availability_zone"
+FACTOR = "common.replication_factor"
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    memcached = MemcachedServer()
+    with MinioServer(tmp_path_factory.mktemp("minio")) as minio:
+        memcached.start()
+        yield minio, memcached
+        memcached.kill()
+
+
+@pytest.fixture
+def new_cluster(tmp_path, servers):
+    minio, memcached = servers
+    with contextlib.ExitStack() as stack:
+
+        def make(name="cluster", *, is_quick=False, etcd=None, **settings):
+            (tmp_path / name).mkdir()
+            cache = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
+            cluster = Cluster(tmp_path / name, **{cache: memcached.address}, **settings)
+            cluster.settings |= minio.settings(minio.new_bucket())
+            del cluster.settings["common.storage.filesystem.chunks_directory"]
+            for key in () if is_quick else QUICK:
+                del cluster.settings[key]
+            cluster.etcd = etcd or cluster.etcd
+            return stack.enter_context(cluster)
+
+        yield make
+
+
+def started(cluster, count=3):
+    """Return a process for pushes and queries, and ingesters."""
+    front = cluster.spawn("front", target="distributor,querier")
+    return front, cluster.add(*(f"write-{n}" for n in range(count)), target="ingester")
+
+
+def with_entries_on_two_only(cluster, load, absent):
+    assert absent.stop() == 0
+    load.goes_on()
+    cluster.restart(absent)
+
+
+def seconds_until_whole(node, since_s):
+    until(lambda: not node.status()["problems"], seconds=REPAIR_S_MAX)
+    return time.monotonic() - since_s
+
+
+def check_any_one_may_be_down(cluster, load, ingesters):
+    failed = len(load.failed)
+    for node in ingesters:
+        node.kill()
+        load.goes_on(4)
+        cluster.restart(node)
+    assert load.failed[failed:] == []
+
+
+def report(event, load, whole_s=0.0):
+    figures = {
+        "event": event,
+        "right": load.good + load.warned,
+        "wrong": len(load.wrong),
+        "failed": len(load.failed),
+        "refused_pushes": len(load.refused),
+        "whole_s": round(whole_s, 1),
+    }
+    print(f"\n{json.dumps(figures)}")  # noqa: T201  # the test's figures
+    assert load.wrong == []
+
+
+def assert_unnoticed(load):
+    assert (load.failed, load.refused) == ([], [])
+
+
+@pytest.mark.parametrize("lost", ["disk", "wal", "old copy"])
+def test_ingester_returns_without_its_entries(new_cluster, lost):
+    cluster = new_cluster()
+    front, (a, b, c) = started(cluster)
+    with Numbered([front]) as load:
+        copy = b.directory / "copy"
+        b.pause()
+        shutil.copytree(b.data, copy)
+        b.resume()
+        with_entries_on_two_only(cluster, load, a)
+        serial = (copy / "wal/disk-id").read_text()
+        until(lambda: (b.data / "wal/disk-id").read_text() != serial)
+        load.goes_on(4)
+        b.kill()
+        shutil.rmtree(b.data / "wal" if lost == "wal" else b.data)
+        if lost == "old copy":
+            copy.rename(b.data)
+        began_s = time.monotonic()
+        cluster.restart(b)
+        assert "Repair: ingester write-1 returned with" in front.status()["problems"][0]
+        assert front.metric("loki_py_ring_repairs") >= 1
+        whole_s = seconds_until_whole(front, began_s)
+        check_any_one_may_be_down(cluster, load, [c, a])
+
+    report(f"lost: {lost}", load, whole_s)
+    assert_unnoticed(load)
+    assert load.warned == 0
+
+
+def test_ingester_is_forgotten(new_cluster):
+    cluster = new_cluster()
+    front, (a, b, c, d) = started(cluster, 4)
+    with Numbered([front]) as load:
+        with_entries_on_two_only(cluster, load, a)
+        cluster.remove(b)
+        began_s = time.monotonic()
+        front.post_to_ring(forget=b.name)
+        until(lambda: front.status()["cluster"]["repairs"])
+        whole_s = seconds_until_whole(front, began_s)
+        check_any_one_may_be_down(cluster, load, [c, d])
+
+    report("forgotten", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_second_ingester_is_down_during_a_repair(new_cluster):
+    cluster = new_cluster()
+    front, (a, b, c) = started(cluster)
+    with Numbered([front]) as load:
+        with_entries_on_two_only(cluster, load, a)
+        b.kill()
+        shutil.rmtree(b.data)
+        cluster.restart(b)
+        c.kill()
+        until(lambda: len(load.failed) >= 10)
+        began_s = time.monotonic()
+        cluster.restart(c)
+        whole_s = seconds_until_whole(front, began_s)
+        load.goes_on()
+
+    report("lost disk, then another ingester down", load, whole_s)
+    assert all("the lost disk of write-1 counts too" in text for text in load.failed)
+
+
+def test_two_disks_are_lost(new_cluster):
+    cluster = new_cluster()
+    front, (a, b, c) = started(cluster)
+    with Numbered([front]) as load:
+        with_entries_on_two_only(cluster, load, a)
+        for node in (b, c):
+            node.kill()
+            shutil.rmtree(node.data)
+        began_s = time.monotonic()
+        cluster.heal()
+        until(lambda: not front.status()["cluster"]["repairs"], seconds=REPAIR_S_MAX)
+        whole_s, good = time.monotonic() - began_s, load.good
+        load.goes_on()
+
+    report("two lost disks", load, whole_s)
+    assert load.good == good
+    [loss] = front.status()["cluster"]["losses"]
+    assert "ingester write-1 and write-2 is lost" in loss["warning"]
+    assert front.metric("loki_py_ring_possible_losses") == 1
+    front.post_to_ring(accept=loss["id"])
+    until(lambda: not front.status()["problems"])
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ({FACTOR: "1"}, {FACTOR: "3"}),
+        ({FACTOR: "3"}, {FACTOR: "1"}),
+        ({}, {ZONES: "true"}),
+    ],
+    ids=["factor from 1 to 3", "factor from 3 to 1", "zones turned on"],
+)
+def test_replication_is_changed(new_cluster, request, before, after):
+    cluster = new_cluster(**before)
+    zones = "aabc" if ZONES in after else "abc"
+    nodes = [cluster.spawn(f"all-{n}", **{ZONE: zone}) for n, zone in enumerate(zones)]
+    cluster.settle()
+    with Numbered(nodes) as load:
+        for node in nodes:
+            others = [other for other in nodes if other is not node]
+            load.route(others, others)
+            assert node.stop() == 0
+            node.settings |= after
+            cluster.restart(node)
+            load.route(nodes, nodes)
+            load.goes_on(6)
+        whole_s = seconds_until_whole(nodes[0], time.monotonic())
+        load.route(nodes[-1:], nodes[-1:])
+        failed = len(load.failed)
+        if after != {FACTOR: "1"}:
+            for node in nodes[:-2]:  # one ingester, or the two of a zone
+                node.kill()
+        load.goes_on()
+
+    report(request.node.callspec.id, load, whole_s)
+    assert load.failed[failed:] == []
+
+
+def test_address_goes_to_a_peer(new_cluster):
+    cluster = new_cluster()
+    front, (a, b, c) = started(cluster)
+    with Numbered([front]) as load:
+        assert a.stop() == 0
+        load.goes_on()
+        b.kill()
+        c.kill()
+        until(lambda: load.refused)
+        acked, port = load.acked, "server.grpc_listen_port"
+        a.settings[port], b.settings[port] = b.settings[port], str(free_port())
+        cluster.restart(a)
+        until(lambda: sum("belongs to another" in text for text in load.refused) > 10)
+        assert load.acked == acked
+        began_s = time.monotonic()
+        cluster.heal()
+        whole_s = seconds_until_whole(front, began_s)
+        load.goes_on()
+
+    report("address reused by a peer, two of three down", load, whole_s)
+
+
+def test_address_goes_to_another_cluster(new_cluster):
+    """Its ingester has the same name, and even a copy of the same disk id."""
+    ours, theirs = new_cluster("ours"), new_cluster("theirs")
+    front, (_, b, _) = started(ours)
+    with Numbered([front], name="ours") as load:
+        b.kill()
+        port = {"server.grpc_listen_port": b.settings["server.grpc_listen_port"]}
+        stranger = Node(theirs, b.name, {"target": "all", FACTOR: "1", **port})
+        for folder in ("wal", "blocks"):
+            (stranger.data / folder).mkdir(parents=True)
+            shutil.copy(b.data / folder / "disk-id", stranger.data / folder)
+        theirs.nodes[b.name] = stranger
+        theirs.heal()
+        with Numbered([stranger], name="theirs") as other:
+            other.goes_on(30)
+        load.goes_on()
+
+    report("address reused by another cluster", load)
+    assert other.wrong == []
+    assert_unnoticed(load)
+
+
+@pytest.mark.parametrize("zones", ["", "abc"])
+def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
+    """As Kubernetes does it: the replicas change, and pods start or get SIGTERM."""
+    few, many = (1, 2) if zones else (3, 5)
+    sets = {f"write-{zone}": zone for zone in zones} or {"write": ""}
+    cluster = new_cluster(**({ZONES: "true", ZONE: "unzoned"} if zones else {}))
+    with KubernetesApi(tmp_path / "api", **dict.fromkeys(sets, few)) as api:
+        for name, value in api.environment.items():
+            monkeypatch.setenv(name, value)
+
+        def spawn(numbers):
+            return [
+                cluster.spawn(
+                    f"{name}-{number}",
+                    target="write",
+                    **{
+                        ZONE: zone or '""',
+                        "ingester.stateful_set.name": name,
+                        "ingester.stateful_set.credentials_dir": str(api.folder),
+                    },
+                )
+                for name, zone in sets.items()
+                for number in numbers
+            ]
+
+        stay = spawn(range(few))
+        [reader] = cluster.add("read", target="read")
+        with Numbered(stay[1:], [reader]) as load:
+            api.replicas = dict.fromkeys(sets, many)
+            extra = spawn(range(few, many))
+            cluster.settle()
+            load.goes_on()
+            assert stay[0].stop() == 0  # an ordinary restart
+            until(lambda: reader.status()["cluster"]["missing"] == [stay[0].name])
+            assert "flushed" not in stay[0].log.read_text()
+            cluster.restart(stay[0])
+            api.replicas, began_s = dict.fromkeys(sets, few), time.monotonic()
+            for node in extra:
+                node.process.terminate()
+            assert [node.wait() for node in extra] == [0] * len(extra)
+            whole_s = seconds_until_whole(reader, began_s)
+            assert reader.ring().keys() == {node.name for node in stay}
+            check_any_one_may_be_down(cluster, load, stay[:1])
+            api.replicas = dict.fromkeys(sets, many)
+            cluster.heal()  # on the volumes that they had
+            load.goes_on()
+
+    report(f"scaled up, down and up{' with zones' if zones else ''}", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_etcd_is_full(new_cluster):
+    cluster = new_cluster(is_quick=True)
+    front, ingesters = started(cluster)
+    with Numbered([front]) as load:
+        cluster.etcd.set_full(is_full=True)
+        until(lambda: front.metric("loki_py_etcd_unwritable"))
+        assert "etcd cannot be written" in front.status()["problems"][0]
+        until_s = time.monotonic() + 100  # three full reads of the ring
+        while time.monotonic() < until_s:
+            load.goes_on()
+        assert {shard["state"] for shard in front.ring().values()} == {"ACTIVE"}
+        cluster.etcd.set_full(is_full=False)
+        whole_s = seconds_until_whole(front, time.monotonic())
+        check_any_one_may_be_down(cluster, load, ingesters[:1])
+
+    report("etcd full", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_etcd_is_restored(new_cluster):
+    """Since the snapshot, two ingesters have left, one has come, and one has moved."""
+    cluster = new_cluster()
+    front, (a, b, *gone) = started(cluster, 4)
+    with Numbered([front]) as load:
+        snapshot = cluster.etcd.snapshot()
+        [new] = cluster.add("write-4", target="ingester")
+        for node in gone:
+            with node.api() as api:
+                api.request("POST", "/ingester/prepare_shutdown")
+            node.process.terminate()
+        for node in gone:
+            assert node.wait() == 0
+            del cluster.nodes[node.name]
+        assert a.stop() == 0
+        a.settings["server.grpc_listen_port"] = str(free_port())
+        cluster.restart(a)
+        assert new.stop() == 0
+        load.goes_on()
+        cluster.etcd.restore(snapshot)
+        began_s = time.monotonic()
+        [late] = cluster.add("late", target="querier")
+        until(lambda: late.status()["cluster"]["missing"] == [new.name])
+        until(lambda: late.ring().keys() == {a.name, b.name, new.name})
+        whole_s = time.monotonic() - began_s
+        load.route([front], [front, late])
+        load.goes_on()
+        cluster.restart(new)
+        check_any_one_may_be_down(cluster, load, [b])
+
+    report("etcd restored", load, whole_s)
+    assert_unnoticed(load)
+    assert front.status()["problems"] == []
+
+
+@pytest.mark.parametrize("lost", ["leader", "quorum"])
+def test_etcd_of_three_loses(new_cluster, tmp_path, lost):
+    etcd = EtcdCluster(tmp_path / "etcd")
+    cluster = new_cluster(is_quick=True, etcd=etcd)
+    front, ingesters = started(cluster)
+    with Numbered([front]) as load:
+        for fault in ("kill", "pause"):
+            leader = etcd.leader()
+            others = [member for member in etcd.members if member is not leader]
+            victims = [leader] if lost == "leader" else [leader, others[0]]
+            for member in victims:
+                getattr(member, fault)()
+            until_s = time.monotonic() + 20  # more than twice the leases
+            while time.monotonic() < until_s:
+                load.goes_on()
+            assert bool(front.status()["problems"]) == (lost == "quorum")
+            etcd.start()
+            whole_s = seconds_until_whole(front, time.monotonic())
+            load.goes_on()
+        check_any_one_may_be_down(cluster, load, ingesters[:1])
+
+    report(f"etcd loses its {lost}", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
+    cluster = new_cluster()
+    front, _ = started(cluster)
+    wire = Wire(cluster.etcd.port)
+    through = {"common.ring.kvstore.etcd.endpoints": f"[127.0.0.1:{wire.port}]"}
+    [reader] = cluster.add("read", target="read", **through)
+    with contextlib.ExitStack() as stack:
+        stack.callback(wire.stop)
+        load = stack.enter_context(Numbered([front], [reader]))
+        wire.cut()
+        until(lambda: reader.metric("loki_py_etcd_unreachable"))
+        load.goes_on()
+        assert load.failed == []
+        for number in range(3, 6):
+            cluster.spawn(f"write-{number}", target="ingester")
+        until(lambda: len(front.ring()) == 6)
+        acked = load.acked
+        until(lambda: load.acked > acked + 1_000 and len(load.failed) > 10)
+        failed_while_cut_off = list(load.failed)
+        wire.heal()
+        whole_s = seconds_until_whole(reader, time.monotonic())
+        load.goes_on()
+
+    report("scaled up while the querier is cut off from etcd", load, whole_s)
+    assert all("the ring has changed" in text for text in failed_while_cut_off)
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory):
+    """Return the command prefix that runs the last release, from the history."""
+    folder, root = tmp_path_factory.mktemp("released"), Path(__file__).parents[2]
+    command = ["git", "-C", root, "archive", RELEASED, "loki_py"]
+    archive = subprocess.run(command, capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"the repository lacks the commit {RELEASED}")
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return "env", f"PYTHONPATH={folder}"
+
+
+def of_last_release(cluster, released):
+    """Start three writers, two readers and a backend; return them in this order."""
+    targets = "write", "write", "write", "read", "read", "backend"
+    for number, target in enumerate(targets):
+        node = Node(cluster, f"{target}-{number}", {"target": target})
+        node.prefix, cluster.nodes[node.name] = released, node
+    cluster.heal()
+    return list(cluster.nodes.values())
+
+
+def upgrade(cluster, load, node):
+    writers, readers = load.writers, load.readers
+    load.route(*([n for n in each if n is not node] for each in (writers, readers)))
+    assert node.stop() == 0
+    node.prefix = ()
+    cluster.restart(node)
+    load.route(writers, readers)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("order", ["012345", "543210", "305142"])
+def test_upgrade_in_any_order(new_cluster, released, order):
+    """After each step, all writers flush and the backend merges."""
+    cluster = new_cluster(**{"ingester.hot_tier_size": "0"})
+    nodes = of_last_release(cluster, released)
+    with Numbered(nodes[:3], nodes[3:5]) as load:
+        for step, number in enumerate(order):
+            upgrade(cluster, load, nodes[int(number)])
+            status = nodes[int(number)].status()
+            assert status["cluster"]["repairs"] == []
+            assert step or "Mixed versions" in status["problems"][0]
+            for node in nodes[:3]:
+                with node.api() as api:
+                    api.flush()
+            with nodes[5].api() as api:
+                run = api.request("POST", "/compactor/run", params={"closed": "true"})
+                assert run.status == 200, run
+            load.goes_on(8)
+        whole_s = seconds_until_whole(nodes[3], time.monotonic())
+
+    report(f"upgrade in the order {order}", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_disk_is_lost_during_an_upgrade(new_cluster, released):
+    """The readers and the other writers are still those of the last release."""
+    cluster = new_cluster()
+    a, b, c, *readers, _ = of_last_release(cluster, released)
+    with Numbered([b], readers) as load:
+        with_entries_on_two_only(cluster, load, a)
+        c.kill()
+        shutil.rmtree(c.data)
+        c.prefix, began_s = (), time.monotonic()
+        c.spawn()
+        c.wait_ready()
+        assert c.status()["cluster"]["repairs"][0]["waiting_for"] == [a.name, b.name]
+        until(lambda: not c.status()["cluster"]["repairs"], seconds=REPAIR_S_MAX)
+        whole_s = time.monotonic() - began_s
+        load.route([a], readers)
+        check_any_one_may_be_down(cluster, load, [b])
+
+    report("lost disk during an upgrade", load, whole_s)
+    assert_unnoticed(load)
+
+
+def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
+    cluster = new_cluster(
+        **{
+            "ingester.head_max_age": "300ms",
+            "ingester.max_chunk_age": "300ms",
+            "ingester.flush_check_period": "200ms",
+            "ingester.unordered_writes_window": "1h",
+            "compactor.delete_request_cancel_period": "1s",
+            "compactor.compaction_interval": "5s",
+        }
+    )
+    cluster.spawn("backend", target="backend")
+    front, _ = started(cluster)
+    with Numbered([front]) as load, front.api() as api:
+        assert (
+            api.push([({"app": "pay"}, [(load.start_ns, "card 4111")])]).status == 204
+        )
+        request = {"query": '{app="pay"}', "start": load.start_ns // 10**9 - 60}
+        assert api.request("POST", "/loki/api/v1/delete", params=request).status == 204
+        began_s = time.monotonic()
+        while "processed" not in api.get("/loki/api/v1/delete").text:
+            assert time.monotonic() - began_s < 200
+            load.goes_on(4)
+        whole_s = time.monotonic() - began_s
+
+    report("delete request during flushes", load, whole_s)
+    assert_unnoticed(load)

@@ -1,0 +1,160 @@
+"""Large queries of a cluster: all queriers take part, and the answer stays the same."""
+
+import json
+import subprocess
+import sys
+import time
+import urllib.parse
+from pathlib import Path
+
+import pytest
+from e2e.harness import push_body
+from e2e_cluster.harness import NS_PER_S, Cluster, until
+
+LINES = 3_000
+TENANTS = [f"t{number}" for number in range(12)]
+HOUR_NS = 3_600 * NS_PER_S
+QUERY = 'sum by (app) (sum_over_time({app=~".+"} | logfmt | unwrap took [5m]))'
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """An ingester that keeps nothing it has flushed, and three queriers."""
+    settings = {
+        "common.replication_factor": "1",
+        "limits_config.tsdb_max_bytes_per_shard": "1KB",
+        "limits_config.reject_old_samples": "false",
+        "ingester.hot_tier_size": "0",
+        "auth_enabled": "true",
+    }
+    with Cluster(tmp_path_factory.mktemp("shards"), **settings) as cluster:
+        cluster.spawn("writer", target="write")
+        for number in range(3):
+            cluster.spawn(f"querier-{number}", target="querier")
+        cluster.settle()
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def span(cluster):
+    """Twelve packs of one tenant; yields the time that they cover."""
+    end_ns = time.time_ns()
+    start_ns = end_ns - HOUR_NS
+    with cluster.nodes["writer"].api() as api:
+        for part in range(12):
+            rows = [
+                (start_ns + (part * LINES + row) * 90_000_000, f"took={row % 7}")
+                for row in range(LINES)
+            ]
+            push(api, TENANTS[0], {"app": f"a{part % 4}"}, rows)
+    return start_ns, end_ns
+
+
+def push(api, tenant, labels, rows):
+    """Push rows and flush them."""
+    headers = {"Content-Type": "application/json", "X-Scope-OrgID": tenant}
+    body = json.dumps(push_body([(labels, rows)])).encode()
+    answer = api.request("POST", "/loki/api/v1/push", body=body, headers=headers)
+    assert answer.status == 204, answer.text
+    api.flush()
+
+
+def asked(node, span, **more):
+    """Return the values of the query, and how many shards others evaluated."""
+    start_ns, end_ns = span
+    parameters = {"query": QUERY, "start": start_ns, "end": end_ns, "step": 300, **more}
+    with node.api() as api:
+        headers = {"Cache-Control": "no-cache", "X-Scope-OrgID": TENANTS[0]}
+        path = f"/loki/api/v1/query_range?{urllib.parse.urlencode(parameters)}"
+        answer = api.request("GET", path, headers=headers)
+    data = json.loads(answer.body)["data"]
+    series = {each["metric"]["app"]: each["values"] for each in data["result"]}
+    return series, data["stats"]["summary"]["shards"]
+
+
+def sum_of(series):
+    return sum(float(value) for values in series.values() for _, value in values)
+
+
+def test_all_queriers_take_part(cluster, span):
+    one, other, _ = (cluster.nodes[f"querier-{number}"] for number in range(3))
+    # For 35 s after a flush, the ingester serves it and no pack is read.
+    until(lambda: asked(one, span)[1] == 2, seconds=90)
+    series, _ = asked(one, span)
+
+    assert sorted(series) == ["a0", "a1", "a2", "a3"]
+    assert sum_of(series) == 12 * sum(row % 7 for row in range(LINES))
+    assert asked(other, span)[0] == series
+
+
+def test_compactors_share_the_days(cluster, span):
+    """Each tenant's day is merged by one of them, and queries answer as before."""
+    querier = cluster.nodes["querier-0"]
+    before, _ = asked(querier, span)
+    with cluster.nodes["writer"].api() as api:
+        for tenant in TENANTS[1:] * 2:
+            push(api, tenant, {"app": "x"}, [(time.time_ns(), "x")])
+    nodes = [cluster.spawn(f"compactor-{n}", target="compactor") for n in range(2)]
+    cluster.settle()
+    done = []
+    for node in nodes:
+        with node.api() as api:
+            until(lambda api=api: len(members_of(api)) == 2, seconds=60)
+            answer = api.request("POST", "/compactor/run", params={"closed": "true"})
+        assert answer.status == 200, answer.text
+        done.append({each["tenant"] for each in json.loads(answer.body)["days"]})
+
+    one, other = done
+    assert min(len(one), len(other)) > 0
+    assert sorted([*one, *other]) == sorted(TENANTS)
+    assert asked(querier, span)[0] == before
+
+
+def members_of(api):
+    """Return the compactors that a process sees."""
+    headers = {"Accept": "application/json"}
+    ring = json.loads(api.request("GET", "/compactor/ring", headers=headers).body)
+    return [shard["id"] for shard in ring["shards"] if shard["state"] == "ACTIVE"]
+
+
+def test_shards_of_a_lost_querier_are_read_by_who_is_asked(cluster, span):
+    one, _, lost = (cluster.nodes[f"querier-{number}"] for number in range(3))
+    series, _ = asked(one, span)
+    lost.kill()
+
+    found, shards = asked(one, span)
+
+    assert found == series
+    assert shards < 2
+
+
+def test_index_is_made_anew_when_nobody_writes(cluster, span):
+    """Who writes is named until then."""
+    querier = cluster.nodes["querier-0"]
+    series, _ = asked(querier, span)
+    with cluster.nodes["writer"].api() as api:
+        for tenant in TENANTS[1:]:
+            push(api, tenant, {"app": "x"}, [(time.time_ns(), "x")])
+    (cluster.folder / "data").mkdir()
+    settings = {**cluster.settings, "common.path_prefix": cluster.folder / "data"}
+    command = [Path(sys.executable).with_name("loki-py"), "index", "rebuild"]
+    command += [f"--set={key}={value}" for key, value in settings.items()]
+    refused = subprocess.run(command, capture_output=True, text=True, check=False)
+    for name, node in cluster.nodes.items():
+        if not name.startswith("querier"):
+            node.stop()
+    for path in (cluster.folder / "chunks").glob("*/index/**/*.*"):
+        path.unlink()
+    made = subprocess.run(command, capture_output=True, text=True, check=False)
+    cluster.restart(cluster.nodes["writer"])
+
+    assert refused.returncode != 0
+    assert "ingester writer" in refused.stderr
+    assert made.returncode == 0, made.stderr
+    # One line for each tenant and day; after midnight the first tenant may have two.
+    folders = (cluster.folder / "chunks").glob("*/packs/*")
+    days = sorted((folder.parts[-3], folder.name) for folder in folders)
+    assert {tenant for tenant, _ in days} == set(TENANTS)
+    listed = [line.partition(":")[0].split() for line in made.stdout.splitlines()]
+    assert sorted(map(tuple, listed)) == days
+    assert asked(querier, span)[0] == series

@@ -1,0 +1,58 @@
+"""Rulers of a cluster: each group has one, and its alerts survive the loss of it."""
+
+import json
+
+import pytest
+from e2e_cluster.harness import Cluster, until
+from fakes.http_receiver import HttpReceiver
+
+GROUPS = [f"group{number}" for number in range(12)]
+RULE = "{alert: %s, expr: vector(1), for: 2s}"
+
+
+@pytest.fixture
+def alertmanager():
+    with HttpReceiver() as running:
+        yield running
+
+
+def told(alertmanager, since=0):
+    """Return since when each alert fires, as Alertmanager heard it last."""
+    alerts = [
+        alert
+        for taken in alertmanager.taken[since:]
+        for alert in json.loads(taken.body)
+    ]
+    return {alert["labels"]["alertname"]: alert["startsAt"] for alert in alerts}
+
+
+def evaluations(node):
+    with node.api() as api:
+        return api.metric("loki_prometheus_rule_evaluations_total")
+
+
+def test_alerts_go_on_when_their_ruler_is_killed(tmp_path, alertmanager):
+    """One ruler takes the rules, and each hears at once which are its own."""
+    settings = {
+        "common.replication_factor": "1",
+        "ruler.poll_interval": "1h",
+        "ruler.resend_delay": "500ms",
+        "ruler.alertmanager_url": alertmanager.url,
+    }
+    with Cluster(tmp_path, **settings) as cluster:
+        cluster.spawn("writer", target="write")
+        one, other = (cluster.spawn(name, target="ruler") for name in ("r-0", "r-1"))
+        cluster.settle()
+        with one.api() as api:
+            for name in GROUPS:
+                body = f"{{name: {name}, interval: 1s, rules: [{RULE % name}]}}"
+                answer = api.request("POST", "/loki/api/v1/rules/ns", body=body)
+                assert answer.status == 202, answer.text
+        until(lambda: len(told(alertmanager)) == len(GROUPS), seconds=60)
+        assert min(evaluations(one), evaluations(other)) > 0
+
+        before = told(alertmanager)
+        one.kill()
+        since = len(alertmanager.taken)
+        until(lambda: len(told(alertmanager, since)) == len(GROUPS), seconds=60)
+        assert told(alertmanager, since) == before

@@ -1,0 +1,109 @@
+"""What templates make is bounded, however it comes about and however many lines."""
+
+import pytest
+from logql.engine import ask, batch, points
+
+from loki_py.errors import LimitExceeded
+from loki_py.logql.exec import range_leaf
+from loki_py.logql.template import bounds
+
+A = {"app": "a"}
+ROWS = batch([(A, i, f"n={i}") for i in range(64)])
+MADE_MAX = 10_000
+
+
+@pytest.fixture(autouse=True)
+def small_bound(monkeypatch):
+    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", MADE_MAX)
+
+
+@pytest.mark.parametrize(
+    "stages",
+    [
+        "line_format `{{ repeat 200 __line__ }}`",
+        "line_format `{{ range 200 }}{{ __line__ }}{{ end }}`",
+        "line_format `{{ $x := repeat 200 __line__ }}{{ $x }}`",
+        "label_format a=`{{ repeat 99 .app }}` | line_format `{{ .a }}{{ .a }}`",
+        "label_format a=`{{ repeat 100 .app }}`, b=`{{ repeat 100 .app }}`",
+        "label_format a=`{{repeat 99 .app}}`|label_format b=a|label_format a=`{{.b}}`",
+        'line_format `{{ printf "%0200d" 1 }}`',
+        f"line_format `{'x' * 200}`",
+    ],
+)
+def test_answer_whose_texts_are_too_long_is_refused(stages):
+    """Of each line they are short; the error tells both numbers."""
+    query = f'{{app="a"}} | {stages}'
+
+    assert len(ask(query, ROWS, limit=10).line) == 10
+    with pytest.raises(LimitExceeded, match=f"of 64 lines, .* than {MADE_MAX} at"):
+        ask(query, ROWS)
+
+
+def test_lines_that_are_counted_are_looked_at_in_portions():
+    """Nothing of what templates make of them is held, so there may be any number."""
+    query = (
+        'sum(bytes_over_time({app="a"} | logfmt'
+        ' | label_format big=`{{ repeat 900 "x" }}`'
+        " | line_format `{{ .big }}{{ .n }}` | n > 3 [2m]))"
+    )
+
+    found = points(ask(query, ROWS, start=63, end=63))
+
+    assert found == {(): {63: 900 * 60 + 6 + 54 * 2}}
+
+
+def test_filters_behind_templates_see_lines_in_portions():
+    """The rows are those of the whole batch."""
+    query = '{app="a"} | line_format `{{ repeat 300 __line__ }}` |= "n=6n=6n=6"'
+
+    assert [when / 1e9 for when in ask(query, ROWS).timestamp_ns] == [6]
+
+
+def test_series_with_too_long_labels_are_refused(monkeypatch):
+    """Those of one batch together, and those of a range."""
+    query = 'count_over_time({app="a"} | label_format b=`{{repeat 60 __line__}}` [2m])'
+    with pytest.raises(LimitExceeded, match=f"more than {MADE_MAX}"):
+        ask(query, ROWS)
+
+    monkeypatch.setattr(bounds, "MADE_BYTES_MAX", 100_000)
+    monkeypatch.setattr(range_leaf, "_LABEL_BYTES_MAX", 1000)
+    with pytest.raises(LimitExceeded, match="more than 1000; consider shorter labels"):
+        ask(query, ROWS)
+
+
+@pytest.mark.parametrize("parser", ["regexp `(?P<a{}>.*)`", "pattern `<a{}>`"])
+def test_lines_are_not_copied_into_any_number_of_labels(monkeypatch, parser):
+    """A log query is refused; a count looks at fewer lines at once."""
+    monkeypatch.setattr(bounds, "LABELS_BYTES_MAX", 100_000)
+    rows = batch([(A, i, f"{i:02}" * 500) for i in range(64)])
+    stages = " | ".join(parser.format(i) for i in range(20))
+    query = f'{{app="a"}} | {stages}'
+
+    assert len(ask(query, rows, limit=3).line) == 3
+    with pytest.raises(LimitExceeded, match="of 64 lines, which is more than 100000"):
+        ask(query, rows)
+    found = points(ask(f"count(count_over_time({query} [2m]))", rows, start=63, end=63))
+    assert found == {(): {63: 64}}
+
+
+def test_one_line_of_which_too_much_is_made_is_refused():
+    """It cannot be cut."""
+    stages = " | ".join(
+        f"label_format a{i}=`{{{{ repeat 3000 `x` }}}}`" for i in range(4)
+    )
+    query = f'count_over_time({{app="a"}} | {stages} [1s])'.replace("`x`", '"x"')
+
+    with pytest.raises(
+        LimitExceeded, match="templates make 12000 or more bytes of 1 lines"
+    ):
+        ask(query, ROWS)
+
+
+def test_label_replace_of_label_replace_does_not_grow_without_end():
+    """Each makes the value ten times as long."""
+    query = 'label_replace(vector(1), "a", "xxxxxxxxxx", "", "")'
+    for _ in range(9):
+        query = f'label_replace({query}, "a", "{"$1" * 10}", "a", "(.*)")'
+
+    with pytest.raises(LimitExceeded, match="for label 'a', which is more than 75536"):
+        ask(query, ROWS, instant=True)

@@ -1,0 +1,103 @@
+"""Templates filled in by column make what they make of each entry alone."""
+
+from pathlib import Path
+
+import numpy as np
+import polars as pl
+import pytest
+from fakes.templates import made_by
+from logql.engine import ask, batch, lines
+
+from loki_py.logql.exec.frame import Frame
+from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.stages.formats import Filling
+from loki_py.logql.template.errors import TemplateError, TemplateInvalid
+from loki_py.logql.template.template import compile_template
+
+ENTRIES = [
+    ("1", "two words", "error", "1m30s", '{"x":{"y":[1,2.5,"z"]},"n":null}', "LINE"),
+    ("0", "", "Straße", "x", "[", ""),
+    ("1", "two words", "error", "1m30s", "{}", "LINE"),
+    (None, "é", None, "5KB", None, "another line"),
+    ("-7.5", " a ", "warn", "12", '{"x":1}', "LINE"),
+]
+TIME_NS = 1_700_000_000_123_456_789
+NAMES = ("a", "b", "level", "d", "j")
+
+
+def templates():
+    text = (Path(__file__).parents[2] / "logql" / "templates.txt").read_text()
+    found = [line for line in text.split("\n") if line and not line.startswith("#")]
+    return found[::2]
+
+
+@pytest.mark.parametrize("call", ["__line__", "__timestamp__ | unixEpoch"])
+def test_defined_template_sees_the_entry_too(call):
+    rows = batch([({"app": "x"}, 1, "one"), ({"app": "x"}, 2, "two")])
+    inline = "{{" + call + "}}"
+    defined = '{{define "t"}}' + inline + '{{end}}{{template "t"}}'
+
+    found, expected = (
+        lines(ask(f'{{app="x"}} | line_format `{each}`', rows))
+        for each in (defined, inline)
+    )
+
+    assert found == expected
+
+
+def frame_of_entries():
+    one = batch([({"app": "x"}, 1, "")])
+    lines = pl.Series([entry[-1] for entry in ENTRIES], dtype=pl.String)
+    count = len(ENTRIES)
+    frame = Frame(
+        StreamTable(one.streams),
+        row=np.arange(count),
+        stream=np.zeros(count, np.uint32),
+        timestamp_ns=np.full(count, TIME_NS),
+        line=lines,
+    )
+    for i, name in enumerate(NAMES):
+        values = pl.Series([entry[i] for entry in ENTRIES], dtype=pl.String)
+        frame.set_parsed(name, values)
+    return frame
+
+
+def alone(source, entry):
+    labels = {n: v for n, v in zip(NAMES, entry, strict=False) if v is not None}
+    try:
+        made = made_by(source, {**labels, "app": "x"}, entry[-1], TIME_NS)
+    except TemplateError as error:
+        return None, str(error)
+    return made, None
+
+
+@pytest.mark.parametrize("source", templates())
+def test_columns_are_filled_like_single_entries(source):
+    """Texts and errors, of every template of the list."""
+    try:
+        compile_template(source)
+    except TemplateInvalid:
+        return
+
+    filled = Filling(source, name="line").fill(frame_of_entries())
+
+    details = filled.details.to_list()
+    details = details if len(details) == len(ENTRIES) else details * len(ENTRIES)
+    got = list(zip(filled.texts.to_list(), details, strict=True))
+    assert got == [alone(source, entry) for entry in ENTRIES]
+
+
+@pytest.mark.parametrize(
+    ("source", "parts"),
+    [
+        ("x {{ .a }}{{- .b -}} y", [[], ["a"], ["b"], []]),
+        ("{{$x := .a}}{{$x}}", [["a"]]),
+        ("x{{.}}", [None]),
+        ("{{range .a}}{{$.b}}{{end}}{{.a}}", [None]),
+    ],
+)
+def test_template_is_cut_where_parts_know_nothing_of_each_other(source, parts):
+    """Variables and all labels make it one."""
+    found = [part.names for part in Filling(source, name="line")._parts]
+
+    assert [names if names is None else sorted(names) for names in found] == parts

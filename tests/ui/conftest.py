@@ -1,0 +1,140 @@
+"""A store with logs of its last hour, and a browser that reads them."""
+
+import json
+import os
+import time
+import urllib.request
+from urllib.parse import parse_qs, urlencode, urlsplit
+
+import pytest
+from fakes.required import require
+from playwright.sync_api import expect, sync_playwright
+from ui.shop_logs import shop_streams
+
+from bench.server import Server
+
+TEST_S_MAX = 300
+ANSWER_MS_MAX = 30_000
+QUERY_LIMITS = {
+    "limits_config.max_entries_limit_per_query": "5000",
+    "limits_config.max_query_length": "30d1h",
+    "limits_config.max_query_series": "500",
+}
+"""The defaults, which `Server` lifts."""
+expect.set_options(timeout=ANSWER_MS_MAX)
+
+
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if "/tests/ui/" in str(item.path):
+            item.add_marker(pytest.mark.slow)
+            item.add_marker(pytest.mark.timeout(TEST_S_MAX))
+
+
+def push(server, streams, **headers):
+    """Push [(labels, [(timestamp ns, line), …]), …]."""
+    body = {
+        "streams": [
+            {"stream": labels, "values": [[str(ns), line] for ns, line in pairs]}
+            for labels, pairs in streams
+        ]
+    }
+    push_json(server, json.dumps(body).encode(), **headers)
+
+
+def push_json(server, data, **headers):
+    request = urllib.request.Request(
+        f"{server.url}/loki/api/v1/push",
+        data,
+        {"Content-Type": "application/json", **headers},
+    )
+    with urllib.request.urlopen(request) as answer:
+        assert answer.status == 204
+
+
+def state_of(page):
+    """Return what the address says."""
+    query = urlsplit(page.url).query
+    return {name: values[0] for name, values in parse_qs(query).items()}
+
+
+def query_in(page):
+    return page.get_by_role("textbox", name="Query", exact=True)
+
+
+def search(page, text):
+    query_in(page).fill(text)
+    page.keyboard.press("Enter")
+
+
+class Reader:
+    """One window of the browser, in which nothing may go wrong unseen.
+
+    Attributes:
+        wrong: errors of scripts, breaches of the page's policy, requests elsewhere.
+    """
+
+    def __init__(self, browser, server, **options):
+        self.server = server
+        self.wrong = []
+        context = browser.new_context(
+            **{"viewport": {"width": 1345, "height": 860}, **options}
+        )
+        context.grant_permissions(["clipboard-read", "clipboard-write"])
+        self.page = context.new_page()
+        self.page.set_default_timeout(ANSWER_MS_MAX)
+        self.page.on("pageerror", lambda error: self.wrong.append(str(error)))
+        self.page.on("console", lambda said: self._check_said(said.text))
+        self.page.on("request", lambda asked: self._check_asked(asked.url))
+
+    def open(self, **state):
+        """Open the page with this in its address."""
+        self.page.goto(f"{self.server.url}/?{urlencode(state)}")
+        return self.page
+
+    def close(self):
+        self.page.context.close()
+        assert self.wrong == []
+
+    def _check_said(self, text):
+        if "Content Security Policy" in text or "Trusted" in text:
+            self.wrong.append(text)
+
+    def _check_asked(self, url):
+        if not url.startswith((self.server.url, "blob:")):
+            self.wrong.append(f"asked {url}")
+
+
+# Playwright's event loop runs in this thread until it is stopped: no test of another
+# module could run one.
+@pytest.fixture(scope="module")
+def browser():
+    program = require("chromium")
+    # As root, Chromium does not start with its sandbox.
+    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=unboxed)
+        yield browser
+        browser.close()
+
+
+@pytest.fixture(scope="module")
+def store():
+    with Server(QUERY_LIMITS | {"limits_config.max_line_size": "20MB"}) as server:
+        server.start()
+        push(server, shop_streams(time.time_ns()))
+        yield server
+
+
+@pytest.fixture(scope="module")
+def window(browser, store):
+    reader = Reader(browser, store)
+    yield reader
+    reader.close()
+
+
+@pytest.fixture
+def open_page(window):
+    """Open the page with a state, as somebody who was never here."""
+    yield window.open
+    window.page.evaluate("localStorage.clear()")

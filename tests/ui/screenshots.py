@@ -1,0 +1,127 @@
+"""Pictures of the page for its documentation: `scripts/screenshots`."""
+
+import os
+import shutil
+import struct
+import sys
+import tempfile
+import zlib
+from base64 import b64decode
+from pathlib import Path
+from urllib.parse import urlencode
+
+import numpy as np
+from playwright.sync_api import sync_playwright
+from ui.incident_logs import push_incident
+
+from bench.server import Server
+
+IMAGES = Path(__file__).parents[2] / "docs/images"
+COLOURS = 256
+WIDE = {"width": 1400, "height": 800}
+ANSWER_MS_MAX = 60_000
+
+MEGABYTES = 12
+SPIKE_MS = 12 * 60_000
+ERRORS = {
+    "search": "level:error",
+    "query": '{service_name=~".+"} | detected_level=~"error|critical|fatal"',
+}
+
+VIEWS = {
+    "lines-dark": ({}, ("see .overview", "see .value")),
+    "changes": ({"view": "changes", **ERRORS}, ("see .changes", "see .value")),
+}
+"""What is in the address, and what a reader does then."""
+
+
+def picture_of(browser, server, name, hour):
+    """Return a PNG of one view."""
+    state, steps = VIEWS[name]
+    state = hour | state
+    if name == "changes":
+        state["from"] = hour["to"] - SPIKE_MS
+    context = browser.new_context(
+        viewport=WIDE,
+        color_scheme="dark" if name.endswith("dark") else "light",
+    )
+    page = context.new_page()
+    page.set_default_timeout(ANSWER_MS_MAX)
+    page.goto(f"{server.url}/?{urlencode(state)}")
+    for step in steps:
+        verb, _, selector = step.partition(" ")
+        found = page.locator(selector).first
+        {"see": found.wait_for, "click": found.click, "point": found.hover}[verb]()
+    page.locator("#meta:not(.busy)").wait_for(state="attached")
+    # So the rows are written in a way that is quick to read again.
+    how = {"format": "png", "optimizeForSpeed": True}
+    made = context.new_cdp_session(page).send("Page.captureScreenshot", how)["data"]
+    context.close()
+    return b64decode(made)
+
+
+def with_few_colours(png):
+    """Return the same picture with a palette, a third as large."""
+    width, height, _, kind = struct.unpack(">IIBB", png[16:26])
+    channels = {2: 3, 6: 4}[kind]
+    pixels = unfiltered(zlib.decompress(data_of(png)), width, height, channels)
+    colours, which, counts = np.unique(
+        pixels[..., :3].reshape(-1, 3), axis=0, return_inverse=True, return_counts=True
+    )
+    # Of colours that look the same, the one that most pixels have.
+    order = np.argsort(-counts)
+    _, firsts = np.unique(colours[order] // 8 @ [1_024, 32, 1], return_index=True)
+    palette = colours[order[np.sort(firsts)[:COLOURS]]].astype(int)
+    distances = ((colours[:, None].astype(int) - palette[None]) ** 2).sum(axis=2)
+    rows = distances.argmin(axis=1)[which.ravel()].astype(np.uint8)
+    rows = np.pad(rows.reshape(height, width), ((0, 0), (1, 0)))
+    head = struct.pack(">IIBBBBB", width, height, 8, 3, 0, 0, 0)
+    parts = (b"IHDR", head), (b"PLTE", palette.astype(np.uint8).tobytes())
+    parts = (*parts, (b"IDAT", zlib.compress(rows.tobytes(), 9)), (b"IEND", b""))
+    return png[:8] + b"".join(map(part_of, *zip(*parts, strict=True)))
+
+
+def part_of(name, body):
+    check = struct.pack(">I", zlib.crc32(name + body))
+    return struct.pack(">I", len(body)) + name + body + check
+
+
+def data_of(png):
+    """Return the compressed pixels of a PNG."""
+    at, found = 8, b""
+    while at < len(png):
+        size, name = struct.unpack(">I4s", png[at : at + 8])
+        found += png[at + 8 : at + 8 + size] if name == b"IDAT" else b""
+        at += size + 12
+    return found
+
+
+def unfiltered(data, width, height, channels):
+    """Return the pixels of rows that are written as differences to the row above."""
+    rows = np.frombuffer(data, np.uint8).reshape(height, 1 + width * channels)
+    assert set(rows[:, 0]) == {2}, "Chromium writes its rows in another way now"
+    differences = rows[:, 1:].reshape(height, width, channels)
+    return np.cumsum(differences, axis=0, dtype=np.uint8)
+
+
+def main(names):
+    IMAGES.mkdir(exist_ok=True)
+    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Server(directory=Path(folder)) as server,
+        sync_playwright() as playwright,
+    ):
+        server.start()
+        _, hour = push_incident(server, "exception", megabytes=MEGABYTES)
+        program = shutil.which("chromium")
+        browser = playwright.chromium.launch(executable_path=program, args=unboxed)
+        for name in names or VIEWS:
+            picture = with_few_colours(picture_of(browser, server, name, hour))
+            (IMAGES / f"{name}.png").write_bytes(picture)
+            sys.stdout.write(f"{name}: {len(picture):,} bytes\n")
+        browser.close()
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,148 @@
+"""Searches as people type them, over services whose formats differ."""
+
+import csv
+import json
+import re
+import time
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+from ui.conftest import push, search, state_of
+
+from bench.server import Server
+
+ID = 9_007_199_254_740_993
+"""The first integer that a double cannot hold."""
+TRACE = "Timeout in pool\n\tat Pay.charge(Pay.java:42)\n\tat Main.run(Main.java:7)"
+LINES = {
+    "json": (
+        {"app": "payments"},
+        json.dumps(
+            {"level": "ERROR", "msg": "card declined", "err": TRACE, "id": ID}
+            | {"http": {"status": 503}, "zone": "b"}
+        ),
+    ),
+    "neighbour": (
+        {"app": "payments"},
+        json.dumps({"level": "info", "msg": "declined card", "id": ID - 1}),
+    ),
+    "logfmt": (
+        {"app": "shop"},
+        'level=error msg="card declined" err="empty\\nretry" http_status=502 took=2s',
+    ),
+    "fine": ({"app": "shop"}, "level=info msg=served http_status=200 took=30ms"),
+    "odd": ({"app": "shop"}, "level=warn msg=odd http_status=none"),
+    "plain": ({"app": "cron", "zone": "b"}, "TIMEOUT: sum(x) {a} at http://db:5432/?"),
+}
+SEARCHES = {
+    "timeout": "json plain",
+    "DECLINED card": "json neighbour logfmt",
+    '"card declined"': "json logfmt",
+    'declined -"card declined"': "neighbour",
+    "declined -timeout": "neighbour logfmt",
+    "level:error": "json logfmt",
+    "declined -level:ERROR": "neighbour",
+    "app=payments": "json neighbour",
+    "service:Pay* timeout": "json",
+    "app!=shop": "json neighbour plain",
+    "zone=b": "json plain",
+    "msg:Declined": "json neighbour logfmt",
+    'msg="card declined"': "json logfmt",
+    "http_status>500": "json logfmt",
+    "http.status:503": "json",
+    "took>=1s": "logfmt",
+    "err:*": "json logfmt",
+    f"id={ID}": "json",
+    f"id>{ID - 1}": "json",
+    f"id<{ID}": "neighbour",
+    f"declined -id>={ID}": "neighbour logfmt",
+    "http_status >= 503": "json",
+    "-http_status>=500": "neighbour fine plain",
+    "charge(Pay.java:42)": "json",
+    "Pay.java:42": "json",
+    "http://db:5432/?": "plain",
+    "sum(x) {a}": "plain",
+    '{app="shop"} declined http_status>=500': "logfmt",
+    '{app="shop"} -served': "logfmt odd",
+    '{app="payments"} |= "card" timeout': "json",
+    '{app="shop"} != "card" | logfmt | msg="odd" or took<1s': "fine odd",
+}
+"""Typed text, and the lines that it finds."""
+
+
+@pytest.fixture(scope="module")
+def store():
+    with Server() as server:
+        server.start()
+        ns = time.time_ns() - 10**9
+        numbered = enumerate(LINES.values())
+        push(server, [(labels, [(ns - k, line)]) for k, (labels, line) in numbered])
+        yield server
+
+
+def test_typed_text_finds_its_lines(open_page):
+    page = open_page(raw="1")
+    for typed, names in SEARCHES.items():
+        search(page, typed)
+        expect(page).to_have_title(f"{typed} · loki_py")
+        expect(page.locator("#run")).to_have_text("Run")
+        lines = page.locator(".row .head p")
+        expect(lines, typed).to_have_count(len(names.split()))
+        assert set(lines.all_inner_texts()) == {LINES[n][1] for n in names.split()}
+
+
+def test_rows_begin_with_service_level_and_message(open_page):
+    page = open_page(query='{app=~"payments|shop"} |= "card declined"')
+    expect(page.locator(".row .service")).to_have_text(["payments", "shop"])
+    expect(page.locator(".row .level")).to_have_text(["error", "error"])
+    expect(page.locator(".row .rest").last).to_have_text("http_status=502 took=2s")
+
+    for at, text in enumerate([TRACE, "empty\nretry"]):
+        page.locator(f'.row[aria-posinset="{at + 1}"] .head').click()
+        shown = page.locator(".open .head p").inner_text()
+        assert shown.startswith(f"card declined: {text} ")
+        assert text in page.locator(".detail td.value").all_inner_texts()
+
+
+def test_rows_do_not_repeat_the_time_of_a_plain_line(open_page, store):
+    line = "2026-01-01 10:00:00.123 | started"
+    push(store, [({"app": "dated"}, [(time.time_ns() - 7_200 * 10**9, line)])])
+    page = open_page(query='{app="dated"}', **{"from": "now-3h"})
+    expect(page.locator(".row .head p")).to_have_text("started")
+
+    page.get_by_role("button", name="Raw").click()
+
+    expect(page.locator(".row .head p")).to_have_text(line)
+
+
+def test_sidebar_and_patterns_cover_both_formats_and_obey_filters(open_page):
+    page = open_page(query='{app=~".+"} |= "card declined"', view="patterns")
+    expect(page.locator(".patterns")).to_contain_text("payments")
+    expect(page.locator(".patterns")).to_contain_text("shop")
+    expect(page.locator(".patterns")).not_to_contain_text("served")
+
+    page = open_page()
+    field = page.locator(".field[data-name=msg]")
+    field.evaluate("field => field.open = true")
+    expect(field.locator(".value").first).to_contain_text(
+        re.compile("card declined.*33 %")
+    )
+    field.get_by_label("Only msg card declined").click()
+    expect(page.locator(".row .service")).to_have_text(["payments", "shop"])
+
+
+def test_large_numbers_keep_every_digit(open_page):
+    page = open_page(query='{app="payments"}')
+    page.locator('.row[aria-posinset="1"] .head').click()
+    expect(page.locator(".tree")).to_contain_text(f"id: {ID}")
+    page.locator(".detail").get_by_label(f"Only id {ID}").click()
+    expect(page.locator(".row")).to_have_count(1)
+    assert state_of(page)["query"].endswith(f'id="{ID}"')
+
+    page = open_page(query='{app="payments"}')
+    page.locator("#download").click()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="(.csv)").click()
+    with Path(download.value.path()).open(newline="") as file:
+        assert [row["id"] for row in csv.DictReader(file)] == [str(ID - 1), str(ID)]
