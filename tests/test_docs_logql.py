@@ -14,7 +14,7 @@ from naive.evaluate import Question
 from loki_py.errors import RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.stages.pipeline import STAGES
+from loki_py.logql.stages.registry import STAGES
 from loki_py.logql.template.builtins import BUILTINS
 from loki_py.logql.template.functions import FUNCTIONS
 
@@ -94,7 +94,7 @@ def test_every_part_of_the_language_has_an_example():
     """No stage, function or operator is left out of the page."""
     nodes = [node for case in CASES for node in parts_of(parse(case[2]))]
 
-    assert set(STAGES) <= {type(node) for node in nodes}
+    assert {kind.node for kind in STAGES} <= {type(node) for node in nodes}
     for enum in (ast.RangeFunction, ast.VectorFunction, ast.UnwrapConversion):
         assert set(enum) <= {node for node in nodes if isinstance(node, enum)}
     assert {type(node) for node in nodes} >= {ast.LabelReplace, ast.Vector}

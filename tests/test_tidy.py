@@ -30,7 +30,7 @@ LAYERS = {
     ],
     "base": [["encoding", "kernels"], ["system"], ["runtime"]],
     "chunks": [["sorting", "tables"], ["block", "pack"], ["inspect"]],
-    "cluster": [["protocols"], ["replicas"], ["transport"]],
+    "cluster": [["protocols", "peer_fragments"], ["replicas"], ["transport"]],
     "analysis": [["patterns"], ["insights"]],
 }
 

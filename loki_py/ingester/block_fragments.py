@@ -141,8 +141,7 @@ def _touched_bytes(stats: ReadStats) -> int:
 def fragment_size_of(scan: Scan) -> PartSize:
     if not scan.columns.line:
         return SIZE_FOR_TIMES
-    # A scan from another process has only the literals of its search.
-    return SIZE_FOR_SEARCH if scan.columns.search or scan.literals else SIZE_FOR_LINES
+    return SIZE_FOR_SEARCH if scan.prefilter.is_searchable else SIZE_FOR_LINES
 
 
 def fragments_of_files(

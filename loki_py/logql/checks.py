@@ -107,7 +107,7 @@ TEMPLATE_CHARS_MAX = 16_384
 
 _ERROR_LABEL = "__error__"
 _BARRIERS = (ast.LineFormat, ast.UnpackParser, ast.Decolorize)
-"""Stages that change the line; filters are evaluated in one go between them."""
+"""Between these stages, Loki's error messages name all line filters together."""
 
 
 def check_stages(expr: ast.Expr) -> None:

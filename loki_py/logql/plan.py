@@ -5,15 +5,16 @@ it likes), maps each batch, adds the partial results in scan order, and asks
 for the result.
 """
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
-from typing import Any, Protocol
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql import ast
 from loki_py.logql.exec.empty_labels import long_sum_without_empty
 from loki_py.logql.exec.grid import Grid, instant_grid, range_grid
 from loki_py.logql.exec.log_leaf import LogEvaluator
+from loki_py.logql.exec.range_leaf import RangeEvaluator
 from loki_py.logql.exec.range_plan import (
     evaluator_of,
     ranges_of,
@@ -24,10 +25,10 @@ from loki_py.logql.exec.range_plan import (
 )
 from loki_py.logql.exec.table import SlicedTable
 from loki_py.logql.exec.tree import data_of, result_range_of
-from loki_py.logql.needles import needles_of
-from loki_py.logql.stages.line_filter import literals_of
-from loki_py.model.batch import EntryBatch
+from loki_py.logql.prefilter import prefilter_of
+from loki_py.logql.stages.search import with_search
 from loki_py.model.results import Data, Result
+from loki_py.scan.evaluators import EarlyStop, Evaluator
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.spec import ReadStats, Scan
 
@@ -40,106 +41,79 @@ INSTANT_LOG_QUERY = (
 )
 
 
-class Evaluator(Protocol):
-    """From the batches of one scan to what they come to.
-
-    Attributes:
-        rows_matched: entries added so far that survived the pipeline.
-        by_line: whether it may look at lines one by one, and so be slow.
-        held_bytes: about what it takes in memory.
-    """
-
-    rows_matched: int
-    by_line: bool
-
-    @property
-    def held_bytes(self) -> int: ...
-
-    def bytes_of(self, partial: Any) -> int:
-        """Return about what a partial result takes in memory."""
-        ...
-
-    def map(self, batch: EntryBatch) -> Any:
-        """Return the partial result of a batch; called on worker threads."""
-        ...
-
-    def add(self, partial: Any) -> None:
-        """Take a partial result; one thread, in scan order.
-
-        Raises: QueryInvalid where the query fails on what the batch holds.
-        """
-        ...
-
-    def enough(self, bound_ns: int, /) -> bool:
-        """Return whether fragments beyond a time cannot change the result.
-
-        Args:
-            bound_ns: if the scan is newest first, the newest time of all fragments not
-                yet added; else the oldest.
-        """
-        ...
-
-    def finish(self) -> Any:
-        """Return what all batches come to."""
-        ...
+E_co = TypeVar("E_co", covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Leaf:
-    """One scan and what becomes of its batches.
-
-    Where `scan.columns.line` is false and no metadata is wanted, streams and
-    timestamps alone suffice.
-    """
+class Leaf(Generic[E_co]):
+    """One scan, and the evaluator of its entries."""
 
     scan: Scan
-    evaluator: Evaluator
-
-
-class Plan(Protocol):
-    """A query, ready to be run once.
-
-    Attributes:
-        leaves: what to read; may be empty (constants).
-    """
-
-    @property
-    def leaves(self) -> tuple[Leaf, ...]: ...
-
-    def finish(self) -> Result:
-        """Return the result of everything added.
-
-        Raises: QueryInvalid, LimitExceeded.
-        """
-        ...
+    evaluator: E_co
 
 
 @dataclass(frozen=True, slots=True)
 class LogPlan:
     """The plan of a log query: one leaf, which may stop early."""
 
-    leaf: Leaf
-    evaluator: LogEvaluator
+    leaf: Leaf[LogEvaluator]
 
     @property
-    def leaves(self) -> tuple[Leaf, ...]:
+    def leaves(self) -> tuple[Leaf[LogEvaluator]]:
         return (self.leaf,)
 
+    @property
+    def early_stop(self) -> EarlyStop:
+        return self.leaf.evaluator
+
     def finish(self) -> Result:
-        return Result(self.evaluator.finish(), self.evaluator.rows_matched)
+        """Return the result. Raises: QueryInvalid, LimitExceeded."""
+        evaluator = self.leaf.evaluator
+        return Result(evaluator.finish(), evaluator.rows_matched)
+
+
+class RangeResult(NamedTuple):
+    """The series of one range aggregation, and how many entries they count."""
+
+    table: SlicedTable
+    rows_matched: int
 
 
 @dataclass(frozen=True, slots=True)
 class MetricPlan:
-    """The plan of a metric query: a leaf for each distinct range aggregation."""
+    """The plan of a metric query: a leaf for each distinct range aggregation.
 
-    leaves: tuple[Leaf, ...]
+    Attributes:
+        ranges: the aggregation of each leaf.
+        data: computes the expression from the table of each leaf.
+        known: by position, the results of leaves that need not be scanned.
+    """
+
+    ranges: Sequence[ast.RangeAggregation]
+    leaves: tuple[Leaf[RangeEvaluator], ...]
     data: Callable[[list[SlicedTable]], Data]
+    known: Mapping[int, RangeResult] = field(default_factory=dict)
+
+    @property
+    def early_stop(self) -> None:
+        return None
+
+    def result_of(self, position: int) -> RangeResult:
+        """Return the result of a leaf that is known or was scanned."""
+        if position in self.known:
+            return self.known[position]
+        evaluator = self.leaves[position].evaluator
+        return RangeResult(evaluator.finish(), evaluator.rows_matched)
 
     def finish(self) -> Result:
-        tables = [leaf.evaluator.finish() for leaf in self.leaves]
-        rows_matched = sum(leaf.evaluator.rows_matched for leaf in self.leaves)
-        return Result(self.data(tables), rows_matched)
+        """Return the result. Raises: QueryInvalid, LimitExceeded."""
+        results = [*map(self.result_of, range(len(self.leaves)))]
+        rows_matched = sum(each.rows_matched for each in results)
+        return Result(self.data([each.table for each in results]), rows_matched)
+
+
+Plan: TypeAlias = LogPlan | MetricPlan
+"""A query that is ready to be run once. A constant expression has no leaves."""
 
 
 def plan_of(
@@ -210,11 +184,10 @@ def _log_plan(
         end_ns=max(end_ns, start_ns + 1),
         columns=evaluator.columns,
         newest_first=not forward,
-        literals=literals_of(query.stages),
-        needles=needles_of(query.stages),
+        prefilter=prefilter_of(query.stages),
         rows_wanted=limit if evaluator.keeps_all else 0,
     )
-    return LogPlan(Leaf(scan, evaluator), evaluator)
+    return LogPlan(Leaf(scan, evaluator))
 
 
 def _metric_plan(
@@ -243,21 +216,20 @@ def _metric_plan(
             series_max=series_max,
         )
 
-    return MetricPlan(tuple(leaves), data)
+    return MetricPlan(ranges, tuple(leaves), data)
 
 
 def run(plan: Plan, fragments_of: Callable[[Scan], Iterable[Fragment]]) -> Result:
     """Run a plan on the calling thread; the reference for executors."""
-    stats = ReadStats()
+    stats, stop = ReadStats(), plan.early_stop
     for leaf in plan.leaves:
-        fragments = list(fragments_of(leaf.scan))
+        evaluator: Evaluator[Any] = leaf.evaluator
+        fragments, columns = list(fragments_of(leaf.scan)), with_search(leaf.scan)
+        newest_first = leaf.scan.newest_first
         for i, fragment in enumerate(fragments):
-            if leaf.evaluator.enough(
-                _edge_ns(fragments[i:], newest_first=leaf.scan.newest_first)
-            ):
+            if stop and stop.enough(_edge_ns(fragments[i:], newest_first=newest_first)):
                 break
-            batch = fragment.read(leaf.scan.columns, stats)
-            leaf.evaluator.add(leaf.evaluator.map(batch))
+            evaluator.add(evaluator.map(fragment.read(columns, stats)))
     return plan.finish()
 
 

@@ -4,7 +4,8 @@ from dataclasses import dataclass
 
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import SERIES_MAX_DEFAULT, Leaf, Plan, plan_of
+from loki_py.logql.plan import SERIES_MAX_DEFAULT, Plan, plan_of
+from loki_py.scan.spec import Scan
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +50,6 @@ class LeafSpec:
     query: QuerySpec
     leaf: int
 
-    def planned(self) -> Leaf:
-        """Return the leaf, of a plan of its own.
-
-        Raises: QueryInvalid.
-        """
-        plan = self.query.plan(parse(self.query.text))
-        return plan.leaves[self.leaf]
+    def scan(self) -> Scan:
+        """Return what the leaf reads. Raises: QueryInvalid."""
+        return self.query.plan(parse(self.query.text)).leaves[self.leaf].scan

@@ -36,19 +36,12 @@ _FOLDED = re.compile(r"[ksKS]|[^\x00-\x7f]")
 """Letters that may be equal to others than those that differ in one bit."""
 
 
-def required_strings(stages: Sequence[ast.Stage]) -> tuple[Clause, ...]:
-    """Return clauses; a stored line that passes has a string of each, in any case."""
-    found: list[Clause] = []
-    for stage in stages:
-        if isinstance(stage, ast.LineFormat | ast.Decolorize | ast.UnpackParser):
-            break
-        if not isinstance(stage, ast.LineFilter):
-            continue
-        if stage.op.is_negative or any(term.is_ip for term in stage.terms):
-            continue
-        each = [_clauses_of(stage.op, term.value) for term in stage.terms]
-        found += each[0] if len(each) == 1 else _any_of(each)
-    return tuple(dict.fromkeys(found))
+def required_strings(stage: ast.LineFilter) -> list[Clause]:
+    """Return clauses; a line that passes has a string of each, in any case."""
+    if stage.op.is_negative or any(term.is_ip for term in stage.terms):
+        return []
+    each = [_clauses_of(stage.op, term.value) for term in stage.terms]
+    return each[0] if len(each) == 1 else _any_of(each)
 
 
 def _clauses_of(op: ast.LineFilterOp, value: str) -> list[Clause]:

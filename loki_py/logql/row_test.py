@@ -11,6 +11,7 @@ import numpy as np
 from loki_py.logql import ast
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
 from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.stages.registry import effects_of
 from loki_py.model.batch import EntryBatch
 from loki_py.model.tombstones import Mask, RowTest
 
@@ -44,4 +45,4 @@ def _is_filter(stage: ast.Stage) -> bool:
         # Every line contains the empty string, but only empty lines match `|> ""`.
         searches = stage.op in {ast.LineFilterOp.CONTAINS, ast.LineFilterOp.REGEXP}
         return not (searches and any(not term.value for term in stage.terms))
-    return isinstance(stage, ast.LabelFilterStage)
+    return effects_of(stage).drops_rows

@@ -145,14 +145,14 @@ class LeafResults:
 
     def find(
         self, fragments: dict[bytes, Fragment], stats: ReadStats
-    ) -> dict[bytes, Any]:
+    ) -> dict[bytes, object]:
         local = [key for key, fragment in fragments.items() if fragment.is_local]
         shared = [key for key, fragment in fragments.items() if not fragment.is_local]
         values = {
             **self.near.get_many(local),
             **(self.all.get_many(shared) if shared else {}),
         }
-        found = {}
+        found: dict[bytes, object] = {}
         for key, value in values.items():
             try:
                 header, partial = _decoded(decode_value(key, value) or b"")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -18,7 +18,7 @@ from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
 from loki_py.logql.parser import parse
-from loki_py.logql.plan import LogPlan, MetricPlan
+from loki_py.logql.plan import Leaf, LogPlan, MetricPlan
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Data, Matrix, Result, Streams, Vector
@@ -40,8 +40,9 @@ from loki_py.querier.requests import (
     matcher_groups,
 )
 from loki_py.querier.result_cache import ResultCache
-from loki_py.querier.shared_ranges import KnownRange, SharedRanges
+from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.querier.sources.catalog import Selected, Sources
+from loki_py.scan.evaluators import Evaluator
 from loki_py.scan.spec import ReadStats, Skipped
 
 T = TypeVar("T")
@@ -315,27 +316,28 @@ class Querier:
         spec, expr, shared = query.spec, query.expr, query.shared
         series_max = self._overrides.limits_of(context.tenant).query_series_max
         plan = spec.plan(expr, series_max=series_max)
-        if shared and not isinstance(expr, ast.LogQuery):
-            assert isinstance(plan, MetricPlan)
-            plan = shared.put_in(plan, expr)
+        if shared and isinstance(plan, MetricPlan):
+            plan = shared.with_known(plan)
+        known = plan.known if isinstance(plan, MetricPlan) else {}
+        planned: Sequence[Leaf[Evaluator[Any]]] = plan.leaves
         leaves = [
             LeafScan(
                 leaf.scan,
                 leaf.evaluator,
-                stops_early=isinstance(plan, LogPlan),
+                plan.early_stop,
                 spec=LeafSpec(spec, number),
                 cache=self._results.of_leaf(spec, expr, number),
             )
-            for number, leaf in enumerate(() if query.is_too_old else plan.leaves)
-            if not isinstance(leaf.evaluator, KnownRange)
+            for number, leaf in enumerate(planned)
+            if number not in known and not query.is_too_old
         ]
         outcomes = await self._scan_all(context, leaves)
         is_small = spec.instant and context.memory.taken <= INLINE_FINISH_BYTES_MAX
         is_complete = not (query.is_too_old or any(o.selected.gone for o in outcomes))
-        if shared and is_small and is_complete and not isinstance(expr, ast.LogQuery):
-            assert isinstance(plan, MetricPlan)
-            plan = shared.remember(plan, expr)
-        if is_small or (isinstance(plan, LogPlan) and plan.evaluator.finishes_quickly):
+        if shared and is_small and is_complete and isinstance(plan, MetricPlan):
+            plan = shared.remember(plan)
+        is_quick = isinstance(plan, LogPlan) and plan.leaf.evaluator.finishes_quickly
+        if is_small or is_quick:
             return plan.finish(), outcomes
         return await self._executor.call(plan.finish), outcomes
 

@@ -4,58 +4,30 @@ For example, a recording rule counts errors and an alerting rule compares the sa
 count with a threshold.
 """
 
-from dataclasses import dataclass, replace
-from typing import Any
+from dataclasses import replace
 
-from loki_py.logql.ast import MetricExpr, RangeAggregation
-from loki_py.logql.exec.range_plan import ranges_of, with_pushed_groupings
-from loki_py.logql.exec.table import SlicedTable
-from loki_py.logql.plan import Leaf, MetricPlan
+from loki_py.logql.ast import RangeAggregation
+from loki_py.logql.plan import MetricPlan, RangeResult
 
 RANGES_MAX = 100
 """Ranges that are cached for one evaluation time."""
-
-
-@dataclass(slots=True)
-class KnownRange:
-    """Takes the place of an evaluator whose result is known."""
-
-    table: SlicedTable
-    rows_matched: int
-    by_line: bool = False
-    held_bytes: int = 0
-
-    def add(self, *_: Any, **__: Any) -> Any:
-        raise AssertionError("nothing is read for a result that is known")
-
-    map = bytes_of = enough = add
-
-    def finish(self) -> SlicedTable:
-        return self.table
 
 
 class SharedRanges:
     """The ranges of one tenant's queries at one time. Used on one event loop."""
 
     def __init__(self) -> None:
-        self._known: dict[RangeAggregation, KnownRange] = {}
+        self._known: dict[RangeAggregation, RangeResult] = {}
 
-    def put_in(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
-        """Return a plan in which the ranges that are known need not be read."""
-        names = ranges_of(with_pushed_groupings(expr))
-        leaves = [
-            Leaf(leaf.scan, self._known.get(name, leaf.evaluator))
-            for name, leaf in zip(names, plan.leaves, strict=True)
-        ]
-        return replace(plan, leaves=tuple(leaves))
+    def with_known(self, plan: MetricPlan) -> MetricPlan:
+        """Return the plan with the results of the ranges that are cached."""
+        known = self._known
+        ranges = enumerate(plan.ranges)
+        return replace(plan, known={i: known[r] for i, r in ranges if r in known})
 
-    def remember(self, plan: MetricPlan, expr: MetricExpr) -> MetricPlan:
+    def remember(self, plan: MetricPlan) -> MetricPlan:
         """Cache the ranges of a plan that was run; return it with their results."""
-        names = ranges_of(with_pushed_groupings(expr))
-        for name, leaf in zip(names, plan.leaves, strict=True):
-            if name not in self._known and len(self._known) < RANGES_MAX:
-                evaluator = leaf.evaluator
-                self._known[name] = KnownRange(
-                    evaluator.finish(), evaluator.rows_matched
-                )
-        return self.put_in(plan, expr)
+        for position, each in enumerate(plan.ranges):
+            if each not in self._known and len(self._known) < RANGES_MAX:
+                self._known[each] = plan.result_of(position)
+        return self.with_known(plan)

@@ -9,9 +9,8 @@ decides how each is read (`querier/plan/`). Each source has its own kind:
 
 import hashlib
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -21,7 +20,6 @@ from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
-from loki_py.scan.digests import Digests
 from loki_py.scan.scopes import Scope
 from loki_py.scan.spec import ALL_METADATA, Columns, ReadStats
 
@@ -109,35 +107,6 @@ class Fragment(ABC):
     def restrict(self, scope: Scope) -> "Fragment | None":
         """Return the rows in the scope; None if there are none."""
         return ScopedFragment.of(self, scope)
-
-
-class PeerFragment(Fragment):
-    """A fragment in another process, which can also hash or evaluate its rows."""
-
-    __slots__ = ()
-
-    is_local = False
-
-    @property
-    @abstractmethod
-    def call_key(self) -> Hashable | None:
-        """Equal for fragments that one `evaluate` takes; None if the peer cannot."""
-
-    @abstractmethod
-    def evaluate(
-        self, fragments: "Sequence[Any]", query: Any, stats: ReadStats
-    ) -> Sequence[Any]:
-        """Return a `LeafSpec`'s partial results over fragments of this call key.
-
-        Raises: Unavailable.
-        """
-
-    @abstractmethod
-    def digests(self) -> Digests | None:
-        """Return a hash of each row of `read`; None if the peer hashes differently.
-
-        Raises: Unavailable.
-        """
 
 
 @dataclass(frozen=True, slots=True)

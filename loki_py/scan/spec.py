@@ -7,7 +7,7 @@ from operator import attrgetter
 from loki_py.model.matchers import Matcher
 from loki_py.scan.line_fields import WantedFields
 from loki_py.scan.line_search import LineSearch
-from loki_py.scan.needles import Needles
+from loki_py.scan.prefilter import Prefilter
 
 ALL_METADATA = None
 """Stands for "every structured-metadata name" in `Columns.metadata`."""
@@ -24,7 +24,8 @@ class Columns:
             long as the batch is.
         is_transient: whether no line outlives the batch. Else views into a decoded
             buffer would keep all of it in memory.
-        search: finds lines that a reader may leave out; it may also keep them.
+        search: finds lines that a reader may leave out; it may also keep them. The
+            planner compiles it from `Scan.prefilter`.
         limit: if positive, a reader may leave out each row that this many others are
             newer than, or older than unless `newest_first`.
     """
@@ -54,9 +55,7 @@ class Scan:
         start_ns, end_ns: the half-open interval [start_ns, end_ns).
         columns: what to load.
         newest_first: in which order the fragments are wanted.
-        literals: byte strings that every line of interest contains; a reader
-            may use them to skip rows, and may ignore them.
-        needles: the same and more, for readers that have Bloom filters.
+        prefilter: what every entry of interest contains.
         fields: what readers that have it may return in place of lines.
         rows_wanted: the limit of a log query that every row passes; else 0.
     """
@@ -66,8 +65,7 @@ class Scan:
     end_ns: int
     columns: Columns = field(default_factory=Columns)
     newest_first: bool = True
-    literals: tuple[str, ...] = ()
-    needles: Needles = field(default_factory=Needles)
+    prefilter: Prefilter = field(default_factory=Prefilter)
     fields: WantedFields | None = None
     rows_wanted: int = 0
 

@@ -21,6 +21,7 @@ import msgspec
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
 from loki_py.model.matchers import Matcher
+from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.scopes import Spans
 from loki_py.scan.spec import Columns, Scan
 
@@ -149,12 +150,13 @@ class SelectRequest(msgspec.Struct):
     @classmethod
     def of(cls, tenant: str, scan: Scan, *, cells: bool) -> "SelectRequest":
         rows = scan.matchers, scan.start_ns, scan.end_ns
-        columns = ColumnsDesc.of(scan.columns)
-        return cls(tenant, *rows, columns, scan.newest_first, scan.literals, cells)
+        columns, literals = ColumnsDesc.of(scan.columns), scan.prefilter.literals
+        return cls(tenant, *rows, columns, scan.newest_first, literals, cells)
 
     def scan(self) -> Scan:
         rows = self.matchers, self.start_ns, self.end_ns
-        return Scan(*rows, self.columns.columns(), self.newest_first, self.literals)
+        prefilter = Prefilter.of_literals(*self.literals)
+        return Scan(*rows, self.columns.columns(), self.newest_first, prefilter)
 
 
 class FragmentDesc(msgspec.Struct):

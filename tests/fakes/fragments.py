@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass, field
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.scan.digests import digests_of
-from loki_py.scan.fragments import BatchFragment, PeerFragment
+from loki_py.scan.fragments import BatchFragment
 
 
 @dataclass(frozen=True, slots=True)

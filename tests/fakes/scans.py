@@ -8,6 +8,7 @@ from loki_py.querier.exec.leaf_run import LeafRun, Threads
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import TenantFragments
+from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import ReadStats, Scan
 
 ALL = Scan((), -(1 << 63), (1 << 63) - 1)
@@ -30,6 +31,7 @@ class Batches:
 
     by_line = False
     held_bytes = rows_matched = 0
+    shortcuts = Shortcuts()
 
     def __init__(self):
         self.added = []
@@ -55,12 +57,13 @@ def run_leaf(
     tombstones=NO_REMOVALS,
     threads=None,
     context=None,
+    stops_early=False,
     **how,
 ):
     """Return the finished run; `how` is for `LeafScan`. Blocking."""
     packs = [each for each in fragments if isinstance(each, PackFragment)]
     recent = [each for each in fragments if not isinstance(each, PackFragment)]
-    leaf = LeafScan(scan, evaluator, **how)
+    leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)
     context = context or QueryContext("t", explain=True)
     run = LeafRun(leaf, context, threads or Threads(Inline(), Inline(), Inline(), 2))
     planner = Planner(leaf, TenantFragments(recent, packs, tombstones), run.stats)

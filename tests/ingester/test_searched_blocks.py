@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.entry_batches import rows_of
+from fakes.searches import search_for
 
 from loki_py.chunks.block.format import BlockFileHeader
 from loki_py.chunks.block.reader import BlockFile
@@ -15,7 +16,6 @@ from loki_py.errors import DataUnreadable
 from loki_py.ingester.block_fragments import SIZE_FOR_LINES, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore, TenantPart
 from loki_py.ingester.selection import Wanted
-from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.scan.scopes import ALWAYS, Scope
@@ -92,7 +92,7 @@ def holding(batches, text):
 @pytest.mark.parametrize("in_place", [True, False])
 def test_what_is_sought_is_found_as_without_search(tmp_path, streams, times, in_place):
     mine = units(tmp_path, streams=streams, start_ns=times[0], end_ns=times[1])
-    columns = Columns(in_place=in_place, search=LiteralSearch(["needle"]))
+    columns = Columns(in_place=in_place, search=search_for("needle"))
 
     found = [unit.read(columns, ReadStats()) for unit in mine]
 
@@ -109,7 +109,7 @@ def test_a_shorter_text_is_sought_once_the_longer_one_is_common(
     tmp_path, streams, times, in_place
 ):
     mine = units(tmp_path, streams=streams, start_ns=times[0], end_ns=times[1])
-    search = LiteralSearch(["some line", "is 3"])
+    search = search_for("some line", "is 3")
     units(tmp_path)[0].read(Columns(search=search), ReadStats())
     columns = Columns(in_place=in_place, search=search)
     stats, plain = ReadStats(), ReadStats()
@@ -132,7 +132,7 @@ def test_blocks_without_it_are_searched_and_not_read(tmp_path):
     (unit,) = units(tmp_path)
     stats, plain = ReadStats(), ReadStats()
 
-    batch = unit.read(Columns(search=LiteralSearch(["needle of é"])), stats)
+    batch = unit.read(Columns(search=search_for("needle of é")), stats)
 
     unit.read(Columns(), plain)
     assert len(holding([batch], "needle")) == 4
@@ -148,7 +148,7 @@ def test_only_lines_in_time_are_searched(tmp_path, times):
     """What is counted as read is what reading without search counts."""
     found, plain = ReadStats(), ReadStats()
     for unit in units(tmp_path, start_ns=times[0], end_ns=times[1]):
-        unit.read(Columns(search=LiteralSearch(["needle"])), found)
+        unit.read(Columns(search=search_for("needle")), found)
         unit.read(Columns(), plain)
 
     assert (found.block_rows, found.block_bytes) == (
@@ -162,7 +162,7 @@ def test_blocks_without_a_row_in_time_are_nothing(tmp_path):
     (whole,) = units(tmp_path)
     cut = replace(whole, part=replace(whole.part, min_ns=9_000, is_cut=True))
 
-    batch = cut.read(Columns(search=LiteralSearch(["x"])), ReadStats())
+    batch = cut.read(Columns(search=search_for("x")), ReadStats())
 
     assert len(batch) == 0
 
@@ -171,7 +171,7 @@ def test_nothing_is_a_batch_without_rows(tmp_path):
     (unit,) = units(tmp_path)
     stats = ReadStats()
 
-    batch = unit.read(Columns(search=LiteralSearch(["not there"])), stats)
+    batch = unit.read(Columns(search=search_for("not there")), stats)
 
     assert len(batch) == len(batch.line) == 0
     assert batch.streams is unit.streams
@@ -181,7 +181,7 @@ def test_nothing_is_a_batch_without_rows(tmp_path):
 def test_what_is_everywhere_is_not_sought_again(tmp_path):
     (unit,) = units(tmp_path)
     stats = ReadStats()
-    search = LiteralSearch(["some line"])
+    search = search_for("some line")
 
     batch = unit.read(Columns(search=search), stats)
 
@@ -193,9 +193,7 @@ def test_what_is_everywhere_is_not_sought_again(tmp_path):
 def test_the_longest_of_several_texts_is_sought(tmp_path):
     (unit,) = units(tmp_path)
 
-    batch = unit.read(
-        Columns(search=LiteralSearch(["needle", "1 needle"])), ReadStats()
-    )
+    batch = unit.read(Columns(search=search_for("needle", "1 needle")), ReadStats())
 
     assert "1 needle of é" in {row[2] for row in holding([batch], "needle")}
     assert len(holding([batch], "needle")) < len(STREAMS)
@@ -208,7 +206,7 @@ def test_damage_is_noticed_where_lines_are_only_searched(tmp_path):
     (unit,) = units(tmp_path, data=bytes(damaged))
 
     with pytest.raises(DataUnreadable, match=r"block \d+ of 1\.blocks is damaged"):
-        unit.read(Columns(search=LiteralSearch(["needle"])), ReadStats())
+        unit.read(Columns(search=search_for("needle")), ReadStats())
 
 
 @pytest.mark.parametrize("spans", [ALWAYS, ((10, 20), (4_000, 4_500))])

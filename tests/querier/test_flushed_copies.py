@@ -8,7 +8,7 @@ import pytest
 from fakes.entry_batches import rows_of
 from fakes.flushes import flush
 from fakes.memory_store import MemoryStore
-from fakes.scans import batches_of, run_leaf
+from fakes.scans import Batches, batches_of, run_leaf
 from fakes.sums import points_of
 
 from loki_py.base.runtime.clock import ManualClock
@@ -128,7 +128,7 @@ async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_querier
     tombstones = Removals((Removal(one, ROWS[2_500][1], ROWS[2_600][1]),))
 
     found = TenantFragments(packs=packs, tombstones=tombstones)
-    planner = Planner(LeafScan(DAY, None), found, ReadStats())
+    planner = Planner(LeafScan(DAY, Batches()), found, ReadStats())
 
     assert list(filter(planner.is_independent, packs)) == [packs[2]]
 

@@ -28,6 +28,7 @@ from loki_py.querier.exec.leaf_run import (
 from loki_py.querier.limits import LimitBroken
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan.coalesce import LOCAL_ROWS
+from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.spec import TIMES_ONLY, ReadStats, Scan
 
 STREAMS = [LabelSet.of({"app": "api"})]
@@ -110,7 +111,7 @@ def test_timestamps_alone_are_counted_if_a_fragment_offers_them(run):
             return [self.min_ns]
 
     evaluator = Newest()
-    evaluator.counts_times, evaluator.map_times = True, list
+    evaluator.shortcuts = Shortcuts(from_times=list)
     fragments = [at(0, kind=Timed), at(20), at(40, kind=Timed)]
 
     done = run(fragments, evaluator)
@@ -142,6 +143,10 @@ def test_small_tasks_are_one_batch_and_keep_their_own_results(run, line_bytes, b
     class Joining(Newest):
         def map(self, batch):
             return super().map(batch)[::-1]
+
+        @property
+        def shortcuts(self):
+            return Shortcuts(of_parts=self.map_apart)
 
         def map_apart(self, batch, ends):
             self.mapped += 1

@@ -1,5 +1,7 @@
 """Rollups give the same results as the entries that they count."""
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -24,6 +26,17 @@ HOUR = 3600 * S
 START = 472_220 * HOUR
 HISTOGRAM = '{app=~".+"} | drop __error__'
 LEVELS = ("info", "warn", None, "", "error")
+
+
+class WithoutRollups:
+    """An evaluator that is given rows where it could take rollups."""
+
+    def __init__(self, evaluator):
+        self._evaluator = evaluator
+        self.shortcuts = replace(evaluator.shortcuts, from_rollups=None)
+
+    def __getattr__(self, name):
+        return getattr(self._evaluator, name)
 
 
 def entries(random, *, in_label):
@@ -73,8 +86,8 @@ async def answered(
     )
     [leaf] = plan.leaves
     packs = (await reader.select("t", leaf.scan)).fragments
-    leaf.evaluator.takes_rollups &= sums
-    stats = run_leaf(packs, leaf.scan, leaf.evaluator, tombstones=removals).stats
+    evaluator = leaf.evaluator if sums else WithoutRollups(leaf.evaluator)
+    stats = run_leaf(packs, leaf.scan, evaluator, tombstones=removals).stats
     return points_of(plan.finish().data), stats.rows_summed
 
 
@@ -132,9 +145,9 @@ async def test_volumes_are_those_of_the_entries(reader, edges, start):
     found = []
     for sums in (False, True):
         counter = VolumeCounter(START + np.array(edges) * S)
-        counter.takes_rollups = sums
+        evaluator = counter if sums else WithoutRollups(counter)
         stats = run_leaf(
-            (await reader.select("t", scan)).fragments, scan, counter
+            (await reader.select("t", scan)).fragments, scan, evaluator
         ).stats
         volumes = counter.volumes()
         found.append(

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pytest
 from fakes.buckets import Bucket
 from fakes.scans import Batches, Inline, batches_of, run_leaf
+from fakes.searches import prefilter_with, search_for
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.chunks.pack import order as pack_order
@@ -16,7 +17,6 @@ from loki_py.chunks.pack.reader import Pack, row_read
 from loki_py.errors import DataUnreadable, Unavailable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -28,7 +28,6 @@ from loki_py.querier.plan import planner
 from loki_py.querier.sources import index as store_index
 from loki_py.querier.sources import packs as reader_module
 from loki_py.querier.sources.packs import StoreReader
-from loki_py.scan.needles import Needles
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 from loki_py.storage.fetch import REQUESTS_MAX
 
@@ -420,11 +419,11 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 50)
     batch = entries(400)
     bucket.flush(batch, is_merged=True)
-    needles = Needles((("line 1234 of",),))
+    needles = prefilter_with(("line 1234 of",))
 
-    found = await reader.select("t", scan(needles=needles))
+    found = await reader.select("t", scan(prefilter=needles))
     stats = ReadStats()
-    some = scanned(found.fragments, scan(needles=needles), stats)
+    some = scanned(found.fragments, scan(prefilter=needles), stats)
     [key] = bucket.keys("packs")
     footer = Pack.open(pa.py_buffer(bucket.store.get(key))).footer
 
@@ -437,8 +436,8 @@ async def test_row_groups_without_the_text_are_not_read(bucket, reader, monkeypa
             footer.filters.start + number * int(footer.filters.partition_bytes.sum()),
         )
     fresh = StoreReader(bucket.store, ManualClock(NOW))
-    found = await fresh.select("t", scan(needles=needles))
-    assert scanned(found.fragments, scan(needles=needles)) == sorted(
+    found = await fresh.select("t", scan(prefilter=needles))
+    assert scanned(found.fragments, scan(prefilter=needles)) == sorted(
         batch.line.to_pylist()
     )
     fresh.close()
@@ -451,7 +450,7 @@ async def test_lines_far_from_the_text_are_left_out(bucket, reader, text, rows):
     """Row groups may seem to have it by their filters; that is seen before rows are."""
     batch = entries(4000, streams=STREAMS[:1])
     bucket.flush(batch)
-    search = LiteralSearch([text])
+    search = search_for(text)
 
     [fragment] = (await reader.select("t", scan())).fragments
     found = lines_of([fragment], Columns(search=search))
@@ -530,7 +529,7 @@ async def test_footers_of_many_packs_are_fetched_at_once(bucket, reader, monkeyp
         return opened(key)
 
     monkeypatch.setattr(bucket.store, "open_input", open_input)
-    wanted = scan(needles=Needles((("nobody wrote this, here or elsewhere",),)))
+    wanted = scan(prefilter=prefilter_with(("nobody wrote this, here or elsewhere",)))
     found = await reader.select("t", wanted)
     executor = QueryExecutor(threads_count=2, concurrent_max=1, outstanding_max=1)
 

@@ -10,10 +10,10 @@ from fakes.scans import Batches, batches_of, run_leaf
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.scan.overlaps import Overlaps
+from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import TIMES_ONLY, Columns, ReadStats, Scan
 
 STREAMS = [LabelSet.of({"app": name}) for name in ("api", "db", "web")]
@@ -181,7 +181,7 @@ def test_a_count_needs_lines_only_at_the_edges_that_overlap():
 def test_duplicates_are_dropped_after_a_line_search():
     rows = [(0, n, f"line {n} of many", ()) for n in range(3_000)]
     copies = [fragment_of(rows, origin=origin) for origin in "abc"]
-    scan = replace(NEWEST, columns=Columns(search=LiteralSearch(["line 777 of"])))
+    scan = replace(NEWEST, prefilter=Prefilter.of_literals("line 777 of"))
     stats = ReadStats()
 
     assert read_all(copies, scan, stats) == [rows[777]]

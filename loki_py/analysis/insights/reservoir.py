@@ -18,6 +18,7 @@ from loki_py.logql.exec.frame import Mask, Rows, true_in
 from loki_py.logql.exec.log_leaf import filtering, surviving, with_used_streams
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.model.batch import EntryBatch, joined
+from loki_py.scan.evaluators import Shortcuts
 
 LEVEL = "detected_level"
 ERROR_LEVELS = ("error", "critical", "fatal")
@@ -41,7 +42,7 @@ class Candidates:
 
 
 class Reservoir:
-    """A `logql.plan.Evaluator` that holds a few times `size` rows at most."""
+    """An `Evaluator` that holds a few times `size` rows at most."""
 
     def __init__(self, query: ast.LogQuery, size: int) -> None:
         self._size = size
@@ -54,6 +55,7 @@ class Reservoir:
         self.held_bytes = 0
         self.columns = self._filtering.columns.whole()
         self.by_line = self._filtering.by_line
+        self.shortcuts: Shortcuts[Candidates] = Shortcuts()
 
     @property
     def rows_matched(self) -> int:
@@ -85,9 +87,6 @@ class Reservoir:
         self.held_bytes += self.bytes_of(partial)
         if self._held_rows > 4 * self._size or self.held_bytes > 4 * STRATUM_BYTES_MAX:
             self._shrink((self._size, self._size))
-
-    def enough(self, _bound_ns: int, /) -> bool:
-        return False
 
     def collected(self) -> Candidates:
         """Return all that another reservoir needs to go on from here."""

@@ -63,10 +63,10 @@ class Insight:
     warnings: Sequence[str] = ()
 
 
-class _Probe(Reservoir):
+class _StopAtOnce:
     """Ends a scan before it reads anything; only the index's estimate is wanted."""
 
-    limit = 0
+    limit = rows_matched = 0
 
     def enough(self, _bound_ns: int, /) -> bool:
         return True
@@ -192,8 +192,8 @@ class InsightQuerier:
         async def attempt(
             context: QueryContext,
         ) -> tuple[Candidates, list[LeafOutcome]]:
-            reservoir = _Probe(query, 0) if size is None else Reservoir(query, size)
-            leaf = LeafScan(scan, reservoir, stops_early=size is None)
+            reservoir = Reservoir(query, size or 0)
+            leaf = LeafScan(scan, reservoir, _StopAtOnce() if size is None else None)
             outcome = await self._querier.scan(context, leaf)
             return await self._executor.call(reservoir.collected), [outcome]
 

@@ -36,7 +36,7 @@ from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.stream_list import HeldStreams, StreamList
-from loki_py.scan.needles import LabelNeedle, Needles
+from loki_py.scan.prefilter import LabelNeedle, Prefilter
 
 GRAM_BYTES = 6
 PARTITIONS = 64
@@ -197,9 +197,11 @@ class BloomQuery:
     labels: Sequence[tuple[_Label, ...]]
 
     @classmethod
-    def of(cls, needles: Needles, streams: Sequence[LabelSet]) -> "BloomQuery | None":
+    def of(
+        cls, prefilter: Prefilter, streams: Sequence[LabelSet]
+    ) -> "BloomQuery | None":
         """Return the query for selections of `streams`; None if filters cannot help."""
-        lines = [tuple(map(_Text.of, texts)) for texts in needles.lines]
+        lines = [tuple(map(_Text.of, each.strings)) for each in prefilter.lines]
         lines = [
             texts
             for texts in lines
@@ -208,7 +210,7 @@ class BloomQuery:
         listed = streams if isinstance(streams, StreamList) else HeldStreams(streams)
         labels = [
             tuple(_Label.of(needle, listed) for needle in each)
-            for each in needles.labels
+            for each in prefilter.labels
         ]
         return cls(lines, labels) if lines or labels else None
 

@@ -24,7 +24,7 @@ from loki_py.errors import BadMagic
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.runs import run_starts
 from loki_py.scan.line_fields import WantedFields
-from loki_py.scan.needles import RowFilter
+from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import Columns
 
 T = TypeVar("T")

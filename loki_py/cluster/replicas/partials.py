@@ -85,9 +85,9 @@ def decode_partials(
 
 def decoded_partials(
     fetched: Sequence[bytes], streams: Sequence[LabelSet], stats: ReadStats
-) -> list[Any]:
+) -> list[Partial]:
     """Return the partial results of a response; adds what reading them cost."""
-    partials: list[Any] = []
+    partials: list[Partial] = []
     for data in fetched:
         response, payload = decode_message(data, MapResponse)
         partials += decode_partials(response, payload, streams)

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 import msgspec
 import numpy as np
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.cluster.protocols import InstanceLost, Selection
 from loki_py.cluster.replicas.partials import counts_of, decoded_partials, leaf_desc_of
 from loki_py.errors import CorruptData, LokiError, RequestRejected
@@ -24,7 +25,6 @@ from loki_py.model.batch import EntryBatch, concat
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns
 from loki_py.scan.digests import KIND, Digests
-from loki_py.scan.fragments import PeerFragment
 from loki_py.scan.scopes import Scope
 from loki_py.scan.spec import Columns, ReadStats, Skipped
 from loki_py.wire import messages as wire
@@ -188,7 +188,7 @@ class RemoteFragment(PeerFragment):
         fragments: "Sequence[RemoteFragment]",
         query: LeafSpec,
         stats: ReadStats,
-    ) -> Sequence[Any]:
+    ) -> Sequence[object]:
         numbers = [fragment.number for fragment in fragments]
         fields = {"units": numbers, "question": leaf_desc_of(query)}
         with self.selection.fetched("Map", self.scope, **fields) as messages:

@@ -122,7 +122,7 @@ class Session:
             batch = projected(duplicates.unique(whole, fragment.origin, stats), columns)
         else:
             batch = fragment.read(columns, stats)
-        literals = self.scan.literals
+        literals = self.scan.prefilter.literals
         if not (len(batch) and literals and columns.line and self.scan.columns.line):
             return batch
         lines = pl.Series(pl.from_arrow(batch.line))

@@ -23,6 +23,7 @@ from loki_py.model.label_maps import (
     pairs_of_columns,
 )
 from loki_py.model.results import Matrix
+from loki_py.scan.evaluators import Shortcuts
 
 BATCH_ROWS_MAX = 16_384
 
@@ -73,6 +74,7 @@ class ExportEvaluator:
         self._pipeline = Pipeline(query.stages, wants)
         self.columns = replace(self._pipeline.columns, in_place=False)
         self.by_line = self._pipeline.by_line
+        self.shortcuts: Shortcuts[list[pa.RecordBatch]] = Shortcuts()
 
     def map(self, batch: EntryBatch) -> "list[pa.RecordBatch]":
         """Return the rows that survive; thread-safe."""

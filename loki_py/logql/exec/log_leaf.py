@@ -23,6 +23,7 @@ from loki_py.logql.exec.series import (
 )
 from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
+from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.stages.stage import Wants
 from loki_py.logql.template.bounds import Held, check_labels
 from loki_py.model.batch import (
@@ -35,6 +36,7 @@ from loki_py.model.batch import (
 )
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Categories, Labels, Streams
+from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.fragments import no_rows
 from loki_py.scan.spec import Columns
 
@@ -92,9 +94,7 @@ class LogEvaluator:
         self._whole = Pipeline(
             stages, Wants(labels=None, line=bool(stages), hints=hints)
         )
-        self.columns = replace(
-            self._whole.columns, line=True, search=self._filtering.columns.search
-        )
+        self.columns = replace(self._whole.columns, line=True)
         self._held: list[EntryBatch] = []
         self._held_rows = 0
         self._held_bytes = 0
@@ -102,6 +102,7 @@ class LogEvaluator:
         self.rows_matched = 0
         self.keeps_all = self._filtering.is_empty
         self.by_line = self._filtering.by_line
+        self.shortcuts: Shortcuts[LogPartial] = Shortcuts()
 
     def map(self, batch: EntryBatch) -> LogPartial:
         """Return the rows that survive and may be among the result; thread-safe."""
@@ -362,18 +363,13 @@ def with_used_streams(batch: EntryBatch) -> EntryBatch:
 
 def _filtering_stages(stages: Sequence[ast.Stage]) -> Sequence[ast.Stage]:
     """Return the leading stages that decide which lines survive."""
-    filters = (ast.LineFilter, ast.LabelFilterStage)
-    has_label_filter = any(isinstance(s, ast.LabelFilterStage) for s in stages)
-    parsers = (
-        ast.JsonParser,
-        ast.LogfmtParser,
-        ast.RegexpParser,
-        ast.PatternParser,
-        ast.UnpackParser,
-    )
     # A parser applies label filters, wherever they stand, to what it extracts.
-    counted = (*filters, *parsers) if has_label_filter else filters
-    places = [i + 1 for i, stage in enumerate(stages) if isinstance(stage, counted)]
+    parsers_filter = any(isinstance(s, ast.LabelFilterStage) for s in stages)
+    places = [
+        place
+        for place, effects in enumerate(map(effects_of, stages), 1)
+        if effects.drops_rows or (parsers_filter and effects.is_parser)
+    ]
     return stages[: max(places, default=0)]
 
 

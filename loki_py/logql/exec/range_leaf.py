@@ -10,10 +10,7 @@ import numpy as np
 
 from loki_py.errors import LimitExceeded, QueryInvalid
 from loki_py.logql.ast import (
-    Drop,
     Grouping,
-    Keep,
-    LabelFilterStage,
     RangeAggregation,
     RangeFunction,
 )
@@ -38,6 +35,7 @@ from loki_py.logql.exec.table import SlicedTable, Table, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.promoted import QueryFields, split_by_fields
+from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.template.bounds import Held
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet, quote
@@ -45,9 +43,7 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Floats, Labels
 from loki_py.model.rollups import Rollups
 from loki_py.model.runs import TimeRuns
-
-_LABEL_STAGES = LabelFilterStage | Drop | Keep
-"""Stages that read neither the line nor the timestamp."""
+from loki_py.scan.evaluators import Shortcuts
 
 _ORDERED = frozenset(
     {
@@ -189,8 +185,6 @@ class RangeEvaluator:
 
     Attributes:
         fields: what suffices of lines; None where they are needed.
-        counts_times: whether the runs of a fragment suffice, see `map_times`.
-        takes_rollups: whether `map_rollups` can do what `map` does.
         rollup_metadata: see `model.rollups.RollupQuery`.
     """
 
@@ -226,14 +220,22 @@ class RangeEvaluator:
         by_labels = grouping is not None and not grouping.without
         can_sum = by_labels and windows.edges_ns is not None
         counts = samples is entries and self._summary.counts
-        self.counts_times = can_sum and counts and pipeline.is_empty
+        self._counts_times = can_sum and counts and pipeline.is_empty
         stages = aggregation.range.query.stages
         self.rollup_metadata = pipeline.columns.metadata
-        self.takes_rollups = (
+        self._takes_rollups = (
             by_labels
             and not windows.has_gaps
             and (counts or samples is line_bytes)
-            and all(isinstance(stage, _LABEL_STAGES) for stage in stages)
+            and all(effects_of(stage).needs_only_labels for stage in stages)
+        )
+
+    @property
+    def shortcuts(self) -> Shortcuts[tuple[RangePartial, ...]]:
+        return Shortcuts(
+            from_times=self.map_times if self._counts_times else None,
+            from_rollups=self if self._takes_rollups else None,
+            of_parts=self.map_apart,
         )
 
     def map(self, batch: EntryBatch) -> tuple[RangePartial, ...]:
@@ -281,7 +283,7 @@ class RangeEvaluator:
                 yield part, RangePartial(labels, block, matched[part], samples.failure)
 
     def map_times(self, all_runs: Sequence[TimeRuns]) -> tuple[RangePartial, ...]:
-        """Return the counts of runs, as `map` would; where `counts_times`."""
+        """Return the counts of runs, as `map` would."""
         assert self._grouping is not None
         names = tuple(dict.fromkeys(self._grouping.labels))
         partials = []
@@ -357,16 +359,13 @@ class RangeEvaluator:
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
         return _Samples(labels, block, ranks, rows, matched, made, failure, failed_row)
 
-    def add(self, partials: Sequence[RangePartial]) -> None:
+    def add(self, partial: Sequence[RangePartial]) -> None:
         """Take the partial results of a batch; one thread, in scan order.
 
         Raises: QueryInvalid where a sample in a window has an error.
         """
-        for partial in partials:
-            self._add(partial)
-
-    def enough(self, _bound_ns: int) -> bool:
-        return False
+        for each in partial:
+            self._add(each)
 
     def _add(self, partial: RangePartial) -> None:
         if partial.failure is not None:

@@ -17,8 +17,7 @@ from loki_py.logql.exec.range_leaf import (
     entries,
     line_bytes,
 )
-from loki_py.logql.needles import needles_of
-from loki_py.logql.stages.line_filter import literals_of
+from loki_py.logql.prefilter import prefilter_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants, common
 from loki_py.logql.stages.unwrap import unwrapped
@@ -210,7 +209,6 @@ def scan_of(
         columns=evaluator.columns,
         # Of samples with equal timestamps, the one that is added last counts as later.
         newest_first=not evaluator.is_ordered,
-        literals=literals_of(query.stages),
-        needles=needles_of(query.stages),
+        prefilter=prefilter_of(query.stages),
         fields=evaluator.fields,
     )

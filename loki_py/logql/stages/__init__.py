@@ -1,9 +1,10 @@
-"""Pipeline stages on frames; each is a row in `pipeline.STAGES`.
+"""Pipeline stages. Each declares its effects beside its code, and is in `registry`.
 
-Reading order: `stage` (what a stage is given and must do), `pipeline`, `search` (lines
-that readers skip); filters: `line_filter`, `label_filter`, with `regex`, `addresses`
-and `conversions`; parsers: `fields` (the kernels), `extraction` (from fields to
-labels), `parsers` (json, logfmt, unpack), `captures` (regexp, pattern), `promoted`
-(fields that packs store as columns); the rest: `formats` (templates), `drop_keep`,
-`unwrap`. `label_cells` holds extracted labels.
+Reading order: `stage` (the interface), `pipeline`, `search` (skipping stored lines).
+
+Filters: `line_filter` and `label_filter`, with `regex`, `addresses` and `conversions`.
+Parsers: `parsers` (json, logfmt, unpack) and `captures` (regexp, pattern) call the
+kernels in `fields`; `extraction` turns fields into labels, held as `label_cells`;
+`promoted` reads fields that packs store as columns. Others: `formats` (templates),
+`drop_keep`, `decolorize`, `unwrap`.
 """

@@ -1,5 +1,7 @@
 """`| regexp` and `| pattern`: labels from the parts of a line."""
 
+from dataclasses import replace
+
 import numpy as np
 import polars as pl
 
@@ -7,10 +9,14 @@ from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, constant
 from loki_py.logql.patterns import Capture, parse_pattern
 from loki_py.logql.regexps import compile_regexp
-from loki_py.logql.stages.extraction import finish, is_wanted_stem
+from loki_py.logql.stages.extraction import PARSER_EFFECTS, finish, is_wanted_stem
 from loki_py.logql.stages.fields import pattern_fields
 from loki_py.logql.stages.regex import Regex
-from loki_py.logql.stages.stage import Apply, Wants
+from loki_py.logql.stages.stage import (
+    Apply,
+    StageKind,
+    Wants,
+)
 
 
 def regexp(stage: ast.RegexpParser, wants: Wants) -> Apply:
@@ -43,3 +49,9 @@ def pattern(stage: ast.PatternParser, wants: Wants) -> Apply:
         finish(frame, {name: fields.column(name) for name in names}, wants)
 
     return apply if names else lambda _: None
+
+
+_EFFECTS = replace(PARSER_EFFECTS, names_its_labels=True)
+
+REGEXP = StageKind(ast.RegexpParser, regexp, lambda _: replace(_EFFECTS, is_slow=True))
+PATTERN = StageKind(ast.PatternParser, pattern, lambda _: _EFFECTS)

@@ -1,20 +1,20 @@
-"""`| drop`, `| keep` and `| decolorize`."""
+"""`| drop` and `| keep`: remove labels."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import numpy as np
 
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import ERROR, ERROR_DETAILS, Frame, Mask
 from loki_py.logql.stages.label_filter import value_test
-from loki_py.logql.stages.stage import Apply, Wants
-
-# ECMA-48 (ISO 6429) by its own terms, in the order in which they are tried.
-_CONTROL_SEQUENCE = r"(?:\x1b\[|\x{9b})[0-?]*[ -/]*[@-~]"  # parameters, final byte
-_SYSTEM_COMMAND = r"\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)"  # window titles, links
-_CONTROL_STRING = r"\x1b[PX^_][^\x1b]*\x1b\\"  # for devices and programs
-_PLAIN_ESCAPE = r"\x1b[ -/]*[0-~]"  # character sets, cursor kept and restored
-_ESCAPES = f"{_CONTROL_SEQUENCE}|{_SYSTEM_COMMAND}|{_CONTROL_STRING}|{_PLAIN_ESCAPE}"
+from loki_py.logql.stages.stage import (
+    Apply,
+    Effects,
+    StageKind,
+    Wants,
+    Writes,
+)
 
 
 def drop(stage: ast.Drop, wants: Wants) -> Apply:  # noqa: ARG001
@@ -54,26 +54,27 @@ def _matching(target: ast.LabelTarget) -> Callable[[Frame], Mask]:
     return lambda frame: test(frame.value(target.name), len(frame))
 
 
-def reads(stage: ast.Drop | ast.Keep) -> frozenset[str]:
-    """Return the labels whose values decide."""
-    return frozenset(target.name for target in stage.targets if target.matcher)
+def _effects_of(stage: ast.Drop | ast.Keep) -> Effects:
+    return Effects(
+        reads_labels=frozenset(each.name for each in stage.targets if each.matcher),
+        reads_entry=False,
+        writes_line=Writes.NOTHING,
+        writes_labels=Writes.NOTHING,
+        drops_rows=False,
+        is_slow=False,
+        is_overtaken=True,
+    )
 
 
-def dropped_errors(stage: ast.Drop) -> frozenset[str]:
-    """Return the error labels that the stage removes from every line."""
-    names = frozenset(target.name for target in stage.targets if not target.matcher)
-    return names & {ERROR, ERROR_DETAILS}
+def _drop_effects(stage: ast.Drop) -> Effects:
+    names = frozenset(each.name for each in stage.targets if not each.matcher)
+    return replace(_effects_of(stage), always_drops=names & {ERROR, ERROR_DETAILS})
 
 
-def kept_names(stage: ast.Keep) -> frozenset[str]:
-    """Return the only labels that a line can have after the stage."""
-    return frozenset({target.name for target in stage.targets}) | {ERROR, ERROR_DETAILS}
+def _keep_effects(stage: ast.Keep) -> Effects:
+    names = frozenset(each.name for each in stage.targets)
+    return replace(_effects_of(stage), keeps_only=names | {ERROR, ERROR_DETAILS})
 
 
-def decolorize(stage: ast.Decolorize, wants: Wants) -> Apply:  # noqa: ARG001
-    """Strip the escape sequences of terminals from the lines."""
-
-    def apply(frame: Frame) -> None:
-        frame.line = frame.lines.str.replace_all(_ESCAPES, "")
-
-    return apply
+DROP = StageKind(ast.Drop, drop, _drop_effects)
+KEEP = StageKind(ast.Keep, keep, _keep_effects)

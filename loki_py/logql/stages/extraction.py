@@ -19,7 +19,7 @@ from loki_py.logql.exec.frame import (
     with_nulls,
 )
 from loki_py.logql.stages.label_cells import Cells
-from loki_py.logql.stages.stage import Wants
+from loki_py.logql.stages.stage import NO_NAMES, Effects, Wants, Writes
 
 
 def finish(frame: Frame, columns: Mapping[str, pl.Series], wants: Wants) -> None:
@@ -142,3 +142,14 @@ def rows_with_all(frame: Frame, names: Collection[str] | None) -> Mask | None:
             return None
         rows = present_in(values) if rows is None else rows & present_in(values)
     return rows if rows is not None and rows.any() else None
+
+
+PARSER_EFFECTS = Effects(
+    reads_labels=NO_NAMES,
+    writes_line=Writes.NOTHING,
+    writes_labels=Writes.PARTS_OF_LINE,
+    alters_labels=False,
+    drops_rows=False,
+    is_slow=False,
+)
+"""What all parsers have in common."""

@@ -24,7 +24,16 @@ from loki_py.logql.exec.frame import (
     present_in,
 )
 from loki_py.logql.exec.frame import LINE as MADE_LINE
-from loki_py.logql.stages.stage import Apply, Names, Wants, union
+from loki_py.logql.stages.stage import (
+    NO_NAMES,
+    Apply,
+    Effects,
+    Names,
+    StageKind,
+    Wants,
+    Writes,
+    union,
+)
 from loki_py.logql.template import bounds, nodes
 from loki_py.logql.template.bounds import TEXT_BYTES_MAX, Held
 from loki_py.logql.template.errors import TemplateError
@@ -284,26 +293,34 @@ def _set_failures(frame: Frame, filled: Filled) -> None:
         frame.set_error(failed, TEMPLATE_ERROR, filled.details)
 
 
-def line_reads(stage: ast.LineFormat) -> Names:
-    return _filling(stage.template, name=LINE).reads
-
-
-def label_reads(stage: ast.LabelFormat) -> Names:
-    names: Names = frozenset()
-    for one in stage.assignments:
-        read = (
-            frozenset({one.source})
-            if isinstance(one, ast.LabelRename)
-            else _filling(one.template, name=LABEL).reads
-        )
-        names = union(names, read)
-    return names
-
-
-def label_reads_entry(stage: ast.LabelFormat) -> bool:
-    """Return whether the labels that a stage sets depend on more than labels."""
-    return any(
-        _filling(one.template, name=LABEL).reads_entry
-        for one in stage.assignments
-        if not isinstance(one, ast.LabelRename)
+def _line_effects(stage: ast.LineFormat) -> Effects:
+    return Effects(
+        reads_labels=_filling(stage.template, name=LINE).reads,
+        writes_labels=Writes.NOTHING,
+        alters_labels=False,
+        drops_rows=False,
     )
+
+
+def _label_effects(stage: ast.LabelFormat) -> Effects:
+    names: Names = NO_NAMES
+    reads_entry = False
+    for one in stage.assignments:
+        if isinstance(one, ast.LabelRename):
+            names = union(names, frozenset({one.source}))
+        else:
+            template = _filling(one.template, name=LABEL)
+            names = union(names, template.reads)
+            reads_entry |= template.reads_entry
+    return Effects(
+        reads_labels=names,
+        reads_entry=reads_entry,
+        writes_line=Writes.NOTHING,
+        drops_rows=False,
+        names_its_labels=True,
+        is_overtaken=True,
+    )
+
+
+LINE_FORMAT = StageKind(ast.LineFormat, line_format, _line_effects)
+LABEL_FORMAT = StageKind(ast.LabelFormat, label_format, _label_effects)

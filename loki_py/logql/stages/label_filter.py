@@ -15,7 +15,14 @@ from loki_py.logql.stages.conversions import (
     sizes_of,
 )
 from loki_py.logql.stages.regex import anchored
-from loki_py.logql.stages.stage import Apply, Names, Test, Wants
+from loki_py.logql.stages.stage import (
+    Apply,
+    Effects,
+    StageKind,
+    Test,
+    Wants,
+    Writes,
+)
 from loki_py.model.matchers import Matcher, MatchType
 
 LABEL_FILTER_ERROR = "LabelFilterErr"
@@ -46,10 +53,6 @@ def names_of(node: ast.LabelFilter, *, with_error: bool = False) -> frozenset[st
             return frozenset({node.name, "__error__"})
         case _:
             return frozenset({node.name})
-
-
-def reads(stage: ast.LabelFilterStage) -> Names:
-    return names_of(stage.filter, with_error=True)
 
 
 def test_of(node: ast.LabelFilter) -> Test:
@@ -163,3 +166,17 @@ def _ip_test(name: str, pattern: str, *, is_negative: bool) -> Test:
         return rows & (failed | (present & passed))
 
     return test
+
+
+LABEL_FILTER = StageKind(
+    ast.LabelFilterStage,
+    label_filter,
+    lambda stage: Effects(
+        reads_labels=names_of(stage.filter, with_error=True),
+        reads_entry=False,
+        writes_line=Writes.NOTHING,
+        writes_labels=Writes.NOTHING,
+        alters_labels=False,
+        is_slow=False,
+    ),
+)

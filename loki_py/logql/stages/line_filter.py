@@ -1,6 +1,6 @@
 """Line filters: `|= != |~ !~ |> !>`, ip() and `or` chains."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TypeAlias
 
 import numpy as np
@@ -12,7 +12,14 @@ from loki_py.logql.patterns import parse_line_pattern
 from loki_py.logql.stages.addresses import addresses_in
 from loki_py.logql.stages.fields import pattern_fields
 from loki_py.logql.stages.regex import Regex, contains
-from loki_py.logql.stages.stage import Apply, Wants
+from loki_py.logql.stages.stage import (
+    NO_NAMES,
+    Apply,
+    Effects,
+    StageKind,
+    Wants,
+    Writes,
+)
 
 Test: TypeAlias = Callable[[pl.Series], Mask]
 
@@ -56,13 +63,21 @@ def _term_test(op: ast.LineFilterOp, term: ast.LineTerm) -> Test:
             return lambda lines: ~pattern_fields(lines, parts, ()).failed
 
 
-def literals_of(stages: Sequence[ast.Stage]) -> tuple[str, ...]:
-    """Return strings that the leading filters require of every line."""
-    found = []
-    for stage in stages:
-        if not isinstance(stage, ast.LineFilter):
-            break
-        plain = stage.op is ast.LineFilterOp.CONTAINS and len(stage.terms) == 1
-        if plain and stage.terms[0].value and not stage.terms[0].is_ip:
-            found.append(stage.terms[0].value)
-    return tuple(found)
+def literal_of(stage: ast.LineFilter) -> str | None:
+    """Return the string of a plain `|= "…"`; None for any other filter."""
+    term, *others = stage.terms
+    is_plain = stage.op is ast.LineFilterOp.CONTAINS and not (others or term.is_ip)
+    return term.value if is_plain and term.value else None
+
+
+LINE_FILTER = StageKind(
+    ast.LineFilter,
+    line_filter,
+    lambda _: Effects(
+        reads_labels=NO_NAMES,
+        writes_line=Writes.NOTHING,
+        writes_labels=Writes.NOTHING,
+        alters_labels=False,
+        is_slow=False,
+    ),
+)

@@ -22,6 +22,7 @@ from loki_py.logql.exec.frame import (
     with_nulls,
 )
 from loki_py.logql.stages.extraction import (
+    PARSER_EFFECTS,
     by_label,
     is_of_use,
     is_wanted_stem,
@@ -39,7 +40,14 @@ from loki_py.logql.stages.fields import (
     logfmt_keys,
     packed_fields,
 )
-from loki_py.logql.stages.stage import Apply, Names, Wants
+from loki_py.logql.stages.stage import (
+    Apply,
+    Effects,
+    Names,
+    StageKind,
+    Wants,
+    Writes,
+)
 
 JSON_ERROR = "JSONParserErr"
 LOGFMT_ERROR = "LogfmtParserErr"
@@ -250,3 +258,19 @@ def _either(a: Mask | None, b: Mask | None) -> Mask | None:
     if a is None or b is None:
         return b if a is None else a
     return a | b
+
+
+def _effects_of(stage: ast.JsonParser | ast.LogfmtParser) -> Effects:
+    """An expression also overwrites the label of an earlier parser."""
+    if stage.extractions:
+        return replace(PARSER_EFFECTS, alters_labels=True, is_overtaken=True)
+    return PARSER_EFFECTS
+
+
+JSON = StageKind(ast.JsonParser, json, _effects_of)
+LOGFMT = StageKind(ast.LogfmtParser, logfmt, _effects_of)
+UNPACK = StageKind(
+    ast.UnpackParser,
+    unpack,
+    lambda _: replace(PARSER_EFFECTS, writes_line=Writes.PARTS_OF_LINE),
+)

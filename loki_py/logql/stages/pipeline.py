@@ -1,9 +1,7 @@
 """Pipelines: stages in order, each compiled for what the later ones read."""
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
 from itertools import takewhile
-from typing import Any
 
 import numpy as np
 import polars as pl
@@ -18,92 +16,14 @@ from loki_py.logql.exec.frame import (
     metadata_sources,
 )
 from loki_py.logql.exec.stream_table import StreamTable
-from loki_py.logql.required_strings import required_strings
-from loki_py.logql.stages.captures import pattern, regexp
-from loki_py.logql.stages.drop_keep import (
-    decolorize,
-    drop,
-    dropped_errors,
-    keep,
-    kept_names,
-)
-from loki_py.logql.stages.drop_keep import reads as drop_keep_reads
-from loki_py.logql.stages.formats import (
-    label_format,
-    label_reads,
-    label_reads_entry,
-    line_format,
-    line_reads,
-)
-from loki_py.logql.stages.label_filter import early_test_of, label_filter, names_of
-from loki_py.logql.stages.label_filter import reads as label_filter_reads
+from loki_py.logql.stages.label_filter import early_test_of, names_of
 from loki_py.logql.stages.label_filter import test_of as filter_test
-from loki_py.logql.stages.line_filter import line_filter, literals_of, test_of
-from loki_py.logql.stages.parsers import json, logfmt, unpack
+from loki_py.logql.stages.line_filter import literal_of, test_of
 from loki_py.logql.stages.promoted import PromotedFields
-from loki_py.logql.stages.search import LabelValues, LiteralSearch
-from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, common, union
+from loki_py.logql.stages.registry import compile_stage, effects_of
+from loki_py.logql.stages.stage import Apply, Hints, Names, Test, Wants, union
 from loki_py.model.batch import EntryBatch
-from loki_py.model.matchers import Matcher, MatchType
 from loki_py.scan.spec import Columns
-
-Build = Callable[[Any, Wants], Apply]
-
-
-@dataclass(frozen=True, slots=True)
-class StageKind:
-    """How a kind of stage is made, and what it reads.
-
-    Attributes:
-        build: the stage's function, for what later stages want.
-        labels: the label names that it reads.
-        line: whether it reads the line or the timestamp.
-        passes: the only labels that remain after it; None for all.
-        drops: labels that it removes from every row.
-    """
-
-    build: Build
-    labels: Callable[[Any], Names] = lambda _: frozenset()
-    line: Callable[[Any], bool] = lambda _: True
-    passes: Callable[[Any], Names] = lambda _: None
-    drops: Callable[[Any], frozenset[str]] = lambda _: frozenset()
-
-    def wants_before(self, stage: ast.Stage, after: Wants) -> Wants:
-        """Return what the stage and all after it read."""
-        labels = common(after.labels, self.passes(stage))
-        if labels is not None:
-            labels -= self.drops(stage)
-        labels = union(labels, self.labels(stage))
-        return replace(after, labels=labels, line=after.line or self.line(stage))
-
-
-def _never(_: ast.Stage) -> bool:
-    return False
-
-
-STAGES: dict[type, StageKind] = {
-    ast.LineFilter: StageKind(line_filter),
-    ast.JsonParser: StageKind(json),
-    ast.LogfmtParser: StageKind(logfmt),
-    ast.RegexpParser: StageKind(regexp),
-    ast.PatternParser: StageKind(pattern),
-    ast.UnpackParser: StageKind(unpack),
-    ast.LabelFilterStage: StageKind(label_filter, label_filter_reads, _never),
-    ast.LineFormat: StageKind(line_format, line_reads),
-    ast.LabelFormat: StageKind(label_format, label_reads, label_reads_entry),
-    ast.Drop: StageKind(drop, drop_keep_reads, _never, drops=dropped_errors),
-    ast.Keep: StageKind(keep, drop_keep_reads, _never, passes=kept_names),
-    ast.Decolorize: StageKind(decolorize),
-}
-"""Every stage of the language; adding one is a row here and a file beside."""
-
-
-_EXTRACTING = ast.JsonParser | ast.LogfmtParser | ast.UnpackParser
-_PARSERS = _EXTRACTING | ast.RegexpParser | ast.PatternParser
-_REWRITING = ast.LineFormat | ast.UnpackParser | ast.Decolorize
-"""Stages that change the line."""
-_BY_LINE = ast.LineFormat | ast.LabelFormat | ast.Decolorize | ast.RegexpParser
-"""Stages that may take long for a line: they look at each one, or try a pattern."""
 
 
 class Pipeline:
@@ -120,23 +40,21 @@ class Pipeline:
     def __init__(self, stages: Sequence[ast.Stage], wants: Wants) -> None:
         self.is_empty = all(map(_only_drops_errors, stages))
         leading, rest = split_line_filters(stages)
-        self._line_tests = [(literals_of([one]), test_of(one)) for one in leading]
+        self._line_tests = [(literal_of(one), test_of(one)) for one in leading]
         applied: list[Apply] = []
         self.promoted: PromotedFields | None = None
         runs_both = rest[:2] == [ast.JsonParser(), ast.LogfmtParser()]
         self._promoted_count = 2 if runs_both else 1
+        effects = [effects_of(stage) for stage in rest]
         for at, stage in reversed([*enumerate(rest, 1)]):
-            kind = STAGES[type(stage)]
-            applied.append(kind.build(stage, wants))
+            applied.append(compile_stage(stage, wants))
             if at == self._promoted_count and not leading:
                 self.promoted = PromotedFields.of(rest[0], wants, runs_both=runs_both)
-            wants = kind.wants_before(stage, wants)
+            wants = effects[at - 1].wants_before(wants)
         self._stages = applied[::-1]
-        parses = any(isinstance(stage, _EXTRACTING) for stage in stages)
+        parses = any(each.writes_unnamed_labels for each in effects)
         self.extracts_all = parses and wants.labels is None
-        self.by_line = self.extracts_all or any(
-            isinstance(stage, _BY_LINE) for stage in stages
-        )
+        self.by_line = self.extracts_all or any(each.is_slow for each in effects)
         self._reads_line = wants.line
         names = wants.labels
         # Whether a stored name is taken decides what a parsed label is called.
@@ -147,7 +65,6 @@ class Pipeline:
             line=wants.line or bool(self._line_tests),
             metadata=self._metadata,
             in_place=True,
-            search=_search_of(leading, rest),
         )
 
     def run(self, batch: EntryBatch, table: StreamTable) -> Frame:
@@ -177,7 +94,7 @@ class Pipeline:
     def _passing(self, batch: EntryBatch) -> tuple[pl.Series, Rows | None]:
         """Return the lines that pass the leading filters, and their rows unless all."""
         lines, rows = pl.Series(batch.line), None
-        tests = [test for found, test in self._line_tests if batch.found not in found]
+        tests = [test for found, test in self._line_tests if found != batch.found]
         for test in tests:
             keep = test(lines)
             if not keep.all():
@@ -187,18 +104,11 @@ class Pipeline:
         return lines, rows
 
 
-def _search_of(
-    leading: Sequence[ast.LineFilter], rest: Sequence[ast.Stage]
-) -> LiteralSearch | None:
-    inexact = required_strings([each for each in leading if not literals_of([each])])
-    return LiteralSearch(literals_of(leading), required_values(rest), inexact) or None
-
-
 def split_line_filters(
     stages: Sequence[ast.Stage],
 ) -> tuple[list[ast.LineFilter], list[ast.Stage]]:
     """Return the filters that see the stored line, which run first, and the rest."""
-    unchanged = [*takewhile(lambda stage: not isinstance(stage, _REWRITING), stages)]
+    unchanged = [*takewhile(lambda stage: not effects_of(stage).changes_line, stages)]
     filters = [stage for stage in unchanged if isinstance(stage, ast.LineFilter)]
     others = [stage for stage in unchanged if not isinstance(stage, ast.LineFilter)]
     return filters, [*others, *stages[len(unchanged) :]]
@@ -209,32 +119,6 @@ def _only_drops_errors(stage: ast.Stage) -> bool:
     return isinstance(stage, ast.Drop) and all(
         target.name in {ERROR, ERROR_DETAILS} for target in stage.targets
     )
-
-
-def required_values(stages: Sequence[ast.Stage]) -> LabelValues:
-    """Return the values that filters require of labels that only parsers have set.
-
-    A parser finds a value only in a line that contains it, or escapes that spell it.
-    """
-    conditions: list[ast.LabelFilter] = []
-    is_parsed = False
-    for stage in stages:
-        if isinstance(stage, ast.LineFormat | ast.LabelFormat | ast.Decolorize):
-            break
-        is_parsed |= isinstance(stage, _PARSERS)
-        if is_parsed and isinstance(stage, ast.LabelFilterStage):
-            conditions.append(stage.filter)
-    found = []
-    while conditions:
-        match conditions.pop():
-            case ast.AndFilter(left, right):
-                conditions += [left, right]
-            case ast.StringFilter(Matcher(name, MatchType.EQUAL, value)) if value:
-                found.append((name, value))
-            case _:
-                pass
-    # Errors and a federated query's `__tenant_id__` are set after lines were read.
-    return tuple(pair for pair in found if not pair[0].endswith("__"))
 
 
 def hints_of(
@@ -271,7 +155,8 @@ def _early_filters(stages: Sequence[ast.Stage], *, only_sure: bool) -> dict[str,
     """
     filters: dict[str, Test] = {}
     for stage in stages:
-        if only_sure and _changes_labels(stage):
+        effects = effects_of(stage)
+        if effects.alters_labels and (only_sure or not effects.is_overtaken):
             break
         if not isinstance(stage, ast.LabelFilterStage):
             continue
@@ -284,14 +169,7 @@ def _early_filters(stages: Sequence[ast.Stage], *, only_sure: bool) -> dict[str,
     return filters
 
 
-def _changes_labels(stage: ast.Stage) -> bool:
-    """Return whether a stage may change or remove labels that a parser found."""
-    if isinstance(stage, ast.JsonParser | ast.LogfmtParser):
-        return bool(stage.extractions)
-    return isinstance(stage, ast.LabelFormat | ast.Drop | ast.Keep)
-
-
 def _required(stage: ast.Stage) -> Names:
     if isinstance(stage, ast.LabelFilterStage):
         return names_of(stage.filter)
-    return STAGES[type(stage)].labels(stage)
+    return effects_of(stage).reads_labels

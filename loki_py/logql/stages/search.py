@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -15,15 +14,11 @@ from loki_py.logql.required_strings import Clause
 from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
 from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits, Span
-
-LabelValues: TypeAlias = tuple[tuple[str, str], ...]
-"""Pairs of a label's name and its value."""
+from loki_py.scan.prefilter import Prefilter
+from loki_py.scan.spec import Columns, Scan
 
 NEEDLE_BYTES_MAX = 64
 """Only the end of a longer string is searched for, to bound the cost of a false hit."""
-
-CLAUSE_STRINGS_MAX, CLAUSE_BYTES_MIN = 3, 3
-"""More alternatives, or shorter ones, cost as much as the filter itself."""
 
 CASE_BIT = 0x20
 """By which upper and lower case differ in ASCII."""
@@ -118,35 +113,18 @@ def _slices(spans: Sequence[Span]) -> Iterator[list[Span]]:
 
 
 class LiteralSearch:
-    """A `scan.line_search.LineSearch` for the longest needle that is not common.
+    """A `scan.line_search.LineSearch` for the longest needle that is not common."""
 
-    It is false if it has no needle.
-
-    Args:
-        literals: strings that every passing line contains.
-        labels: the values that its parsed labels have.
-        clauses: it has a string of each, in upper or lower case.
-    """
-
-    def __init__(
-        self,
-        literals: Sequence[str],
-        labels: LabelValues = (),
-        clauses: Sequence[Clause] = (),
-    ) -> None:
-        pairs = [*(("", text) for text in literals), *labels]
+    def __init__(self, prefilter: Prefilter) -> None:
+        pairs = [*(("", text) for text in prefilter.literals), *prefilter.parsed]
         needles = [_Needle.of(*pair) for pair in pairs]
         needles += (
-            each
-            for each in map(_Needle.of_clause, clauses)
-            if len(each.strings) <= CLAUSE_STRINGS_MAX
-            and each.size_bytes >= CLAUSE_BYTES_MIN
+            _Needle.of_clause(each.strings)
+            for each in prefilter.lines
+            if each.is_worth_searching and not each.is_exact
         )
         self._needles = sorted(needles, key=lambda needle: -needle.size_bytes)
         self._tables = StreamTables()
-
-    def __bool__(self) -> bool:
-        return bool(self._needles)
 
     def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
@@ -169,3 +147,10 @@ class LiteralSearch:
         needle = self.needle_for(batch.streams, names)
         hits = needle and needle.hits_in(lines.buffers()[2], [(0, offsets_of(lines))])
         return replace(batch.take(hits.rows), found=hits.found) if hits else batch
+
+
+def with_search(scan: Scan) -> Columns:
+    """Return the scan's columns, with a search if its prefilter allows one."""
+    if not scan.prefilter.is_searchable:
+        return scan.columns
+    return replace(scan.columns, search=LiteralSearch(scan.prefilter))

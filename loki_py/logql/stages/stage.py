@@ -1,19 +1,28 @@
-"""The interface of pipeline stages, and what they know about the whole query."""
+"""What a pipeline stage is given, what it must do, and what it declares."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
+from enum import Enum, auto
+from typing import Generic, TypeAlias, TypeVar
 
 from loki_py.logql.exec.frame import Frame, Mask
 
 Apply: TypeAlias = Callable[[Frame], None]
-"""Change a frame in place: filter rows, set labels, replace lines."""
+"""Change a frame in place: filter rows, set labels, replace lines.
+
+The outcome for a row depends only on that row: a query runs its stages on any batches,
+on several threads, and on some rows twice.
+"""
 
 Test: TypeAlias = Callable[[Frame, Mask], Mask]
 """(frame, rows that are looked at) to the rows that pass; may set errors."""
 
 Names: TypeAlias = frozenset[str] | None
 """Label names; None stands for every name."""
+
+NO_NAMES: frozenset[str] = frozenset()
+
+Node = TypeVar("Node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +57,89 @@ class Wants:
 
     def label(self, name: str) -> bool:
         return self.labels is None or name in self.labels
+
+
+class Writes(Enum):
+    """What a stage may put into the line, or into labels."""
+
+    NOTHING = auto()
+    PARTS_OF_LINE = auto()
+    """Only substrings of the line, or what JSON or logfmt escapes in them stand for."""
+    ANYTHING = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Effects:
+    """What a stage reads and changes. Every optimization relies only on this.
+
+    The defaults assume the worst, so an omission makes a query slower, never wrong.
+    Setting the error labels does not count as writing labels.
+
+    Attributes:
+        reads_labels: the labels whose values it uses.
+        reads_entry: whether it uses the line or the timestamp.
+        alters_labels: whether it may change or remove a label that is already set.
+        drops_rows: whether it filters; the filters of `Hints` do not count.
+        is_slow: whether it may take long per line, so that batches must be small.
+        names_its_labels: whether the query names every label that it writes. If not,
+            batches are small, because lines may have thousands of fields.
+        keeps_only: the only labels that remain after it.
+        always_drops: the labels that it removes from every row.
+        is_overtaken: whether earlier parsers apply later label filters although it
+            alters labels. That changes results; it is true only where Loki does it.
+    """
+
+    reads_labels: Names = None
+    reads_entry: bool = True
+    writes_line: Writes = Writes.ANYTHING
+    writes_labels: Writes = Writes.ANYTHING
+    alters_labels: bool = True
+    drops_rows: bool = True
+    is_slow: bool = True
+    names_its_labels: bool = False
+    keeps_only: Names = None
+    always_drops: frozenset[str] = NO_NAMES
+    is_overtaken: bool = False
+
+    @property
+    def changes_line(self) -> bool:
+        return self.writes_line is not Writes.NOTHING
+
+    @property
+    def is_parser(self) -> bool:
+        return self.writes_labels is Writes.PARTS_OF_LINE
+
+    @property
+    def writes_unnamed_labels(self) -> bool:
+        return self.writes_labels is not Writes.NOTHING and not self.names_its_labels
+
+    @property
+    def needs_only_labels(self) -> bool:
+        """Whether it only filters by labels, or removes some."""
+        writes = self.changes_line or self.writes_labels is not Writes.NOTHING
+        return not (self.reads_entry or writes)
+
+    def wants_before(self, after: Wants) -> Wants:
+        """Return what the stage and all later ones read."""
+        labels = common(after.labels, self.keeps_only)
+        if labels is not None:
+            labels -= self.always_drops
+        labels = union(labels, self.reads_labels)
+        return Wants(labels, after.line or self.reads_entry, after.hints)
+
+
+@dataclass(frozen=True, slots=True)
+class StageKind(Generic[Node]):
+    """The implementation of a stage; `registry.STAGES` lists them all.
+
+    Attributes:
+        node: its class in the syntax tree.
+        build: compiles it. It need not produce what later stages do not want.
+    """
+
+    node: type[Node]
+    build: Callable[[Node, Wants], Apply]
+    effects: Callable[[Node], Effects] = lambda _: Effects()
 
 
 def union(a: Names, b: Names) -> Names:

@@ -4,7 +4,6 @@ import time
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import Any
 
 import numpy as np
 
@@ -31,14 +30,13 @@ class StartedTask:
     """A task from its fetch until its results are added.
 
     Attributes:
-        fetched: its `TaskRows`, or its partial results if it is REMOTE; None if
-            it needs no fetch, or was decoded.
+        fetched: None if it needs no fetch, is REMOTE, or was decoded.
     """
 
     task: ScanTask
     fetch_bytes: int
-    fetched: Any = None
-    partials: list[Any] = field(default_factory=list)
+    fetched: TaskRows | None = None
+    partials: list[object] = field(default_factory=list)
     stats: ReadStats = field(default_factory=ReadStats)
 
 
@@ -52,7 +50,8 @@ class Evaluation:
 
     def __init__(self, leaf: LeafScan, context: QueryContext) -> None:
         self._leaf, self._context = leaf, context
-        self.joins_tasks = hasattr(leaf.evaluator, "map_apart")
+        self._shortcuts = leaf.evaluator.shortcuts
+        self.joins_tasks = self._shortcuts.of_parts is not None
         self.is_over = False
         by_line = leaf.evaluator.by_line
         self._batch_rows = BATCH_ROWS_FIRST_BY_LINE if by_line else BATCH_ROWS_FIRST
@@ -92,14 +91,17 @@ class Evaluation:
         task, stats, leaf = started.task, started.stats, self._leaf
         fetched, started.fetched = started.fetched, None
         self._context.checkpoint()
-        if task.partial is not None or task.access is Access.REMOTE:
-            started.partials += [task.partial()] if task.partial else fetched
+        if task.access is Access.REMOTE:
+            return None
+        if task.partial is not None:
+            started.partials.append(task.partial())
             return None
         if task.access is Access.TIMESTAMPS and (
             (runs := task.fragment.read_timestamps(task.columns, stats)) is not None
         ):
+            assert self._shortcuts.from_times is not None
             stats.units_timed += 1
-            started.partials.append(leaf.evaluator.map_times(runs))
+            started.partials.append(self._shortcuts.from_times(runs))
             return None
         return fetched or fetch_rows(task, leaf.scan.columns, stats)
 
@@ -129,7 +131,8 @@ class Evaluation:
             if len(tasks) == 1:
                 partials = [leaf.evaluator.map(batch)]
             else:
-                partials = leaf.evaluator.map_apart(batch, ends - start)
+                assert self._shortcuts.of_parts is not None
+                partials = [*self._shortcuts.of_parts(batch, ends - start)]
             for started, partial in zip(tasks, partials, strict=True):
                 started.partials.append(partial)
             fitting = len(batch) * BATCH_NS // max(time.thread_time_ns() - began_ns, 1)

@@ -14,17 +14,18 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
 from itertools import accumulate, chain
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.evaluation import Evaluation, StartedTask
-from loki_py.querier.exec.rows import TaskRows, fetch_rows
+from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
 from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPacks, UnsplitRows
 from loki_py.scan.duplicates import DuplicateFilter
-from loki_py.scan.fragments import Fragment, FragmentGroup, PeerFragment
+from loki_py.scan.fragments import Fragment, FragmentGroup
 from loki_py.scan.spec import ReadStats
 from loki_py.storage.fetch import REQUESTS_MAX
 
@@ -73,7 +74,7 @@ class _Fetching(NamedTuple):
     """A task, its fetch if it needs one, and its size as a share of a group's."""
 
     started: StartedTask
-    fetch: "Future[Any] | None"
+    fetch: "Future[None] | None"
     share: float
 
     @property
@@ -143,7 +144,7 @@ class LeafRun:
             self.stats.units_unneeded += left
             self._stop()
 
-    def add(self, name: object, partials: Sequence[Any], stats: ReadStats) -> None:
+    def add(self, name: object, partials: Sequence[object], stats: ReadStats) -> None:
         """Take the result of one task."""
         self.tasks_count += 1
         if self.context.explain and len(self.listed) < TASKS_LISTED_MAX:
@@ -168,19 +169,25 @@ class LeafRun:
         return self._queue.bound
 
     @property
+    def _progress(self) -> tuple[int, int]:
+        """The limit of a leaf that stops early, and the rows that have matched."""
+        stop = self.leaf.early_stop
+        assert stop is not None
+        return stop.limit, stop.rows_matched
+
+    @property
     def _rows_needed(self) -> int:
         """The rows to scan for the limit, by the share that has matched so far."""
-        limit, matched = self.leaf.evaluator.limit, self.leaf.evaluator.rows_matched
+        limit, matched = self._progress
         # Beyond the limit, rows that are too old to be returned no longer count.
         per_match = (self._rows_scanned + 1) / (matched + 1) if matched < limit else 1
         return int(ROWS_MARGIN * limit * per_match)
 
     def _is_enough(self, bound: int) -> bool:
         """Return whether no task from this bound on can change the result."""
-        if not self.leaf.stops_early:
-            return False
+        stop = self.leaf.early_stop
         bound_ns = -bound if self.leaf.scan.newest_first else bound
-        return bool(self.leaf.evaluator.enough(bound_ns))
+        return stop is not None and stop.enough(bound_ns)
 
     def _step(self) -> None:
         """Do what needs no waiting; if there is nothing, wait for the oldest task."""
@@ -210,10 +217,10 @@ class LeafRun:
 
     def _falls_short(self, starting: Sequence[StartedTask]) -> bool:
         """Return whether the tasks at work probably have too few rows for the limit."""
-        limit, matched = self.leaf.evaluator.limit, self.leaf.evaluator.rows_matched
+        limit, matched = self._progress
         started = chain(starting, *(each.group for each in self._evaluating))
         rows = sum(each.task.fragment.rows_max for each in started)
-        return bool(matched + rows * (matched + 1) / (self._rows_scanned + 1) < limit)
+        return matched + rows * (matched + 1) / (self._rows_scanned + 1) < limit
 
     def _start_fetching(self) -> bool:
         """Move the next task into the window, if it should start now."""
@@ -268,7 +275,8 @@ class LeafRun:
         group = []
         for _ in range(self._next_group()[0]):
             started, fetch, _ = self._fetching[0]
-            started.fetched = fetch and self.context.result_of(fetch)
+            if fetch is not None:
+                self.context.result_of(fetch)
             self._fetching.popleft()
             self._fetching_bytes -= started.fetch_bytes
             group.append(started)
@@ -312,20 +320,20 @@ class LeafRun:
         self._fetching.clear()
         self._evaluating.clear()
 
-    def _fetch(self, started: StartedTask) -> TaskRows | Sequence[Any]:
-        """Do what waits for other machines; return partial results if REMOTE."""
+    def _fetch(self, started: StartedTask) -> None:
+        """Get a task's rows from another machine; if it is REMOTE, its results."""
         task, stats, fragment = started.task, started.stats, started.task.fragment
         if task.access is Access.REMOTE:
             assert isinstance(fragment, FragmentGroup)
-            peer = fragment.members[0]
-            assert isinstance(peer, PeerFragment)
-            return peer.evaluate(fragment.members, self.leaf.spec, stats)
-        rows = fetch_rows(task, self.leaf.scan.columns, stats)
+            assert self.leaf.spec is not None
+            members = cast("Sequence[PeerFragment]", fragment.members)
+            started.partials += members[0].evaluate(members, self.leaf.spec, stats)
+            return
+        started.fetched = fetch_rows(task, self.leaf.scan.columns, stats)
         # After a row filter, more was fetched than was known before.
         self.context.memory.set(
             started, max(started.fetch_bytes, stats.compressed_bytes)
         )
-        return rows
 
 
 def _is_of_peer(task: ScanTask) -> bool:

@@ -4,10 +4,11 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch
 from loki_py.querier.plan.tasks import ScanTask
-from loki_py.scan.fragments import PeerFragment, no_rows, projected
+from loki_py.scan.fragments import no_rows, projected
 from loki_py.scan.spec import Columns, ReadStats
 
 

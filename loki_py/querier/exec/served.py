@@ -4,16 +4,16 @@ They are planned and run like local ones, but on threads of their own, because t
 queries of this process wait for other processes in turn.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
 from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.cluster.replicas.outbox import Take, responses
 from loki_py.cluster.replicas.partials import leaf_spec_of
 from loki_py.cluster.replicas.serving import Scoped
-from loki_py.logql.exec.log_leaf import LogEvaluator
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.parser import parse
+from loki_py.logql.plan import LogPlan
 from loki_py.logql.query_spec import LeafSpec
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
@@ -58,18 +58,19 @@ class ServedLeaves:
 
         def scan(context: QueryContext) -> ReadStats:
             expr = parse(spec.query.text)
-            planned = spec.query.plan(expr, series_max=0).leaves[spec.leaf]
-            evaluator, samples = planned.evaluator, _Samples(take)
-            is_log = isinstance(evaluator, LogEvaluator)
+            plan, samples = spec.query.plan(expr, series_max=0), _Samples(take)
+            planned = plan.leaves[spec.leaf]
             cache = self._results.of_leaf(spec.query, expr, spec.leaf)
-            leaf = LeafScan(planned.scan, evaluator, is_log, cache=cache)
-            run = LeafRun(leaf, context, threads, None if is_log else samples.add)
+            leaf = LeafScan(
+                planned.scan, planned.evaluator, plan.early_stop, cache=cache
+            )
+            add = None if isinstance(plan, LogPlan) else samples.add
+            run = LeafRun(leaf, context, threads, add)
             planner = Planner(leaf, found, run.stats, duplicates)
             run.scan([planner], planner.unopened(planner.packs))
-            for partial in (
-                evaluator.collected() if isinstance(evaluator, LogEvaluator) else ()
-            ):
-                take(partial)
+            if isinstance(plan, LogPlan):
+                for partial in plan.leaf.evaluator.collected():
+                    take(partial)
             samples.send()
             return run.stats
 
@@ -83,7 +84,7 @@ class ServedLeaves:
 class _Samples:
     """Sends the partial results of a range aggregation, many as one."""
 
-    def __init__(self, take: Callable[[Any], None]) -> None:
+    def __init__(self, take: Take) -> None:
         self._take = take
         self._waiting: list[RangePartial] = []
         self._count = 0
@@ -119,7 +120,7 @@ class ShardCalls:
         spec = leaf_spec_of(request.question)
 
         async def evaluate(take: Take) -> ReadStats:
-            scan, keys = spec.planned().scan, frozenset(request.packs)
+            scan, keys = spec.scan(), frozenset(request.packs)
             found = await self._sources.select_packs(request.tenant, scan, keys)
             return await self._leaves.evaluate(found, spec, take)
 

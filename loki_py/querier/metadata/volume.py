@@ -18,6 +18,7 @@ from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Labels
 from loki_py.model.rollups import Rollups
 from loki_py.querier.limits import LimitBroken
+from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.stream_numbers import StreamNumbers
 
@@ -82,7 +83,6 @@ class VolumeCounter:
     """
 
     by_line = False
-    takes_rollups = True
     rollup_metadata: frozenset[str] = frozenset()
 
     def __init__(self, edges_ns: Timestamps) -> None:
@@ -90,6 +90,10 @@ class VolumeCounter:
         self._edges_ns = edges_ns
         self._dense: dict[int, Part] = {}  # by identity of `streams`
         self._sparse: list[Part] = []
+
+    @property
+    def shortcuts(self) -> Shortcuts[Part]:
+        return Shortcuts(from_runs=self.map_runs, from_rollups=self)
 
     def map(self, batch: EntryBatch) -> Part:
         """Return the volumes of a batch; line bytes count if lines were read."""

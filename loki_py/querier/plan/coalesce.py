@@ -3,8 +3,9 @@
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.querier.plan.tasks import Access, ScanTask
-from loki_py.scan.fragments import FragmentGroup, PeerFragment
+from loki_py.scan.fragments import FragmentGroup
 
 LOCAL_ROWS = 50_000
 """Local tasks that read lines are joined up to about this many rows."""

@@ -27,7 +27,7 @@ from loki_py.model.runs import StreamRuns, run_starts
 from loki_py.querier.plan.fetched_packs import FetchedPack
 from loki_py.scan.fragments import Fragment, cache_key_of
 from loki_py.scan.line_fields import WantedFields
-from loki_py.scan.needles import RowFilter
+from loki_py.scan.prefilter import RowFilter
 from loki_py.scan.spec import Columns, ReadStats
 
 T = TypeVar("T")

@@ -12,7 +12,7 @@ The steps, in order; each drops work or makes it cheaper:
 Steps that need a pack's footer run only when the scan gets near the pack.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import Any, Protocol
@@ -21,7 +21,9 @@ import numpy as np
 
 from loki_py.chunks.pack.bloom_filters import BloomQuery, bloom_read
 from loki_py.chunks.pack.reader import promoted_share
+from loki_py.cluster.peer_fragments import PeerFragment
 from loki_py.logql.query_spec import LeafSpec
+from loki_py.logql.stages.search import with_search
 from loki_py.model.tombstones import FOR_EVER
 from loki_py.querier.plan.coalesce import coalesced
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
@@ -37,7 +39,8 @@ from loki_py.querier.plan.tasks import (
 )
 from loki_py.querier.plan.tombstones import Tombstones
 from loki_py.scan.duplicates import DuplicateFilter
-from loki_py.scan.fragments import Fragment, PeerFragment
+from loki_py.scan.evaluators import EarlyStop, Evaluator, RollupEvaluator
+from loki_py.scan.fragments import Fragment
 from loki_py.scan.overlaps import Overlaps
 from loki_py.scan.scopes import END_NS, FIRST_NS, Scope
 from loki_py.scan.spec import ReadStats, Scan
@@ -62,7 +65,7 @@ class LeafCache(Protocol):
 
     def find(
         self, fragments: dict[bytes, Fragment], stats: ReadStats
-    ) -> dict[bytes, Any]:
+    ) -> dict[bytes, object]:
         """Return the partial results that are cached under the keys. Blocking."""
         ...
 
@@ -76,17 +79,19 @@ class LeafScan:
     """A leaf of the logical plan, and what may be used for it.
 
     Attributes:
-        evaluator: a `logql.plan.Evaluator`. It may offer `counts_times` with
-            `map_times`, `takes_rollups` with `map_rollups`, `map_runs` and `map_apart`.
-        stops_early: whether the newest (or oldest) rows may be enough.
+        early_stop: None if all entries must be read.
         spec: from which other processes plan the same leaf; None if they cannot.
     """
 
     scan: Scan
-    evaluator: Any
-    stops_early: bool = False
+    evaluator: Evaluator[Any]
+    early_stop: EarlyStop | None = None
     spec: LeafSpec | None = None
     cache: LeafCache | None = None
+
+    @property
+    def stops_early(self) -> bool:
+        return self.early_stop is not None
 
     def bound_of(self, fragment: Fragment) -> int:
         """Return what fragments are sorted by: their newest or oldest timestamp."""
@@ -117,6 +122,8 @@ class Planner:
         duplicates: DuplicateFilter | None = None,
     ) -> None:
         self._leaf, self._found = leaf, found
+        self._columns = with_search(leaf.scan)
+        self._shortcuts = leaf.evaluator.shortcuts
         self._tombstones = Tombstones(found.tombstones)
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
         in_order = leaf.sorted_packs(found.packs)
@@ -138,10 +145,11 @@ class Planner:
 
     def unopened(self, packs: Sequence[PackFragment]) -> list[UnopenedPacks]:
         """Return sorted packs as items of the task queue; in groups for rollups."""
-        if not getattr(self._leaf.evaluator, "takes_rollups", False):
+        if (evaluator := self._shortcuts.from_rollups) is None:
             return [UnopenedPacks(p, partial(self._pack_tasks, p)) for p in packs]
+        plan = partial(self._rollup_tasks, evaluator)
         return [
-            UnopenedPacks(some[0], partial(self._rollup_tasks, some), len(some))
+            UnopenedPacks(some[0], partial(plan, some), len(some))
             for some in counted_together(packs)
         ]
 
@@ -157,11 +165,16 @@ class Planner:
             return []
         return self._row_tasks(live.row_groups(stats), stats)
 
-    def _rollup_tasks(self, packs: Sequence[PackFragment], stats: ReadStats) -> Planned:
+    def _rollup_tasks(
+        self,
+        evaluator: RollupEvaluator[object],
+        packs: Sequence[PackFragment],
+        stats: ReadStats,
+    ) -> Planned:
         """Return a task for what rollups count, and the rows that they leave."""
         lives = (self._tombstones.live(pack, stats) for pack in packs)
         whole = [self._task_of(live) for live in lives if live is not None]
-        tasks, left = rolled_up(whole, self._leaf.evaluator, stats)
+        tasks, left = rolled_up(whole, evaluator, stats)
         rest = (UnopenedPacks(g, partial(self._row_tasks, g)) for g in left if g.rows)
         return [*tasks, *rest]
 
@@ -187,7 +200,7 @@ class Planner:
             rows_count = max(rows_count, rows_min, 1)
             leading, rest = groups.split_leading(rows_count, newest_first=newest_first)
             size = TASK_LINE_BYTES if rows_min else TASK_LINE_BYTES // 2
-            size *= 2 if self._leaf.scan.columns.search else 1
+            size *= 2 if self._columns.search else 1
             tasks = [*map(self._row_groups_task, leading.split(size))]
             if newest_first:
                 tasks.reverse()  # of rows with equal timestamps, the last comes first
@@ -202,7 +215,7 @@ class Planner:
         # A delete predicate or a hash needs the lines, not fields derived from them.
         fields = None if task.has_filters else scan.fields
         # The row filter would see a tenant's own labels, not those of the query.
-        row_filter = None if task.relabel else scan.needles.row_filter
+        row_filter = None if task.relabel else scan.prefilter.row_filter
         groups = replace(groups, row_filter=row_filter, fields=fields)
         return replace(task, fragment=groups)
 
@@ -211,7 +224,7 @@ class Planner:
         leaf, scan, relabel = self._leaf, self._leaf.scan, self._found.relabel
         tombstones = self._tombstones.touching(fragment)
         duplicates = self._duplicates if self._overlaps(fragment) else None
-        columns = scan.columns
+        columns = self._columns
         if tombstones:
             columns = self._tombstones.columns_for(columns)
         elif scan.rows_wanted:
@@ -226,7 +239,7 @@ class Planner:
         if not (tombstones or duplicates or relabel):
             if isinstance(fragment, PeerFragment):
                 access = Access.REMOTE if leaf.spec and fragment.call_key else access
-            elif fragment.is_local and getattr(leaf.evaluator, "counts_times", False):
+            elif fragment.is_local and self._shortcuts.from_times:
                 access = Access.TIMESTAMPS
         return ScanTask(fragment, access, columns, duplicates, tombstones, relabel)
 
@@ -259,8 +272,7 @@ class Planner:
 
     def _with_run_bytes(self, task: ScanTask) -> list[ScanTask]:
         """Take line bytes from a fragment's metadata, if that is all a leaf needs."""
-        map_runs: Callable[[Fragment], Any] | None
-        map_runs = getattr(self._leaf.evaluator, "map_runs", None)
+        map_runs = self._shortcuts.from_runs
         sums = map_runs(task.fragment) if map_runs and not task.has_filters else None
         if sums is None:
             return [task]
@@ -274,7 +286,7 @@ class Planner:
         streams = self._found.packs[0].streams
         relabel = self._found.relabel
         return BloomQuery.of(
-            self._leaf.scan.needles, relabel(streams) if relabel else streams
+            self._leaf.scan.prefilter, relabel(streams) if relabel else streams
         )
 
     def _pruned(self, groups: RowGroups, stats: ReadStats) -> RowGroups:

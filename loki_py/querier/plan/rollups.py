@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import cast
 
 import numpy as np
 import numpy.typing as npt
@@ -11,6 +11,7 @@ from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
 from loki_py.model.runs import StreamRuns
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.scan.evaluators import RollupEvaluator
 from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
@@ -33,7 +34,7 @@ def counted_together(packs: Sequence[PackFragment]) -> Iterator[list[PackFragmen
 
 
 def rolled_up(
-    tasks: Sequence[ScanTask], evaluator: Any, stats: ReadStats
+    tasks: Sequence[ScanTask], evaluator: RollupEvaluator[object], stats: ReadStats
 ) -> tuple[list[ScanTask], list[RowGroups]]:
     """Return a task for what rollups count, if anything, and the rows that they leave.
 

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Any
 
 from loki_py.chunks.pack.byte_ranges import ByteRange
 from loki_py.model.labels import LabelSet
@@ -71,7 +70,7 @@ class ScanTask:
     tombstones: StreamRemovals | None = None
     relabel: Relabel | None = None
     cache_key: bytes = b""
-    partial: Callable[[], Any] | None = None
+    partial: Callable[[], object] | None = None
 
     @property
     def has_filters(self) -> bool:

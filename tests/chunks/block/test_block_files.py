@@ -5,6 +5,7 @@ import pyarrow as pa
 import pytest
 from fakes.attack import assert_cuts_are_noticed
 from fakes.entry_batches import batch_of, entry_rows, rows_of
+from fakes.searches import search_for
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -23,7 +24,6 @@ from loki_py.errors import (
     TruncatedData,
     UnknownVersion,
 )
-from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.scan.spec import Columns
 
@@ -282,7 +282,7 @@ def test_damaged_line_that_is_only_searched_is_noticed(monkeypatch):
     file = opened(bytes(data))
     a, b = (file.select("t1", only(file, x), **ALL_TIME)[0] for x in (A, B))
     monkeypatch.setattr(block_rows, "SEARCHED_ROWS_MIN", 1)
-    searched = Columns(search=LiteralSearch(["line 39"]))
+    searched = Columns(search=search_for("line 39"))
 
     with pytest.raises(BadChecksum, match="lines from row"):
         file.read(a, searched)

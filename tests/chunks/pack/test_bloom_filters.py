@@ -3,12 +3,14 @@
 import itertools
 import random
 import string
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 from fakes.entry_batches import batch_of
 from fakes.packs import released_packs, selection_of, stored_packs
+from fakes.searches import prefilter_with
 from test_packs import opened, written
 
 from loki_py.chunks.pack.bloom_filters import (
@@ -21,7 +23,7 @@ from loki_py.chunks.pack.bloom_filters import (
 from loki_py.chunks.pack.footer import UNNAMED_WINDOW
 from loki_py.chunks.pack.reader import row_read
 from loki_py.model.batch import with_names_in_rest
-from loki_py.scan.needles import LabelNeedle, Needles
+from loki_py.scan.prefilter import LabelNeedle, Prefilter
 from loki_py.scan.spec import Columns
 
 WORDS = ("GET", "status=500", "trace_id=", "ÄÖ", "level=Error", " ", '"', "/api/v1/")
@@ -55,7 +57,9 @@ class Groups:
 
     def holding(self, *lines, labels=()):
         """Return which may have the needles; None if filters cannot tell."""
-        query = BloomQuery.of(Needles(lines, labels), self.selection.streams)
+        query = BloomQuery.of(
+            replace(prefilter_with(*lines), labels=labels), self.selection.streams
+        )
         if query is None:
             return None
         found = self.pack.run(bloom_read(self.selection, query))
@@ -109,7 +113,7 @@ def test_clauses_hold_together_and_alternatives_each_alone():
 
 @pytest.mark.parametrize("clauses", [(), (("a",),), (("0123456789abcdef", "a"),)])
 def test_too_short_texts_tell_nothing(clauses):
-    assert BloomQuery.of(Needles(clauses), []) is None
+    assert BloomQuery.of(prefilter_with(*clauses), []) is None
 
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
@@ -166,11 +170,11 @@ def test_filters_of_released_packs_find_what_the_packs_hold():
         batch = pack.run(row_read(whole, Columns()))
         for line in source.choices(batch.line.to_pylist(), k=20):
             start = source.randrange(len(line) + 1)
-            assert rows_with(Needles(((line[start : start + 30],),)))
+            assert rows_with(prefilter_with((line[start : start + 30],)))
         for name, values in batch.metadata.items():
             needle = LabelNeedle(name, values.drop_null()[0].as_py())
-            assert rows_with(Needles(labels=((needle,),)))
-        if not rows_with(Needles((("6c0f5e1a7b9d3c24e8a0b1f2d3c4e5f6a7b8",),))):
+            assert rows_with(Prefilter(labels=((needle,),)))
+        if not rows_with(prefilter_with(("6c0f5e1a7b9d3c24e8a0b1f2d3c4e5f6a7b8",))):
             skipping.add((pack.footer.version, pack.footer.filters.in_grid))
 
     assert skipping >= {(2, False), (2, True)}
@@ -258,5 +262,5 @@ def test_filters_that_name_no_window_are_searched_with_the_first_one():
         lines = pack.run(row_read(selection, Columns())).line.to_pylist()
         assert pack.footer.filters.window == UNNAMED_WINDOW
         for text in (line[start:][:14] for line in lines[:20] for start in (0, 5, 9)):
-            if query := BloomQuery.of(Needles(((text,),)), selection.streams):
+            if query := BloomQuery.of(prefilter_with((text,)), selection.streams):
                 assert pack.run(bloom_read(selection, query))

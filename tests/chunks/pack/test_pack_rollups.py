@@ -79,7 +79,7 @@ def result_of(pack, query, *, rolled_up, exclude=None, more=(), every=1, **times
     packs = [p for p, own in zip(packs, chunks, strict=True) if own.selection]
     chunks = [each for each in chunks if each.selection]
     found, left = None, [each.selection for each in chunks]
-    if rolled_up and evaluator.takes_rollups:
+    if rolled_up and evaluator.shortcuts.from_rollups:
         found, left = rollups_of(packs, chunks, evaluator, exclude)
     if found:
         evaluator.add(evaluator.map_rollups(streams, found))

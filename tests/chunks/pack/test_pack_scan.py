@@ -9,6 +9,7 @@ import polars as pl
 import pytest
 from fakes.entry_batches import rows_of
 from fakes.packs import released_packs, selection_of, stored_packs
+from fakes.searches import prefilter_with, search_for
 from test_packs import opened, sorted_batch, written
 
 from loki_py.base.encoding.string_views import is_viewed
@@ -20,7 +21,7 @@ from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.scan import scanned
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
-from loki_py.logql.stages.search import LiteralSearch
+from loki_py.logql.stages.search import LiteralSearch, with_search
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.scan.spec import Columns
 
@@ -63,7 +64,7 @@ def scan(pack, selection, columns):
 def test_hits_have_their_own_metadata(pack, metadata, time, every, word):
     selection = selection_of(pack, pack.footer.chunks[::every], **time)
     whole = pack.run(row_read(selection, Columns(metadata=metadata)))
-    search = LiteralSearch([], (), [(word,)])
+    search = LiteralSearch(prefilter_with((word,)))
 
     found = scan(pack, selection, Columns(metadata=metadata, search=search))
 
@@ -85,7 +86,7 @@ def test_one_stream_has_the_rows_that_it_has_among_all(pack):
 
 def test_needle_that_most_lines_have_is_used_only_once(pack):
     selection = selection_of(pack)
-    columns = Columns(search=LiteralSearch([], (), [("line", "rare")]))
+    columns = Columns(search=LiteralSearch(prefilter_with(("line", "rare"))))
 
     first, second = (rows_of(scan(pack, selection, columns).batch) for _ in range(2))
 
@@ -102,7 +103,7 @@ def test_lengths_between_the_lines_of_a_page_are_no_hits(needle, monkeypatch):
     rows = [({"app": "a"}, n, dice.choice(texts), {}) for n in range(300)]
     pack = opened(written(sorted_batch(rows), row_group_bytes=700)[0])
 
-    found = scan(pack, selection_of(pack), Columns(search=LiteralSearch([needle])))
+    found = scan(pack, selection_of(pack), Columns(search=search_for(needle)))
 
     assert [r[:4] for r in rows_of(found.batch)] == [r for r in rows if needle in r[2]]
 
@@ -112,7 +113,7 @@ def test_packs_of_earlier_releases_are_searched():
         every = rows_of(each.run(row_read(selection_of(each), Columns())))
         word = max(every[-1][2].split(), key=len)[:30]
 
-        found = scan(each, selection_of(each), Columns(search=LiteralSearch([word])))
+        found = scan(each, selection_of(each), Columns(search=search_for(word)))
 
         assert rows_of(found.batch) == [row for row in every if word in row[2]]
 
@@ -130,7 +131,7 @@ def test_transient_lines_are_views(pack):
 def test_pack_of_empty_lines_is_searched_without_harm():
     rows = [({"app": "a"}, n, "", {"id": str(n)}) for n in range(3)]
     pack = opened(written(sorted_batch(rows))[0])
-    columns = Columns(search=LiteralSearch(["x"]))
+    columns = Columns(search=search_for("x"))
 
     found = scan(pack, selection_of(pack), columns)
 
@@ -167,7 +168,7 @@ def random_pack(dice):
 
 
 def assert_read_as_if_alone(parts, columns, word=""):
-    searched = replace(columns, search=LiteralSearch([word]) if word else None)
+    searched = replace(columns, search=search_for(word) if word else None)
 
     found = list(scanned(parts, searched))
 
@@ -220,7 +221,7 @@ def test_promoted_fields_of_version_2_have_their_own_order_in_each_pack():
     }
 
     def fields_of(some):
-        found = scanned(some, leaf.scan.columns, fields=leaf.scan.fields)
+        found = scanned(some, with_search(leaf.scan), fields=leaf.scan.fields)
         return [
             {
                 name: values.to_pylist()

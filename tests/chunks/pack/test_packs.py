@@ -26,8 +26,8 @@ from loki_py.chunks.pack.selection import PackSelection
 from loki_py.chunks.pack.writer import PackWriter
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.errors import BadMagic, CorruptData, TruncatedData, UnknownVersion
-from loki_py.logql.needles import needles_of
 from loki_py.logql.parser import parse
+from loki_py.logql.prefilter import prefilter_of
 from loki_py.model.batch import METADATA_COLUMNS_MAX
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.scan.spec import Columns
@@ -394,7 +394,7 @@ def test_a_footer_goes_with_its_pack_without_garbage_collection():
 def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
     pack = opened(SMALL)
     whole = selection_of(pack, start_ns=1)
-    row_filter = needles_of(parse(f'{{a="b"}} {stages}').stages).row_filter
+    row_filter = prefilter_of(parse(f'{{a="b"}} {stages}').stages).row_filter
     read = filter_read(whole, row_filter)
 
     found = pack.run(row_read(pack.run(read), Columns()))

@@ -49,6 +49,10 @@ QUERIES = [
 ]
 
 
+def leaf_of(spec):
+    return spec.query.plan(parse(spec.query.text)).leaves[spec.leaf]
+
+
 def question_about(text, **changes):
     asked = QuerySpec(text, 0, 60 * S, 10 * S, 7, forward=False)
     return LeafSpec(replace(asked, **changes), 0)
@@ -86,7 +90,7 @@ async def test_answer_is_the_same_as_of_rows_that_are_here(text):
     await ingester.push("t", batch_of(ROWS[:70]))
     await ingester.push("t", batch_of(ROWS[70:]))
     question = question_about(text)
-    leaf = question.planned()
+    leaf = leaf_of(question)
     local = (await ingester.select("t", leaf.scan)).fragments
     here = [leaf.evaluator.map(u.read(leaf.scan.columns, ReadStats())) for u in local]
     async with served(ingester) as (client, _):
@@ -150,7 +154,7 @@ async def test_rows_larger_than_a_message_come_in_pieces():
     )
     question = question_about('{app="a"}', limit=100)
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.planned().scan)
+        found = await client.select("t", question.scan())
         unit = found.fragments[0].restrict(Scope(np.ones(1, np.bool_), ALWAYS))
         partials = await asyncio.to_thread(unit.evaluate, [unit], question, ReadStats())
 
@@ -164,15 +168,13 @@ async def test_only_the_rows_of_the_share_are_evaluated():
     await ingester.push("t", batch_of(ROWS))
     question = question_about('count_over_time({app=~".+"}[60s])', step_ns=60 * S)
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.planned().scan)
+        found = await client.select("t", question.scan())
         unit = found.fragments[0]
         only_b = np.array([labels.get("app") == "b" for labels in unit.streams])
         share = Scope(only_b, ((0, 10 * S), (50 * S, 60 * S)))
         mine = unit.restrict(share)
         partials = await asyncio.to_thread(mine.evaluate, [mine], question, ReadStats())
-        rows = await asyncio.to_thread(
-            mine.read, question.planned().scan.columns, ReadStats()
-        )
+        rows = await asyncio.to_thread(mine.read, question.scan().columns, ReadStats())
 
     assert outcome_of(question, partials).rows_matched == 9 + 10
     assert len(rows) == 9 + 10
@@ -198,7 +200,7 @@ async def test_many_units_are_evaluated_in_few_calls():
         await ingester.push("t", batch_of([row, ({"app": "c"}, n, "x")]))
     question = question_about('count_over_time({app=~".+"}[60s])')
     async with served(ingester) as (client, _):
-        found = await client.select("t", question.planned().scan)
+        found = await client.select("t", question.scan())
         share = Scope(np.ones(2, np.bool_), ALWAYS)
         units = [replace(unit, scope=share) for unit in found.fragments]
         few = grouped(units)
@@ -218,7 +220,7 @@ async def test_many_units_are_evaluated_in_few_calls():
 async def test_work_that_takes_long_says_that_it_goes_on():
     """So that a call may last longer than its peer may be silent."""
     question = question_about('{app="a"}')
-    partial = question.planned().evaluator.map(batch_of(ROWS))
+    partial = leaf_of(question).evaluator.map(batch_of(ROWS))
     outbox = Outbox(asyncio.get_running_loop(), heartbeat_s=0.001)
 
     sign = await outbox.next()
@@ -234,7 +236,7 @@ async def test_units_of_peers_with_other_plans_are_read_instead():
     ingester = FakeIngester()
     await ingester.push("t", batch_of(ROWS))
     async with served(ingester) as (client, _):
-        found = await client.select("t", question_about('{app="a"}').planned().scan)
+        found = await client.select("t", question_about('{app="a"}').scan())
         unit = found.fragments[0]
         shared = unit.restrict(Scope(np.ones(len(unit.streams), np.bool_), ALWAYS))
         unit.selection.header.evaluates = "other"

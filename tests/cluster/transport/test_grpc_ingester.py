@@ -39,6 +39,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.ring.desc import InstanceDesc, InstanceState, Placement
+from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Columns, ReadStats, Scan, Skipped
 from loki_py.wire.messages import ColumnsDesc, FlushRequest, ReadRequest
 
@@ -51,7 +52,8 @@ def read_of(tenant, session):
 
 
 def scan_of(*, columns=None, literals=(), matchers=EVERY_APP):
-    return Scan(matchers, 0, 1_000, columns or Columns(), literals=literals)
+    prefilter = Prefilter.of_literals(*literals)
+    return Scan(matchers, 0, 1_000, columns or Columns(), prefilter=prefilter)
 
 
 async def test_pushed_batch_arrives_as_it_was_sent():

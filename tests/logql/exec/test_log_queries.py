@@ -156,7 +156,7 @@ def test_literals_that_lines_must_hold_are_told_to_the_reader():
 
     (leaf,) = plan_of(expr, start_ns=0, end_ns=1).leaves
 
-    assert leaf.scan.literals == ("x",)
+    assert leaf.scan.prefilter.literals == ("x", "q")
 
 
 @pytest.mark.parametrize("last", [2, 3])

@@ -72,7 +72,7 @@ def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
     rows.add(rows.map(EntryBatch(STREAMS, stream, np.concatenate(times), None)))
     counts.add(counts.map_times([runs_of(STREAMS, times, unused)]))
 
-    assert counts.counts_times
+    assert counts.shortcuts.from_times
     assert series_of(by_run) == series_of(by_row)
     assert counts.rows_matched == rows.rows_matched
 
@@ -90,7 +90,7 @@ def test_runs_are_counted_as_their_rows_are(query, step_s, unused, rows_max):
 )
 def test_times_do_not_suffice_for_every_count(query):
     """Lines, all labels, or windows that no row of edges makes need the rows."""
-    assert not plan(query, 60).leaves[0].evaluator.counts_times
+    assert not plan(query, 60).leaves[0].evaluator.shortcuts.from_times
 
 
 def test_long_range_with_a_tiny_step_needs_no_array_of_its_buckets():
@@ -98,7 +98,7 @@ def test_long_range_with_a_tiny_step_needs_no_array_of_its_buckets():
 
     [leaf] = plan_of(query, start_ns=0, end_ns=10, step_ns=1).leaves
 
-    assert not leaf.evaluator.counts_times
+    assert not leaf.evaluator.shortcuts.from_times
 
 
 def times_of(entries, scan):
@@ -141,7 +141,7 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
     )
     (leaf,) = runs_plan.leaves
 
-    assert leaf.evaluator.counts_times
+    assert leaf.evaluator.shortcuts.from_times
     runs = times_of(entries, leaf.scan)
     leaf.evaluator.add(leaf.evaluator.map_times([runs]))
 

@@ -3,18 +3,20 @@
 import numpy as np
 import pyarrow as pa
 import pytest
+from fakes.searches import prefilter_with, search_for
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from loki_py.logql.exec.log_leaf import filtering, surviving
 from loki_py.logql.exec.stream_table import StreamTable
 from loki_py.logql.parser import parse
+from loki_py.logql.prefilter import prefilter_of
 from loki_py.logql.stages import search
-from loki_py.logql.stages.pipeline import required_values
 from loki_py.logql.stages.search import LiteralSearch
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.scan.line_search import SEARCHED_ROWS_MIN
+from loki_py.scan.prefilter import Prefilter
 
 TEXTS = st.lists(st.sampled_from([*'abé"\\\ufffd', "a" * 40]), max_size=5).map("".join)
 
@@ -35,8 +37,10 @@ def batch_of(lines, labels=(), **metadata):
 def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_bytes):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(search, "SLICE_BYTES", slice_bytes)
-        literal = LiteralSearch([text]).matching(batch_of(lines))
-        value = LiteralSearch([], (("a", text),)).matching(batch_of(lines))
+        literal = search_for(text).matching(batch_of(lines))
+        value = LiteralSearch(Prefilter(parsed=(("a", text),))).matching(
+            batch_of(lines)
+        )
 
     found = literal.line.to_pylist()
     assert [x for x in found if text in x] == [x for x in lines if text in x]
@@ -53,7 +57,7 @@ def test_lines_with_the_text_are_found_wherever_slices_end(lines, text, slice_by
     st.lists(st.text("abB@é", min_size=3, max_size=4), min_size=1, max_size=3),
 )
 def test_lines_with_one_of_some_strings_are_found_in_any_case(lines, clause):
-    found = LiteralSearch([], (), [tuple(clause)]).matching(batch_of(lines))
+    found = LiteralSearch(prefilter_with(tuple(clause))).matching(batch_of(lines))
 
     def folded(text):
         return bytes(byte | search.CASE_BIT for byte in text.encode())
@@ -66,13 +70,15 @@ def test_lines_with_one_of_some_strings_are_found_in_any_case(lines, clause):
 def test_value_that_may_come_from_outside_the_line_is_not_searched_for(has):
     batch = batch_of(["a=1"], **has)
 
-    assert LiteralSearch([], (("level", "error"),)).matching(batch) is batch
+    assert (
+        LiteralSearch(Prefilter(parsed=(("level", "error"),))).matching(batch) is batch
+    )
 
 
 def test_tenant_of_a_federated_query_is_not_searched_for():
     query = parse('{a="b"} | json | __tenant_id__="one" | user="two"')
 
-    assert required_values(query.stages) == (("user", "two"),)
+    assert prefilter_of(query.stages).parsed == (("user", "two"),)
 
 
 @pytest.mark.parametrize(
@@ -105,14 +111,15 @@ def test_search_keeps_every_line_that_passes(pipeline, is_searched):
         '{"_entry":"user=\\u0061nn"}',
     ]
     batch = batch_of(lines)
-    stages = filtering(parse('{a="b"} | ' + pipeline).stages)
+    query = parse('{a="b"} | ' + pipeline)
+    stages, prefilter = filtering(query.stages), prefilter_of(query.stages)
 
     def passing(batch):
         return batch.take(surviving(stages, batch, StreamTable(batch.streams))).line
 
-    assert (stages.columns.search is not None) == is_searched
+    assert prefilter.is_searchable == is_searched
     assert len(passing(batch)) > 0
     if is_searched:
-        found = stages.columns.search.matching(batch)
+        found = LiteralSearch(prefilter).matching(batch)
         assert len(found) < len(lines)
         assert passing(found) == passing(batch)

@@ -1,4 +1,4 @@
-"""Needles: texts that lines must have, taken from filters without a doubt."""
+"""Prefilter: texts that lines must have, taken from filters without a doubt."""
 
 import random
 from itertools import product
@@ -6,8 +6,8 @@ from itertools import product
 import pytest
 
 from loki_py.logql.literals import TextInvalid
-from loki_py.logql.needles import needles_of
 from loki_py.logql.parser import parse
+from loki_py.logql.prefilter import prefilter_of
 from loki_py.logql.regexps import compile_regexp
 from loki_py.logql.required_strings import regexp_clauses
 
@@ -31,9 +31,9 @@ from loki_py.logql.required_strings import regexp_clauses
     ],
 )
 def test_needles_of_filters(filters, expected):
-    needles = needles_of(parse(f'{{a="b"}} {filters}').stages)
+    needles = prefilter_of(parse(f'{{a="b"}} {filters}').stages)
 
-    assert needles.lines == expected
+    assert tuple(each.strings for each in needles.lines) == expected
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_needles_of_filters(filters, expected):
     ],
 )
 def test_needles_of_label_filters(stages, expected):
-    needles = needles_of(parse(f'{{a="b"}} {stages}').stages)
+    needles = prefilter_of(parse(f'{{a="b"}} {stages}').stages)
 
     assert list(map(list, needles.labels)) == expected
 

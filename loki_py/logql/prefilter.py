@@ -1,4 +1,4 @@
-"""Needles of a query: the strings and labels that its filters require of an entry."""
+"""Derive from a query's filters which strings and labels an entry must have."""
 
 from collections.abc import Sequence
 
@@ -7,36 +7,67 @@ from loki_py.logql.exec.frame import DUPLICATE_SUFFIX
 from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.required_strings import ALTERNATIVES_MAX, required_strings
 from loki_py.logql.stages.label_filter import names_of
-from loki_py.logql.stages.pipeline import Pipeline
-from loki_py.logql.stages.stage import Wants
+from loki_py.logql.stages.line_filter import literal_of
+from loki_py.logql.stages.pipeline import Pipeline, split_line_filters
+from loki_py.logql.stages.registry import effects_of
+from loki_py.logql.stages.stage import Wants, Writes
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.scan.needles import LabelNeedle, Needles
+from loki_py.scan.prefilter import LabelNeedle, LineNeedle, Prefilter
 
 _Labels = tuple[LabelNeedle, ...]
 
-_PARSERS = ast.JsonParser | ast.LogfmtParser | ast.RegexpParser | ast.PatternParser
-"""Stages that set labels to parts of the line, and change nothing else."""
 
-
-def needles_of(stages: Sequence[ast.Stage]) -> Needles:
+def prefilter_of(stages: Sequence[ast.Stage]) -> Prefilter:
     """Return what entries that pass the stages have, as they are stored."""
-    return Needles(
-        required_strings(stages), _label_needles(stages), _row_filter(stages)
+    filters, rest = split_line_filters(stages)
+    lines = (needle for each in filters for needle in _line_needles(each))
+    return Prefilter(
+        tuple(dict.fromkeys(lines)),
+        _label_needles(rest),
+        _parsed_values(rest),
+        _row_filter(rest),
     )
+
+
+def _line_needles(stage: ast.LineFilter) -> list[LineNeedle]:
+    if (literal := literal_of(stage)) is not None:
+        return [LineNeedle((literal,), is_exact=True)]
+    return [*map(LineNeedle, required_strings(stage))]
 
 
 def _label_needles(stages: Sequence[ast.Stage]) -> tuple[_Labels, ...]:
     found: list[_Labels] = []
     parsed = False
     for stage in stages:
+        effects = effects_of(stage)
+        if effects.changes_line or effects.writes_labels is Writes.ANYTHING:
+            break
+        parsed |= effects.is_parser
         if isinstance(stage, ast.LabelFilterStage):
             found += _required_labels(stage.filter, parsed=parsed)
-        elif isinstance(stage, _PARSERS):
-            parsed = True
-        elif not isinstance(stage, ast.LineFilter | ast.Drop | ast.Keep):
-            break
     return tuple(dict.fromkeys(found))
+
+
+def _parsed_values(stages: Sequence[ast.Stage]) -> tuple[tuple[str, str], ...]:
+    """Return the values that filters require of labels that only parsers have set."""
+    conditions: list[ast.LabelFilter] = []
+    is_parsed = False
+    for stage in stages:
+        effects = effects_of(stage)
+        if Writes.ANYTHING in {effects.writes_line, effects.writes_labels}:
+            break
+        is_parsed |= effects.is_parser
+        if is_parsed and isinstance(stage, ast.LabelFilterStage):
+            conditions.append(stage.filter)
+    found = []
+    while conditions:
+        match conditions.pop():
+            case ast.AndFilter(left, right):
+                conditions += [left, right]
+            case ast.StringFilter(Matcher(name, MatchType.EQUAL, value)) if value:
+                found.append((name, value))
+    return tuple(pair for pair in found if _is_stored(pair[0]))
 
 
 def _required_labels(condition: ast.LabelFilter, *, parsed: bool) -> list[_Labels]:
@@ -65,8 +96,6 @@ def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
     """Return the label filters that come before any stage that changes labels."""
     filters = []
     for stage in stages:
-        if isinstance(stage, ast.LineFilter):
-            continue
         if not isinstance(stage, ast.LabelFilterStage):
             break
         if not all(map(_is_stored, names_of(stage.filter))):
@@ -76,7 +105,7 @@ def _row_filter(stages: Sequence[ast.Stage]) -> "_MetadataFilter | None":
 
 
 class _MetadataFilter:
-    """A `scan.needles.RowFilter` of label filters."""
+    """A `scan.prefilter.RowFilter` of label filters."""
 
     def __init__(self, stages: Sequence[ast.Stage]) -> None:
         self._pipeline = Pipeline(stages, Wants(labels=frozenset(), line=False))

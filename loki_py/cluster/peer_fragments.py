@@ -1,0 +1,39 @@
+"""The interface of fragments that another process holds."""
+
+from abc import abstractmethod
+from collections.abc import Hashable, Sequence
+from typing import Self
+
+from loki_py.logql.query_spec import LeafSpec
+from loki_py.scan.digests import Digests
+from loki_py.scan.fragments import Fragment
+from loki_py.scan.spec import ReadStats
+
+
+class PeerFragment(Fragment):
+    """A fragment in another process, which can also hash or evaluate its rows."""
+
+    __slots__ = ()
+
+    is_local = False
+
+    @property
+    @abstractmethod
+    def call_key(self) -> Hashable | None:
+        """Equal for fragments that one `evaluate` takes; None if the peer cannot."""
+
+    @abstractmethod
+    def evaluate(
+        self, fragments: Sequence[Self], query: LeafSpec, stats: ReadStats
+    ) -> Sequence[object]:
+        """Return a leaf's partial results over fragments of this call key.
+
+        Raises: Unavailable.
+        """
+
+    @abstractmethod
+    def digests(self) -> Digests | None:
+        """Return a hash of each row of `read`; None if the peer hashes differently.
+
+        Raises: Unavailable.
+        """

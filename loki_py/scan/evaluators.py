@@ -1,0 +1,100 @@
+"""Evaluators: what turns the entries of a scan into its result.
+
+The executor calls `map` on worker threads and `add` in scan order. It never looks into
+a partial result.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Generic, Protocol, TypeVar
+
+from loki_py.model.batch import EntryBatch, Rows
+from loki_py.model.labels import LabelSet
+from loki_py.model.rollups import RollupQuery, Rollups
+from loki_py.model.runs import TimeRuns
+from loki_py.scan.fragments import Fragment
+
+Partial = TypeVar("Partial")
+Partial_co = TypeVar("Partial_co", covariant=True)
+
+
+class RollupEvaluator(RollupQuery, Protocol[Partial_co]):
+    """An evaluator that needs only sums over entries."""
+
+    def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Partial_co:
+        """Return what `map` would for the entries that the rollups count."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Shortcuts(Generic[Partial]):
+    """Cheaper ways to the partial results of `map`; None if there is no such way.
+
+    Attributes:
+        from_times: from the timestamps of each stream alone.
+        from_runs: the line bytes from a fragment's metadata, or None if that is not
+            enough. `map` then gets the rows without their lines.
+        from_rollups: from the sums that are stored in packs.
+        of_parts: maps one batch, and returns a partial result for each of its parts,
+            which end before the given rows. So small tasks can share a batch.
+    """
+
+    from_times: Callable[[Sequence[TimeRuns]], Partial] | None = None
+    from_runs: Callable[[Fragment], Partial | None] | None = None
+    from_rollups: RollupEvaluator[Partial] | None = None
+    of_parts: Callable[[EntryBatch, Rows], Sequence[Partial]] | None = None
+
+
+class Evaluator(Protocol[Partial]):
+    """Turns batches into partial results, and accumulates those."""
+
+    @property
+    def by_line(self) -> bool:
+        """Whether it may be slow per line, so that its first batch should be small."""
+        ...
+
+    @property
+    def held_bytes(self) -> int:
+        """About how much memory the accumulated result takes."""
+        ...
+
+    @property
+    def shortcuts(self) -> Shortcuts[Partial]: ...
+
+    def map(self, batch: EntryBatch) -> Partial:
+        """Return the partial result of a batch; thread-safe."""
+        ...
+
+    def bytes_of(self, partial: Partial) -> int:
+        """Return about how much memory a partial result takes."""
+        ...
+
+    def add(self, partial: Partial) -> None:
+        """Accumulate a partial result; called on one thread, in scan order.
+
+        Raises: RequestRejected if the query fails on these entries.
+        """
+        ...
+
+
+class EarlyStop(Protocol):
+    """Tells a scan when it has found enough of the newest, or oldest, entries."""
+
+    @property
+    def limit(self) -> int:
+        """How many entries are wanted."""
+        ...
+
+    @property
+    def rows_matched(self) -> int:
+        """How many of the added entries passed the pipeline."""
+        ...
+
+    def enough(self, bound_ns: int, /) -> bool:
+        """Return whether the fragments that are left cannot change the result.
+
+        Args:
+            bound_ns: their newest timestamp if the scan is newest first; else their
+                oldest.
+        """
+        ...

@@ -1,0 +1,87 @@
+"""Prefilters: what every entry must contain to pass a query's filters.
+
+This is the one description of those filters below the query engine. Bloom filters, the
+search in stored lines and other processes all derive what they need from it.
+"""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple, Protocol
+
+from loki_py.model.batch import EntryBatch, Rows
+
+SEARCHED_STRINGS_MAX, SEARCHED_BYTES_MIN = 3, 3
+"""To search for more alternatives, or shorter ones, costs as much as the filter."""
+
+
+class LineNeedle(NamedTuple):
+    """Strings of which a line contains one, in upper or lower case.
+
+    Attributes:
+        is_exact: whether it is one string, which the line contains as it is written.
+    """
+
+    strings: tuple[str, ...]
+    is_exact: bool = False
+
+    @property
+    def is_worth_searching(self) -> bool:
+        return self.is_exact or (
+            len(self.strings) <= SEARCHED_STRINGS_MAX
+            and min(len(each.encode()) for each in self.strings) >= SEARCHED_BYTES_MIN
+        )
+
+
+class LabelNeedle(NamedTuple):
+    """A label with this value, from the entry's stream or its structured metadata.
+
+    Attributes:
+        parsed: whether a parser may also have found it in the line.
+    """
+
+    name: str
+    value: str
+    parsed: bool = False
+
+
+class RowFilter(Protocol):
+    """The filters of a query that need no line."""
+
+    @property
+    def metadata(self) -> frozenset[str]:
+        """The metadata names that they read."""
+        ...
+
+    def matching(self, batch: EntryBatch) -> Rows:
+        """Return the rows that pass, ascending; thread-safe."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Prefilter:
+    """Conditions by which a reader may skip entries; it is free to ignore them.
+
+    Attributes:
+        lines: a stored line satisfies each of them.
+        labels: sets of labels; an entry has one of each set.
+        parsed: (name, value) that an entry has after its parsers. Unless its stream or
+            metadata has the name, the line contains the value, or has an escape.
+    """
+
+    lines: tuple[LineNeedle, ...] = ()
+    labels: tuple[tuple[LabelNeedle, ...], ...] = ()
+    parsed: tuple[tuple[str, str], ...] = ()
+    row_filter: RowFilter | None = field(default=None, compare=False)
+
+    @classmethod
+    def of_literals(cls, *literals: str) -> "Prefilter":
+        return cls(tuple(LineNeedle((each,), is_exact=True) for each in literals))
+
+    @property
+    def literals(self) -> tuple[str, ...]:
+        """The strings that a line contains exactly."""
+        return tuple(each.strings[0] for each in self.lines if each.is_exact)
+
+    @property
+    def is_searchable(self) -> bool:
+        """Whether a search in stored lines may pay off."""
+        return bool(self.parsed) or any(n.is_worth_searching for n in self.lines)
