@@ -2,8 +2,8 @@
 #
 # The server in an image:
 #
-#   docker build --tag loki-py:0.1.0 .
-#   docker run --publish 3100:3100 --volume logs:/var/loki-py loki-py:0.1.0
+#   docker build --tag loki-py .
+#   docker run --publish 3100:3100 --volume logs:/var/loki-py loki-py
 #
 # Everything that is installed from the package index is in requirements.lock and
 # has the hash that is there: it is fetched and checked, and then installed without

@@ -2,7 +2,8 @@ apiVersion: v2
 name: loki-py
 description: A multi-tenant, Loki-compatible log store on Arrow and Parquet
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+# scripts/version copies both from pyproject.toml.
+version: 0.2.0
+appVersion: "0.2.0"
 kubeVersion: ">=1.25.0-0"
 keywords: [logs, logging, loki, logql, parquet]

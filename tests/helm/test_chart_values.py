@@ -2,6 +2,7 @@
 
 import json
 import re
+import tomllib
 
 import pytest
 import yaml
@@ -99,7 +100,8 @@ def test_chart_and_program_have_the_same_version():
     project = (FOLDER.parents[1] / "pyproject.toml").read_text()
     chart = yaml.safe_load((FOLDER / "Chart.yaml").read_text())
 
-    assert f'version = "{chart["appVersion"]}"' in project
+    assert chart["version"] == chart["appVersion"]
+    assert chart["version"] == tomllib.loads(project)["project"]["version"]
 
 
 def test_every_value_is_used():
