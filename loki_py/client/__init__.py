@@ -1,8 +1,8 @@
 """A client for Python programs: push, query, tail, and a handler for `logging`.
 
 Read in this order: `entries` (what goes in and comes out), `connection` (HTTP,
-retries), `bodies` (makes push bodies), `answers` and `frames` (decode responses),
-`paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
+retries) with `pools`, `bodies` (makes push bodies), `answers` and `frames` (decode
+responses), `paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
 
 Importing it is cheap: each name is imported when it is first used, and Arrow,
 polars, pandas and websockets by the methods that need them.

@@ -4,25 +4,25 @@ Repeating a push is safe, because the store drops duplicates.
 """
 
 import base64
-import http.client
 import os
 import random
 import re
 import ssl
 import time
-from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeAlias
 from urllib.parse import SplitResult, unquote, urlencode, urlsplit
 
+import urllib3
+
+from loki_py.client.pools import accept_unverified, cause_of, close_pools, new_manager
 from loki_py.errors import LokiError
 
 BACKOFF_S_MIN = 0.5
 BACKOFF_S_MAX = 30.0
 IDLE_CONNECTIONS_MAX = 8
-PROXY_PORT = 80
 AUTHORIZATION = "Authorization"
 NO_TLS = "WRONG_VERSION_NUMBER"
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x08\\x0a-\\x1f\\x7f]|[^\\x00-\\xff]")
@@ -211,20 +211,6 @@ def backoff_s(
     return max(chosen, min(asked_s or 0.0, BACKOFF_S_MAX))
 
 
-class _TlsConnection(http.client.HTTPSConnection):
-    """A connection to a server whose certificate may have `tls_name`, not the host."""
-
-    tls_name: str | None = None
-
-    def connect(self) -> None:
-        if self.tls_name is None:
-            super().connect()
-            return
-        http.client.HTTPConnection.connect(self)
-        context: ssl.SSLContext = self._context  # type: ignore[attr-defined]
-        self.sock = context.wrap_socket(self.sock, server_hostname=self.tls_name)
-
-
 class Connections:
     """Sends requests; may be used from several threads, and after a fork.
 
@@ -236,12 +222,9 @@ class Connections:
         self._retries_max = retries_max
         self.server = server
         self._headers = server.sent_headers()
-        self._prefix = server.parts.path.rstrip("/")
-        if server.proxy and server.parts.scheme == "http":
-            # With HTTP, the proxy needs the whole address; with HTTPS it is a tunnel.
-            self._prefix = f"http://{server.parts.netloc}{self._prefix}"
-            self._headers |= _proxy_authorization(server.proxy)
-        self._idle: deque[http.client.HTTPConnection] = deque()
+        parts = server.parts
+        self._base_url = f"{parts.scheme}://{parts.netloc}{parts.path.rstrip('/')}"
+        self._manager: urllib3.PoolManager | None = None
         self._pid = os.getpid()
 
     def get(
@@ -285,74 +268,62 @@ class Connections:
             time.sleep(wait_s)
 
     def close(self) -> None:
-        while self._idle:
-            self._idle.pop().close()
+        manager, self._manager = self._manager, None
+        if manager is not None:
+            close_pools(manager)
 
     def _request_once(
         self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]
     ) -> bytes:
-        def exchange(connection: http.client.HTTPConnection) -> bytes:
-            try:
-                sent = {**self._headers, **headers}
-                connection.request(method, self._prefix + path, body, sent)
-                response = connection.getresponse()
-                content = response.read()
-            except BaseException:
-                connection.close()
-                raise
-            if len(self._idle) < IDLE_CONNECTIONS_MAX:
-                self._idle.append(connection)
-            else:
-                connection.close()
-            if response.status < 300:
-                return content
-            retry_after = response.headers.get("Retry-After", "")
-            raise self.server.refusal(response.status, content, retry_after)
-
-        try:
-            if idle := self._find_idle():
-                # The server may have closed it while it was idle; then try a new one.
-                with suppress(ConnectionError, http.client.BadStatusLine):
-                    return exchange(idle)
-            return exchange(self._connect())
-        except (OSError, http.client.HTTPException) as error:
-            raise self.server.no_answer(error) from error
-
-    def _find_idle(self) -> http.client.HTTPConnection | None:
         if os.getpid() != self._pid:
-            # These are the parent's: two processes must not share a socket.
-            self._idle = deque()
-            self._pid = os.getpid()
-        try:
-            return self._idle.pop()
-        except IndexError:
-            return None
+            # The sockets are the parent's, and two processes must not share one.
+            self._manager, self._pid = None, os.getpid()
 
-    def _connect(self) -> http.client.HTTPConnection:
-        parts, context = self.server.parts, self.server.tls()
-        timeout_s = self.server.timeout_s
-        assert parts.hostname is not None
-        host, port = parts.hostname, parts.port
-        proxy = urlsplit(self.server.proxy or "")
-        if proxy.hostname is not None:
-            host, port = proxy.hostname, proxy.port or PROXY_PORT
-        if context is None:
-            return http.client.HTTPConnection(host, port, timeout=timeout_s)
-        connection = _TlsConnection(host, port, timeout=timeout_s, context=context)
-        connection.tls_name = self.server.tls_name
-        if proxy.hostname is not None:
-            connection.set_tunnel(
-                parts.hostname, parts.port, _proxy_authorization(self.server.proxy)
+        def exchange() -> urllib3.BaseHTTPResponse:
+            manager = self._manager = self._manager or self._new_manager()
+            return manager.urlopen(
+                method,
+                self._base_url + _with_escaped_dots(path),
+                body=body,
+                headers={**self._headers, **headers},
+                redirect=False,
+                retries=False,
+                decode_content=False,
+                timeout=self.server.timeout_s,
             )
-        return connection
+
+        try:
+            response = None
+            if self._manager is not None:
+                # The server may have just closed an idle connection; then try again.
+                with suppress(urllib3.exceptions.ProtocolError):
+                    response = exchange()
+            response = response or exchange()
+        except (OSError, urllib3.exceptions.HTTPError) as error:
+            self.close()  # so that renewed certificates are read again
+            raise self.server.no_answer(cause_of(error)) from error
+        if response.status < 300:
+            return response.data
+        retry_after = response.headers.get("Retry-After", "")
+        raise self.server.refusal(response.status, response.data, retry_after)
+
+    def _new_manager(self) -> urllib3.PoolManager:
+        server = self.server
+        if not server.verify_tls:
+            accept_unverified(server.parts.hostname or "")
+        return new_manager(
+            server.proxy or "",
+            maxsize=IDLE_CONNECTIONS_MAX,
+            ssl_context=server.tls(),
+            server_hostname=server.tls_name,
+        )
 
 
-def _proxy_authorization(proxy: str | None) -> dict[str, str]:
-    parts = urlsplit(proxy or "")
-    if parts.username is None:
-        return {}
-    pair = unquote(parts.username), unquote(parts.password or "")
-    return {"Proxy-Authorization": _basic(*pair)}
+def _with_escaped_dots(path: str) -> str:
+    """Keep urllib3 from resolving `.` and `..`, which may be names of rule groups."""
+    route, mark, query = path.partition("?")
+    parts = ("%2E" * len(p) if p in {".", ".."} else p for p in route.split("/"))
+    return "/".join(parts) + mark + query
 
 
 def _basic(user: str, password: str) -> str:

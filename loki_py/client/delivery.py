@@ -13,8 +13,11 @@ from typing import TypeAlias
 
 from loki_py.client.bodies import JSON_HEADERS, PUSH, Item, bodies
 from loki_py.client.connection import Connections, RequestFailed, Server, backoff_s
+from loki_py.client.pools import cache_log_levels
 
 Queued: TypeAlias = tuple[Item, int]
+
+THREAD_NAME = "loki-py-delivery"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,8 +88,9 @@ class Delivery:
             self._queue.append((item, size))
             self._queued_bytes += size
             if self._thread is None:
+                cache_log_levels()
                 thread = threading.Thread(
-                    target=self._run, name="loki-py-delivery", daemon=True
+                    target=self._run, name=THREAD_NAME, daemon=True
                 )
                 thread.start()
                 self._thread = thread
@@ -99,6 +103,7 @@ class Delivery:
 
         Returns when they are, when an attempt has failed, or when `close_s` is over.
         """
+        cache_log_levels()
         with self._changed:
             failed = self.counts.failed_attempts
             self._is_flushing = True

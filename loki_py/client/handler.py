@@ -11,7 +11,7 @@ from typing import TypeAlias
 
 from loki_py.client.bodies import key_of
 from loki_py.client.connection import Server, certificate_of
-from loki_py.client.delivery import Bounds, Counts, Delivery
+from loki_py.client.delivery import THREAD_NAME, Bounds, Counts, Delivery
 
 Metadata: TypeAlias = Callable[[logging.LogRecord], Mapping[str, str]]
 
@@ -111,6 +111,12 @@ class LokiHandler(logging.Handler):
     def counts(self) -> Counts:
         """What has happened to the records of this process."""
         return self._delivery.counts
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        """Ignore what urllib3 logs about our pushes; each would cause another."""
+        if threading.current_thread().name == THREAD_NAME:
+            return False
+        return super().handle(record)
 
     def emit(self, record: logging.LogRecord) -> None:
         """Queue a record."""

@@ -5,11 +5,10 @@ Blocking; each endpoint is used by one thread at a time.
 
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Any, Protocol
-from urllib.parse import unquote, urljoin
+from urllib.parse import urljoin
 from urllib.request import (  # type: ignore[attr-defined]  # the stubs lack one
     getproxies_environment,
     proxy_bypass_environment,
@@ -19,6 +18,7 @@ import urllib3
 from urllib3.util import Url, parse_url
 
 from loki_py.client.connection import RequestFailed, Server
+from loki_py.client.pools import cause_of, close_pools, new_manager
 from loki_py.config.ruler_schema import ProxyConfig
 
 USER_AGENT = "loki-py-ruler"
@@ -83,9 +83,7 @@ class Endpoint:
 
     def close(self) -> None:
         for manager in list(self._managers.values()):
-            for key in manager.pools.keys():  # noqa: SIM118  # it cannot be iterated
-                with suppress(KeyError):
-                    manager.pools[key].close()
+            close_pools(manager)
         self._managers.clear()
 
     def _post(self, body: bytes, headers: Mapping[str, str]) -> bytes:
@@ -103,7 +101,7 @@ class Endpoint:
                     break
                 url = parse_url(urljoin(url.url, location))
         except (OSError, ValueError, urllib3.exceptions.HTTPError) as error:
-            raise server.no_answer(_cause_of(error)) from error
+            raise server.no_answer(cause_of(error)) from error
         if response.status < 300:
             return data
         refusal = server.refusal(response.status, data[:ERROR_BYTES_MAX])
@@ -174,20 +172,11 @@ def _new_manager(target: Target, proxy: str) -> urllib3.PoolManager:
     }
     if not server.verify_tls:  # the operator asked for that
         urllib3.disable_warnings(urllib3.exceptions.InsecureRequestWarning)
-    if not proxy:
-        return urllib3.PoolManager(**tls)
-    try:
-        address = parse_url(proxy)
-    except ValueError:
-        raise ValueError("the proxy has no valid URL") from None  # hide its password
     headers = {
         name: ", ".join(value.get_secret_value() for value in values)
         for name, values in target.proxy.proxy_connect_header.items()
     }
-    if address.auth:
-        headers |= urllib3.make_headers(proxy_basic_auth=unquote(address.auth))
-    bare = address._replace(auth=None).url
-    return urllib3.ProxyManager(bare, proxy_headers=headers, **tls)
+    return new_manager(proxy, headers, **tls)
 
 
 def _proxy_of(config: ProxyConfig, url: Url) -> str:
@@ -205,11 +194,3 @@ def _is_same_server(first: Url, url: Url) -> bool:
     is_upgrade = (first.scheme, url.scheme) == ("http", "https")
     is_same = (first.scheme, first.port) == (url.scheme, url.port)
     return first.host == url.host and (is_same or is_upgrade)
-
-
-def _cause_of(error: Exception) -> Exception:
-    """Return the system's error behind one of urllib3, whose messages are long."""
-    causes = error.__cause__, *error.args
-    inner = next((each for each in causes if isinstance(each, Exception)), None)
-    is_wrapper = isinstance(error, urllib3.exceptions.HTTPError)
-    return _cause_of(inner) if inner and is_wrapper else error

@@ -230,6 +230,32 @@ def test_records_are_sent_through_reconfiguration_and_at_the_exit(configure):
     assert done.stderr == ""
 
 
+DEBUGGING = """
+import logging, logging.config, sys
+from loki_py.client import Bounds, LokiHandler
+handler = LokiHandler(sys.argv[1], dict(app="shop"), bounds=Bounds(batch_s=60))
+logging.basicConfig(level=sys.argv[2], handlers=[handler], format="%(message)s")
+logging.error("first")
+handler.flush()
+logging.error("second")
+logging.getLogger().setLevel(sys.argv[2])
+logging.config.dictConfig(dict(version=1))
+print(handler.counts.undelivered)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("level", ["DEBUG", "INFO"])
+def test_logging_by_urllib3_is_not_pushed_and_does_not_block_a_flush(level):
+    with HttpReceiver() as receiver:
+        command = [sys.executable, "-c", DEBUGGING, receiver.url, level]
+        done = subprocess.run(command, check=True, capture_output=True, text=True)
+
+    pushed = [json.loads(body)["streams"][0]["values"] for body in receiver.bodies()]
+    assert [value[1] for each in pushed for value in each] == ["first", "second"]
+    assert (done.stdout, done.stderr) == ("0\n", "")
+
+
 FAMILY = """
 import logging, multiprocessing, sys
 from loki_py.client import LokiHandler

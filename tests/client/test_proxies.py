@@ -54,6 +54,16 @@ def proxy():
         thread.join()
 
 
+def test_dots_in_a_path_are_not_resolved(proxy):
+    server = Server("http://store.test", proxy=proxy.url)
+
+    with contextlib.closing(Connections(server)) as connections:
+        connections.request("DELETE", "/rules/shop/..?a=../b")
+
+    [(first, _)] = proxy.asked
+    assert first == "DELETE http://store.test/rules/shop/%2E%2E?a=../b HTTP/1.1"
+
+
 def test_a_plain_request_is_sent_to_the_proxy_whole(proxy):
     server = Server("http://store.test:3100/below", proxy=proxy.url)
 

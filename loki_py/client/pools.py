@@ -1,0 +1,73 @@
+"""urllib3's connection pools, as the client and the ruler use them."""
+
+import logging
+import re
+import warnings
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import unquote
+
+import urllib3
+from urllib3.util import parse_url
+
+_LOGGERS = [
+    logging.getLogger(name)
+    for name in list(logging.root.manager.loggerDict)
+    if name.partition(".")[0] == "urllib3"
+]
+
+
+def new_manager(
+    proxy: str, proxy_headers: Mapping[str, str] | None = None, **options: Any
+) -> urllib3.PoolManager:
+    """Return pools that connect directly, or through a proxy if its URL is not "".
+
+    Raises: ValueError.
+    """
+    if not proxy:
+        return urllib3.PoolManager(**options)
+    try:
+        address = parse_url(proxy)
+    except ValueError:
+        raise ValueError("the proxy has no valid URL") from None  # hide its password
+    headers = dict(proxy_headers or {})
+    if address.auth:
+        headers |= urllib3.make_headers(
+            proxy_basic_auth=unquote(address.auth),
+            proxy_basic_auth_encoding="utf-8",
+        )
+    bare = address._replace(auth=None).url
+    return urllib3.ProxyManager(bare, proxy_headers=headers, **options)
+
+
+def close_pools(manager: urllib3.PoolManager) -> None:
+    """Close idle connections now; `clear` would leave that to garbage collection."""
+    for key in manager.pools.keys():  # noqa: SIM118  # it cannot be iterated
+        with suppress(KeyError):
+            manager.pools[key].close()
+
+
+def accept_unverified(host: str) -> None:
+    """Silence urllib3's warning about a host that the user chose not to verify."""
+    category = urllib3.exceptions.InsecureRequestWarning
+    warnings.filterwarnings("ignore", f".*'{re.escape(host)}'", category)
+
+
+def cause_of(error: Exception) -> Exception:
+    """Return the system's error behind one of urllib3, whose messages are long."""
+    causes = error.__cause__, *error.args
+    inner = next((each for each in causes if isinstance(each, Exception)), None)
+    is_wrapper = isinstance(error, urllib3.exceptions.HTTPError)
+    return cause_of(inner) if inner and is_wrapper else error
+
+
+def cache_log_levels() -> None:
+    """Let other threads send requests while this one holds the lock of `logging`.
+
+    urllib3 logs each request, and a logger takes that lock to look up its level unless
+    it has it cached. `logging.config` holds the lock while it flushes handlers.
+    """
+    for logger in _LOGGERS:
+        for level in (logging.DEBUG, logging.INFO, logging.WARNING):
+            logger.isEnabledFor(level)
