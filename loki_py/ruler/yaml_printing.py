@@ -5,12 +5,13 @@ What is not set is left out. Pure.
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from functools import cmp_to_key
 from string import digits
 from typing import Any, TypeAlias
 
 import yaml
+from yaml.emitter import ScalarAnalysis
 
 from loki_py.logql.literals import print_prometheus_duration
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
@@ -23,7 +24,7 @@ _ITEM_INDENT = 2
 _DIGITS = re.compile("[0-9]*")
 _DIGITS_MAX = 1_000
 
-# What some version of YAML reads as something else than text.
+# Plain scalars that some version of YAML reads as another type than string.
 _OTHER_TYPES = r"""(?x)
     ~ | null | Null | NULL | <<
     | true | True | TRUE | false | False | FALSE
@@ -35,7 +36,6 @@ _OTHER_TYPES = r"""(?x)
     | [0-9]{4} (-[0-9]{1,2}){2}
       ([Tt\ ] [0-9]{1,2} (:[0-9]{1,2}){2} (\.[0-9]+)? (Z | [-+][0-9]{2}:[0-9]{2})?)?
     """
-_NEEDS_QUOTES = r"""[ #,\[\]{}&*!|>'"%@`]|---|\.\.\.|[-?:](?: |$)|.*(?:: |:$| #| $)"""
 _ODD = (
     "[^\t\n -~\xa0-\u2027\u202a-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]"
 )
@@ -85,62 +85,50 @@ def _duration(duration_ns: int) -> str:
 
 
 def _text_of(values: Values) -> str:
-    return "".join(f"{line}\n" for line in _lines(values, 0))
+    return yaml.dump(
+        dict(values),
+        Dumper=_Dumper,
+        indent=_INDENT,
+        width=math.inf,
+        allow_unicode=True,
+        sort_keys=False,
+    )
 
 
-def _lines(values: Values, indent: int) -> Iterator[str]:
-    """Yield the lines of a mapping whose keys are indented so."""
-    below = (indent // _INDENT + 1) * _INDENT
-    for key, value in values.items():
-        head = f"{' ' * indent}{_scalar(key)}:"
-        match value:
-            case str() if "\n" in value and _may_be_block(value):
-                yield f"{head} |{_hints(value, below - indent)}"
-                for line in value.removesuffix("\n").split("\n"):
-                    yield f"{' ' * below}{line}" if line else ""
-            case str():
-                yield f"{head} {_scalar(value)}"
-            case Mapping():
-                yield head
-                yield from _lines(value, below)
-            case Sequence() if value:
-                yield head
-                for item in value:
-                    yield from _item_lines(item, below)
-            case _:
-                yield f"{head} {value}"
+class _Dumper(yaml.SafeDumper):
+    """Indents and quotes as Go's YAML library does."""
+
+    def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:  # noqa: ARG002, FBT001, FBT002
+        outer, is_item = self.indent, self.sequence_context
+        super().increase_indent(flow, indentless=False)
+        if outer is not None:
+            next_stop = (outer // _INDENT + 1) * _INDENT
+            self.indent = outer + _ITEM_INDENT if is_item else next_stop
+
+    def determine_block_hints(self, text: str) -> str:
+        hints: str = super().determine_block_hints(text)
+        step = (self.indent or 0) - (self.indents[-1] or 0)
+        return hints.replace(str(_INDENT), str(step))
+
+    def analyze_scalar(self, scalar: str) -> ScalarAnalysis:
+        analysis: ScalarAnalysis = super().analyze_scalar(scalar)
+        if "\t" in scalar:  # allowed in blocks
+            without_tabs = super().analyze_scalar(scalar.replace("\t", "x"))
+            analysis.allow_block = without_tabs.allow_block
+        return analysis
+
+    def expect_document_end(self) -> None:
+        super().expect_document_end()
+        self.open_ended = False  # no `...` after a block that ends with blank lines
+
+    def represent_str(self, data: str) -> yaml.ScalarNode:
+        style = "|" if "\n" in data else None
+        if not data or re.search(_ODD, data) or re.fullmatch(_OTHER_TYPES, data):
+            style = '"'
+        return self.represent_scalar("tag:yaml.org,2002:str", data, style)
 
 
-def _item_lines(item: Values, indent: int) -> Iterator[str]:
-    lines = _lines(item, indent + _ITEM_INDENT)
-    yield f"{' ' * indent}- {next(lines)[indent + _ITEM_INDENT :]}"
-    yield from lines
-
-
-def _scalar(text: str) -> str:
-    """Return a string on one line, in the quotes that it needs."""
-    is_odd = re.search(_ODD, text) or "\n" in text or "\t" in text
-    if is_odd or not text or re.fullmatch(_OTHER_TYPES, text):
-        dumped = yaml.safe_dump(
-            text, default_style='"', width=math.inf, allow_unicode=True
-        )
-        return str(dumped).rstrip("\n")
-    if re.match(_NEEDS_QUOTES, text):
-        return "'" + text.replace("'", "''") + "'"
-    return text
-
-
-def _may_be_block(text: str) -> bool:
-    """Return whether a string of several lines keeps its bytes without quotes."""
-    return not (re.search(_ODD, text) or " \n" in text or text.endswith(" "))
-
-
-def _hints(text: str, indent: int) -> str:
-    """Return the indentation and chomping indicators of a block scalar."""
-    begins = str(indent) if text[0] in " \t\n" else ""
-    if not text.endswith("\n"):
-        return f"{begins}-"
-    return f"{begins}+" if text == "\n" or text.endswith("\n\n") else begins
+_Dumper.add_representer(str, _Dumper.represent_str)
 
 
 def in_order(values: Mapping[str, Any]) -> Values:
