@@ -1,7 +1,6 @@
 """A sample as two tables: its lines, and the fields of each line.
 
 Each line gets the parser that fits it, so JSON and logfmt services can be in one query.
-The parsers are LogQL's own: a field has the name and text that a filter will see.
 """
 
 from collections.abc import Iterator
@@ -11,12 +10,18 @@ import numpy as np
 import polars as pl
 
 from loki_py.analysis.insights.reservoir import LEVEL, STRATA, Candidates
-from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.logql import ast
 from loki_py.logql.exec.frame import Frame, true_in
 from loki_py.logql.exec.portions import in_portions
 from loki_py.logql.exec.stream_table import StreamTable
-from loki_py.logql.stages import parsers
+from loki_py.logql.field_table import (
+    JSON,
+    LOGFMT,
+    SCHEMA,
+    fields_table,
+    parsed_by,
+    parsed_fields,
+)
 from loki_py.logql.stages.conversions import durations_ns_of, sizes_of
 from loki_py.logql.stages.pipeline import Pipeline, hints_of
 from loki_py.logql.stages.stage import Wants
@@ -30,15 +35,11 @@ EXACT_MAX = 2.0**53
 _WEIGHT_STEPS = 2**20
 """Weights are multiples of its inverse, so their sums do not depend on the order."""
 
-_ALL = Wants(labels=None, line=True)
 _IS_JSON = r"^\s*\{"
 _IS_LOGFMT = r'(?:^|\s)[\w.-]+=(?:"(?:[^"\\]|\\.)*"|\S*)\s+[\w.-]+='
 _IS_DURATION = r"^(?:[0-9]+(?:\.[0-9]+)?(?:ns|us|µs|ms|s|m|h))+$"
 _IS_SIZE = r"^[0-9]+(?:\.[0-9]+)? ?(?:[kKMGT]i?)?B$"
 _LINES = {"row": pl.Int64, "line": pl.String}
-_CELLS = {"row": pl.Int64} | dict.fromkeys(
-    ("name", "value", "source", "parser"), pl.String
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,7 @@ def sample_of(
     counts = np.bincount(drawn.is_error, minlength=len(STRATA))
     weights = np.maximum(drawn.matched, 1) / np.maximum(counts, 1) / share
     weights = np.round(weights * _WEIGHT_STEPS) / _WEIGHT_STEPS
-    texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=_CELLS)]
+    texts, cells = [pl.DataFrame(schema=_LINES)], [pl.DataFrame(schema=SCHEMA)]
     time_ns = np.zeros(0, np.int64)
     if (batch := drawn.rows) is not None:
         hints = hints_of(query.stages, grouping=None)
@@ -127,46 +128,17 @@ def example_of(lines: pl.DataFrame) -> str:
 
 def _cells_of(frame: Frame) -> Iterator[pl.DataFrame]:
     """Yield the fields of a frame; of two with one name, the visible one first."""
-    yield from _parsed_cells(frame, "")
+    yield from parsed_fields(frame)
     for name, values in frame.metadata.items():
-        yield _cells(frame.row, name, values, "metadata")
+        yield fields_table(frame.row, name, values, "metadata")
     for name in frame.table.names():
         if (labels := frame.stream_value(name)) is not None:
-            yield _cells(frame.row, name, labels, "label")
+            yield fields_table(frame.row, name, labels, "label")
     is_json = true_in(frame.lines.str.contains(_IS_JSON))
     is_logfmt = true_in(frame.lines.str.contains(_IS_LOGFMT)) & ~is_json
-    for parser, stage, fits in (
-        ("json", parsers.json(ast.JsonParser(), _ALL), is_json),
-        ("logfmt", parsers.logfmt(ast.LogfmtParser(), _ALL), is_logfmt),
-    ):
+    for parser, fits in ((JSON, is_json), (LOGFMT, is_logfmt)):
         if fits.any():
-            checkpoint()
-            part = frame.copy()
-            part.filter(fits)
-            stage(part)
-            yield from _parsed_cells(part, parser)
-
-
-def _parsed_cells(frame: Frame, parser: str) -> Iterator[pl.DataFrame]:
-    for name, values in frame.columns.items():
-        yield _cells(frame.row, name, values, "parsed", parser)
-    for cells in frame.sparse:
-        names = pl.Series(cells.names, dtype=pl.String)[pl.Series(cells.name)]
-        yield _cells(frame.row[cells.row], names, cells.values, "parsed", parser)
-
-
-def _cells(
-    row: np.typing.NDArray[np.int64],
-    name: str | pl.Series,
-    values: pl.Series,
-    source: str,
-    parser: str = "",
-) -> pl.DataFrame:
-    checkpoint()
-    columns = {"row": row, "name": name, "value": values}
-    return pl.DataFrame(
-        columns | {"source": source, "parser": parser}, _CELLS
-    ).drop_nulls()
+            yield from parsed_fields(parsed_by(parser, frame, fits), parser)
 
 
 def _with_numbers(cells: pl.DataFrame) -> pl.DataFrame:

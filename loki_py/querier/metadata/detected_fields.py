@@ -7,31 +7,36 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import cache
 from typing import Any
 
 import msgspec
 import numpy as np
-import pyarrow as pa
+import polars as pl
 
-from loki_py.base.runtime.checkpoints import checkpoint
 from loki_py.errors import LokiError
-from loki_py.logql.exec.frame import Rows
+from loki_py.logql.exec.frame import Frame, Rows
+from loki_py.logql.exec.stream_table import StreamTable
+from loki_py.logql.field_table import (
+    JSON,
+    LOGFMT,
+    Source,
+    fields_table,
+    parsed_by,
+    parsed_fields,
+)
 from loki_py.logql.literals import parse_go_duration, parse_size
-from loki_py.logql.parser import parse
-from loki_py.logql.plan import plan_of, run
-from loki_py.model.batch import EntryBatch
+from loki_py.model.label_maps import map_of_labels
 from loki_py.model.labels import LabelSet
-from loki_py.model.results import Labels, Streams
-from loki_py.scan.fragments import BatchFragment
+from loki_py.model.results import Categories, Labels, Streams
 
-JSON, LOGFMT = "json", "logfmt"
 EXTRACTED = "_extracted"
 DEPTH_MAX = 100
 BATCH_ROWS = 250
 """Lines that are looked at together."""
 
 
-_ERRORS = {"__error__", "__error_details__", "__preserve_error__"}
+_ERRORS = ["__error__", "__error_details__", "__preserve_error__"]
 _INT = re.compile(r"[+-]?[0-9]+")
 _FLOAT = re.compile(
     r"[+-]?(?:(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?|inf(?:inity)?|nan)",
@@ -58,54 +63,38 @@ class Field:
     json_path: Sequence[str] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class SampledEntry:
-    """The labels of one line of a sample.
-
-    Attributes:
-        parsed: found by the query's own parsers, and by `parser`.
-        parser: the one that could parse the line; "" if neither could.
-    """
-
-    line: str
-    metadata: Labels
-    parsed: Labels
-    parser: str
-
-
 def fields_of(sample: Streams, *, count_max: int) -> dict[str, Field]:
     """Return up to `count_max` fields of a sample whose labels are categorised."""
     found: dict[str, Field] = {}
-    paths: dict[str, Sequence[str]] = {}
-    last: dict[str, str] = {}
-    for entry in entries_of(sample):
-        if entry.parser == JSON:
-            paths |= _paths_in(entry.line)
-        for parser, pairs in (("", entry.metadata), (entry.parser, entry.parsed)):
-            for name, value in pairs:
-                if name not in found and len(found) < count_max:
-                    found[name] = Field()
-                if each := found.get(name):
-                    last[name] = value
-                    each.values[value] = None
-                    if parser and parser not in each.parsers:
-                        each.parsers.append(parser)
-    for name, each in found.items():
-        each.kind = kind_of(last[name])
-        if JSON in each.parsers:
-            base = name.removesuffix(EXTRACTED)
-            each.json_path = paths.get(name) or paths.get(base) or ()
+    is_json = pl.col("parser") == JSON
+    for table in _tables_of(sample):
+        summary = table.group_by("name", maintain_order=True).agg(
+            values=pl.col("value").unique(maintain_order=True),
+            last=pl.col("value").last(),
+            parsers=pl.col("parser").unique(maintain_order=True),
+            json_row=pl.col("row").filter(is_json).last(),
+        )
+        paths_in = cache(lambda row: _paths_in(sample.line[row].as_py()))
+        for name, values, last, parsers, json_row in summary.iter_rows():
+            if name not in found and len(found) >= count_max:
+                continue
+            each = found.setdefault(name, Field())
+            each.kind = kind_of(last)
+            each.values |= dict.fromkeys(values)
+            each.parsers += (p for p in parsers if p and p not in each.parsers)
+            if json_row is not None:
+                paths, base = paths_in(json_row), name.removesuffix(EXTRACTED)
+                each.json_path = paths.get(name) or paths.get(base) or each.json_path
     return found
 
 
 def values_of(sample: Streams, name: str, *, count_max: int) -> list[str]:
     """Return distinct values of one field, at most `count_max`."""
     found: dict[str, None] = {}
-    for entry in entries_of(sample):
+    for table in _tables_of(sample):
+        found |= dict.fromkeys(table.filter(name=name)["value"])
         if len(found) >= count_max:
             break
-        given = [v for n, v in (*entry.metadata, *entry.parsed) if n == name]
-        found |= dict.fromkeys(given)
     return list(found)[:count_max]
 
 
@@ -126,70 +115,47 @@ def kind_of(value: str) -> str:
     return "string"
 
 
-def entries_of(sample: Streams) -> Iterator[SampledEntry]:
-    """Yield the labels of each line, stream by stream."""
+def _tables_of(sample: Streams) -> Iterator[pl.DataFrame]:
+    """Yield the fields of the lines in batches, ordered by line; see `field_table`."""
+    streams = StreamTable([*map(LabelSet.of, sample.labels)])
     for start in range(0, len(sample), BATCH_ROWS):
-        yield from _entries_in(sample, start, min(start + BATCH_ROWS, len(sample)))
+        row = np.arange(start, min(start + BATCH_ROWS, len(sample)))
+        stream = (sample.offsets.searchsorted(row, "right") - 1).astype(np.uint32)
+        lines = pl.Series(sample.line.slice(start, len(row)))
+        frame = Frame(streams, row=row, stream=stream, timestamp_ns=row, line=lines)
+        assert sample.categories is not None
+        yield _table_of(frame, sample.categories)
 
 
-def _entries_in(sample: Streams, start: int, end: int) -> Iterator[SampledEntry]:
-    """Parse the lines [start, end) together."""
-    categories = sample.categories
-    assert categories is not None
-    lines = sample.line.slice(start, end - start).to_pylist()
-    stream = np.searchsorted(sample.offsets, np.arange(start, end), "right") - 1
-    as_json = _parsed(sample, lines, stream, JSON)
-    rest = [row for row, labels in enumerate(as_json) if _has_error(labels)]
-    of_rest = _parsed(sample, [lines[row] for row in rest], stream[rest], LOGFMT)
-    as_logfmt = dict(zip(rest, of_rest, strict=True))
-    checkpoint()
-    for row, line in enumerate(lines):
-        labels, parser = as_json[row], JSON
-        if row in as_logfmt:
-            labels, parser = as_logfmt[row], LOGFMT
-            if _has_error(labels):
-                labels, parser = (), ""
-        own = categories.parsed[int(categories.parsed_index[start + row])]
-        at = int(categories.structured_metadata_index[start + row])
-        parsed = tuple(p for p in dict.fromkeys((*own, *labels)) if p[0] not in _ERRORS)
-        yield SampledEntry(line, categories.structured_metadata[at], parsed, parser)
+def _table_of(frame: Frame, categories: Categories) -> pl.DataFrame:
+    """Return each line's metadata, what the query parsed, and what we parse."""
+    as_json = parsed_by(JSON, frame, np.ones(len(frame), np.bool_))
+    failed = as_json.has_error()
+    as_json.filter(~failed)
+    as_logfmt = parsed_by(LOGFMT, frame, failed)
+    found = [*parsed_fields(as_json, JSON), *parsed_fields(as_logfmt, LOGFMT)]
+    metadata = categories.structured_metadata, categories.structured_metadata_index
+    own = categories.parsed, categories.parsed_index
+    parsed = [
+        _fields_in(*own, as_json.row, "parsed", JSON),
+        _fields_in(*own, as_logfmt.row, "parsed", LOGFMT),
+        *([pl.concat(found).sort("name")] if found else []),
+    ]
+    parts = [
+        _fields_in(*metadata, frame.row, "metadata"),
+        pl.concat(parsed).filter(~pl.col("name").is_in(_ERRORS)),
+    ]
+    return pl.concat(parts).sort("row", maintain_order=True)
 
 
-def _has_error(labels: Labels) -> bool:
-    return any(name in _ERRORS for name, _ in labels)
-
-
-def _parsed(
-    sample: Streams, lines: Sequence[str], stream: Rows, parser: str
-) -> list[Labels]:
-    """Return the labels that a parser finds in each line; `stream` is ascending."""
-    if not lines:
-        return []
-    checkpoint()
-    first, last = int(stream[0]), int(stream[-1])
-    batch = EntryBatch(
-        [LabelSet.of(labels) for labels in sample.labels[first : last + 1]],
-        (stream - first).astype(np.uint32),
-        np.arange(len(lines), dtype=np.int64),
-        pa.array(lines, pa.large_string()),
-    )
-    plan = plan_of(
-        parse(f'{{any=~".*", some=~".+"}} | {parser}'),
-        start_ns=0,
-        end_ns=len(lines),
-        limit=len(lines),
-        forward=True,
-        categorize=True,
-    )
-    data = run(plan, lambda _scan: [BatchFragment(batch)]).data
-    assert isinstance(data, Streams)
-    assert data.categories is not None
-    found: list[Labels] = [()] * len(lines)
-    for time_ns, index in zip(
-        data.timestamp_ns.tolist(), data.categories.parsed_index.tolist(), strict=True
-    ):
-        found[time_ns] = data.categories.parsed[index]
-    return found
+def _fields_in(
+    labels: Sequence[Labels], index: Rows, row: Rows, source: Source, parser: str = ""
+) -> pl.DataFrame:
+    """Return the table of `labels[index[r]]` for each r in `row`."""
+    pairs = map_of_labels(labels, index[row])
+    names, values = pl.Series(pairs.keys), pl.Series(pairs.items)
+    row = row.repeat(np.diff(pairs.offsets.to_numpy()))
+    return fields_table(row, names, values, source, parser)
 
 
 def _paths_in(line: str) -> dict[str, Sequence[str]]:

@@ -1,0 +1,60 @@
+"""The fields of some lines as a table, with a row for each field of each line.
+
+Detected fields and insights both summarize such a table. The parsers are LogQL's own,
+so a field has the name and value that a filter will see.
+"""
+
+from collections.abc import Iterator
+from typing import Literal, TypeAlias
+
+import polars as pl
+
+from loki_py.base.runtime.checkpoints import checkpoint
+from loki_py.logql import ast
+from loki_py.logql.exec.frame import Frame, Mask, Rows
+from loki_py.logql.stages.registry import compile_stage
+from loki_py.logql.stages.stage import Wants
+
+Source: TypeAlias = Literal["label", "metadata", "parsed"]
+
+JSON, LOGFMT = "json", "logfmt"
+
+SCHEMA = {"row": pl.Int64} | dict.fromkeys(
+    ("name", "value", "source", "parser"), pl.String
+)
+"""`row` is the line's. `parser` is "" unless `parsed_by` found the field."""
+
+_STAGES: dict[str, ast.Stage] = {JSON: ast.JsonParser(), LOGFMT: ast.LogfmtParser()}
+
+
+def parsed_by(parser: str, frame: Frame, rows: Mask) -> Frame:
+    """Return a copy of some rows, with all that JSON or LOGFMT finds in them."""
+    checkpoint()
+    part = frame.copy()
+    part.filter(rows)
+    if len(part):
+        compile_stage(_STAGES[parser], Wants(labels=None, line=True))(part)
+    return part
+
+
+def parsed_fields(frame: Frame, parser: str = "") -> Iterator[pl.DataFrame]:
+    """Yield the parsed labels of a frame, without errors, as parts of the table."""
+    for name, values in frame.columns.items():
+        yield fields_table(frame.row, name, values, "parsed", parser)
+    for cells in frame.sparse:
+        names = pl.Series(cells.names, dtype=pl.String)[pl.Series(cells.name)]
+        yield fields_table(frame.row[cells.row], names, cells.values, "parsed", parser)
+
+
+def fields_table(
+    row: Rows,
+    name: str | pl.Series,
+    values: pl.Series,
+    source: Source,
+    parser: str = "",
+) -> pl.DataFrame:
+    """Return a part of the table; null values get no row."""
+    checkpoint()
+    columns = {"row": row, "name": name, "value": values}
+    table = pl.DataFrame(columns | {"source": source, "parser": parser}, SCHEMA)
+    return table.drop_nulls()
