@@ -20,7 +20,7 @@ from loki_py.index.label_texts import pairs_by_name
 from loki_py.index.postings import SELECTIONS_MAX, column_matched
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.stream_list import MISSING, StreamList
+from loki_py.model.stream_list import MISSING, LabelColumn, StreamList
 
 LABELS_CACHED_MAX = 20_000
 """Label sets that stay objects; they keep what was found out about them."""
@@ -174,14 +174,12 @@ class SeriesTable:
         is_used[column.codes[wanted[column.series]]] = True
         return sorted(column.values.filter(pa.array(is_used)).to_pylist())
 
-    def coded(
-        self, name: str, numbers: npt.NDArray[np.int64]
-    ) -> tuple[npt.NDArray[np.int64], pa.Array]:
+    def coded(self, name: str, numbers: npt.NDArray[np.int64]) -> LabelColumn:
         """Return a label of some series; see `StreamList.coded`."""
         column = self._columns.get(name, _NO_COLUMN)
         codes = np.full(len(self._texts), MISSING)
         codes[column.series] = column.codes
-        return codes[numbers], column.values
+        return LabelColumn(codes[numbers], column.values)
 
 
 class SomeSeries(StreamList):
@@ -218,6 +216,6 @@ class SomeSeries(StreamList):
         wanted[self._numbers] = True
         return self._table.names(wanted)
 
-    def coded(self, name: str) -> tuple[npt.NDArray[np.int64], pa.Array]:
+    def coded(self, name: str) -> LabelColumn:
         """Return a label as a column; see `StreamList`."""
         return self._table.coded(name, self._numbers)

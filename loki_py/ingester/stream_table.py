@@ -14,7 +14,7 @@ from loki_py.index.postings import LabelIndex
 from loki_py.model.batch import Timestamps
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.model.matchers import Matcher
-from loki_py.model.stream_list import LISTED_MIN, HeldStreams
+from loki_py.model.stream_list import LISTED_MIN, StreamList
 
 NEVER_NS = np.iinfo(np.int64).min
 """Stands for "no timestamp yet" in the arrays of newest times."""
@@ -55,7 +55,7 @@ class StreamTable:
         self._refs: dict[str, int] = {}  # by canonical text
         self._free: list[int] = []
         self.removals = 0
-        self._listed = 0, np.zeros(0, np.uint32), HeldStreams(())
+        self._listed = 0, np.zeros(0, np.uint32), StreamList.of(())
         self.newest_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
         self.oldest_ns = np.full(_FIRST_CAPACITY, -NEVER_NS - 1, np.int64)
         self.window_end_ns = np.full(_FIRST_CAPACITY, NEVER_NS, np.int64)
@@ -190,7 +190,7 @@ class StreamTable:
             return tuple([labels[ref] for ref in refs.tolist()])
         removals, last, listed = self._listed
         if removals != self.removals or not np.array_equal(last, refs):
-            listed = HeldStreams([labels[ref] for ref in refs.tolist()])
+            listed = StreamList.of([labels[ref] for ref in refs.tolist()])
             self._listed = self.removals, refs, listed
         return listed
 

@@ -5,8 +5,9 @@ much as a column, and memory.
 """
 
 from abc import abstractmethod
-from collections.abc import Sequence
-from typing import Any, TypeAlias, overload
+from collections.abc import Collection, Sequence
+from itertools import chain
+from typing import Any, NamedTuple, overload
 
 import numpy as np
 import numpy.typing as npt
@@ -17,16 +18,28 @@ import pyarrow.compute as pc
 from loki_py.model.labels import LabelSet
 
 LISTED_MIN = 10_000
-"""Columns pay off for at least this many streams."""
+"""Sources return this many streams or more as a `StreamList`, without their dicts."""
 
 SEARCHED_MIN = 256
-"""For fewer streams, their dicts cost less than compiling a search of their texts."""
+"""For fewer streams, making their dicts costs less than compiling a search."""
 
 MISSING = -1
 """The code of a label that a stream does not have."""
 
-Coded: TypeAlias = tuple[npt.NDArray[np.int64], pa.Array]
-"""By stream, the position of a label's value or MISSING; and the distinct values."""
+
+_NO_VALUES = pa.array([], pa.large_string())
+
+
+class LabelColumn(NamedTuple):
+    """One label of many streams, dictionary-encoded.
+
+    Attributes:
+        codes: by stream, the position of its value in `values`, or MISSING.
+        values: distinct; some may be unused.
+    """
+
+    codes: npt.NDArray[np.int64]
+    values: "pa.LargeStringArray"
 
 
 class StreamList(Sequence[LabelSet]):
@@ -34,21 +47,35 @@ class StreamList(Sequence[LabelSet]):
 
     @property
     @abstractmethod
-    def names(self) -> Sequence[str]:
+    def names(self) -> Collection[str]:
         """Every label name that occurs."""
 
     @abstractmethod
-    def coded(self, name: str) -> Coded:
+    def coded(self, name: str) -> LabelColumn:
         """Return a label of all streams."""
 
+    @staticmethod
+    def of(streams: Sequence[LabelSet], *, is_reused: bool = False) -> "StreamList":
+        """Return the streams that the sequence has now.
 
-class HeldStreams(StreamList):
-    """Label sets that are objects already; a column is made when it is asked for."""
+        Args:
+            is_reused: whether later queries get the same objects. Their dicts are then
+                worth making, because each object caches its own.
+        """
+        if isinstance(streams, StreamList):
+            return streams
+        searched_min = LISTED_MIN if is_reused else SEARCHED_MIN
+        return _Objects(streams[:], is_searched=len(streams) >= searched_min)
 
-    def __init__(self, streams: Sequence[LabelSet]) -> None:
+
+class _Objects(StreamList):
+    """Label sets that are objects already; a column is made on first use."""
+
+    def __init__(self, streams: Sequence[LabelSet], *, is_searched: bool) -> None:
         self._streams = streams
-        self._names: Sequence[str] | None = None
-        self._coded: dict[str, Coded] = {}
+        self._is_searched = is_searched
+        self._names: Collection[str] | None = None
+        self._coded: dict[str, LabelColumn] = {}
 
     def __len__(self) -> int:
         return len(self._streams)
@@ -63,32 +90,35 @@ class HeldStreams(StreamList):
         return found
 
     @property
-    def names(self) -> Sequence[str]:
+    def names(self) -> Collection[str]:
         if self._names is None:
-            found = (name for labels in self._streams for name, _ in labels.pairs)
-            self._names = list(dict.fromkeys(found))
+            pairs = chain.from_iterable([each.pairs for each in self._streams])
+            self._names = dict(pairs).keys()
         return self._names
 
-    def coded(self, name: str) -> Coded:
-        found = self._coded.get(name)
-        if found is None:
-            # Two threads may both come here; what they find is equal.
-            found = self._coded[name] = _coded(self._streams, name)
-        return found
+    def coded(self, name: str) -> LabelColumn:
+        column = self._coded.get(name)
+        if column is None:
+            if self._is_searched and name.isidentifier():
+                column = _from_texts(self._streams, name)
+            elif name in self.names:
+                column = _from_dicts(self._streams, name)
+            else:  # parsers ask for every field of their lines
+                column = LabelColumn(np.full(len(self), MISSING), _NO_VALUES)
+            # Two threads may both come here; their columns are equal.
+            self._coded[name] = column
+        return column
 
 
-def _coded(streams: Sequence[LabelSet], name: str) -> Coded:
-    if len(streams) >= SEARCHED_MIN and name.isidentifier():
-        column = _searched(streams, name)
-    else:
-        values = [each.as_dict.get(name) for each in streams]
-        column = pa.array(values, pa.large_string())
-    encoded = pc.dictionary_encode(column)
-    codes = encoded.indices.fill_null(MISSING).to_numpy().astype(np.int64)
-    return codes, encoded.dictionary
+def _from_dicts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
+    values = [each.as_dict.get(name) for each in streams]
+    distinct = [value for value in dict.fromkeys(values) if value is not None]
+    code_of = {None: MISSING} | {value: i for i, value in enumerate(distinct)}
+    codes = np.fromiter(map(code_of.__getitem__, values), np.int64, len(values))
+    return LabelColumn(codes, pa.array(distinct, pa.large_string()))
 
 
-def _searched(streams: Sequence[LabelSet], name: str) -> pa.Array:
+def _from_texts(streams: Sequence[LabelSet], name: str) -> LabelColumn:
     texts = pl.Series([labels.text for labels in streams], dtype=pl.String)
     # No value has a plain quote, so this is a name and not a part of a value.
     values = texts.str.extract(rf'(?:^\{{|", ){name}="([^"\\]*)"')
@@ -96,4 +126,8 @@ def _searched(streams: Sequence[LabelSet], name: str) -> pa.Array:
     if len(escaped):
         rare = [streams[i].as_dict.get(name) for i in escaped.to_list()]
         values = values.scatter(escaped, pl.Series(rare, dtype=pl.String))
-    return values.to_arrow(compat_level=pl.CompatLevel.oldest())
+    encoded = pc.dictionary_encode(
+        values.to_arrow(compat_level=pl.CompatLevel.oldest())
+    )
+    codes = encoded.indices.fill_null(MISSING).to_numpy().astype(np.int64)
+    return LabelColumn(codes, encoded.dictionary)

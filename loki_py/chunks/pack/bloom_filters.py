@@ -35,7 +35,7 @@ from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import CorruptData
 from loki_py.model.batch import EntryBatch, bytes_of, offsets_of
 from loki_py.model.labels import LabelSet
-from loki_py.model.stream_list import HeldStreams, StreamList
+from loki_py.model.stream_list import StreamList
 from loki_py.scan.prefilter import LabelNeedle, Prefilter
 
 GRAM_BYTES = 6
@@ -207,7 +207,7 @@ class BloomQuery:
             for texts in lines
             if all(text.ranked[WINDOW] or all(text.in_grid) for text in texts)
         ]
-        listed = streams if isinstance(streams, StreamList) else HeldStreams(streams)
+        listed = StreamList.of(streams)
         labels = [
             tuple(_Label.of(needle, listed) for needle in each)
             for each in prefilter.labels

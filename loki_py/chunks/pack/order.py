@@ -17,7 +17,7 @@ from loki_py.chunks.pack.schema import SERVICE
 from loki_py.model.batch import Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import run_starts
-from loki_py.model.stream_list import HeldStreams
+from loki_py.model.stream_list import StreamList
 
 ROW_GROUP_BYTES = 1 << 20
 """Approximate size of a row group: its lines, and a part of its metadata."""
@@ -45,7 +45,7 @@ def pack_order_of(
         streams: distinct label sets.
         fingerprints: theirs, if they are known.
     """
-    codes, names = HeldStreams(streams).coded(SERVICE)
+    codes, names = StreamList.of(streams).coded(SERVICE)
     by_name = np.argsort(np.array(names.to_pylist(), object))
     service = np.append(np.argsort(by_name) + 1, 0)[codes].astype(np.uint32)
     if fingerprints is None:

@@ -1,4 +1,4 @@
-"""The label sets of a source as columns."""
+"""What a query derives from the label sets of a source: columns, groups, hashes."""
 
 from collections.abc import Sequence
 from itertools import chain
@@ -9,11 +9,10 @@ import pyarrow as pa
 
 from loki_py.logql.exec.codes import Codes, combined
 from loki_py.logql.exec.label_keys import Hashes, hashes_of
-from loki_py.model import stream_list
 from loki_py.model.batch import Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Labels, Mask
-from loki_py.model.stream_list import MISSING, HeldStreams, StreamList
+from loki_py.model.stream_list import MISSING, StreamList
 
 
 class StreamTable:
@@ -21,36 +20,17 @@ class StreamTable:
 
     def __init__(self, streams: Sequence[LabelSet]) -> None:
         self.streams = streams
-        self.count = len(streams)
-        self._listed = None
-        if isinstance(streams, StreamList):
-            self._listed = streams
-        elif self.count >= stream_list.LISTED_MIN:
-            self._listed = HeldStreams(streams[: self.count])
+        self._listed = StreamList.of(streams, is_reused=True)
+        self.count = len(self._listed)
         self._names: list[str] | None = None
-        self._coded: dict[str, tuple[Rows, Sequence[str] | pa.Array]] = {}
         self._columns: dict[str, pl.Series | None] = {}
         self._codes: dict[tuple[str, ...], tuple[Rows, Rows]] = {}
         self._groups: dict[tuple[str, ...], tuple[list[Labels], StreamIndex]] = {}
 
-    def _label(self, name: str) -> "tuple[Rows, Sequence[str] | pa.Array]":
-        """Return by stream the position of its value or MISSING, and the values."""
-        if self._listed is not None:
-            return self._listed.coded(name)
-        if name not in self._coded:
-            streams = self.streams[: self.count] if name in self.names() else ()
-            values = [each.as_dict.get(name) for each in streams]
-            distinct = [value for value in dict.fromkeys(values) if value is not None]
-            code_of = {None: MISSING} | {value: i for i, value in enumerate(distinct)}
-            codes = np.full(self.count, MISSING, np.int64)
-            codes[: len(values)] = list(map(code_of.__getitem__, values))
-            self._coded[name] = codes, distinct
-        return self._coded[name]
-
     def column(self, name: str) -> pl.Series | None:
         """Return the label's value by stream, null where missing; None if nowhere."""
         if name not in self._columns:
-            codes, values = self._label(name)
+            codes, values = self._listed.coded(name)
             column = None
             if len(values):
                 at = pl.Series(pa.array(codes, mask=codes == MISSING))
@@ -60,7 +40,7 @@ class StreamTable:
 
     def has(self, name: str) -> Mask | None:
         """Return by stream whether it has the label; None if none has."""
-        codes, values = self._label(name)
+        codes, values = self._listed.coded(name)
         return codes != MISSING if len(values) else None
 
     def codes(self, names: tuple[str, ...]) -> Codes:
@@ -70,7 +50,7 @@ class StreamTable:
 
     def _combined(self, names: tuple[str, ...]) -> tuple[Rows, Rows]:
         if names not in self._codes:
-            labels = map(self._label, names)
+            labels = map(self._listed.coded, names)
             each = ((codes - MISSING, len(values) + 1) for codes, values in labels)
             self._codes[names] = combined(each, self.count)
         return self._codes[names]
@@ -110,11 +90,8 @@ class StreamTable:
 
     def names(self) -> list[str]:
         """Return every label name that occurs; the caller must not change it."""
-        if self._names is None and self._listed is not None:
-            self._names = list(self._listed.names)
         if self._names is None:
-            each = [labels.as_dict for labels in self.streams[: self.count]]
-            self._names = list(dict.fromkeys(chain.from_iterable(each)))
+            self._names = list(self._listed.names)
         return self._names
 
 

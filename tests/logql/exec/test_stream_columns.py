@@ -24,9 +24,8 @@ STREAMS = [
 @pytest.mark.parametrize("name", ["app", "a", "b", "zone", "none", "a.b("])
 @pytest.mark.parametrize("searched_min", [1, 100])
 def test_a_label_is_found_in_texts_as_in_dicts(name, searched_min, monkeypatch):
-    monkeypatch.setattr(stream_list, "SEARCHED_MIN", searched_min)
     expected = [labels.as_dict.get(name) for labels in STREAMS]
-    monkeypatch.setattr(stream_list, "LISTED_MIN", 1)
+    monkeypatch.setattr(stream_list, "LISTED_MIN", searched_min)
 
     column = StreamTable([LabelSet.of_text(each.text) for each in STREAMS]).column(name)
 
