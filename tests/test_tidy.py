@@ -83,6 +83,7 @@ MAY_DO_IO = {
 # Pure code may import these although their packages do I/O.
 PURE_EXCEPTIONS = {
     "storage.abc", "ring.kv.abc", "base.runtime.lru", "base.runtime.checkpoints",
+    "base.runtime.generations",
 }  # fmt: skip
 IO_MODULES = {
     "aetcd", "asyncio", "boto3", "concurrent", "grpc", "httpx", "mmap", "os", "pathlib",
@@ -100,6 +101,7 @@ ALLOWED_IMPORTS = {
     ("logql.template.template", "time"),  # the template function `now`
     ("base.runtime.lru", "threading"),  # only a lock
     ("base.runtime.lru", "time"),  # evicts idle values
+    ("base.runtime.generations", "time"),  # evicts idle values
     ("wire.label_cache", "time"),  # evicts idle values
     ("distributor.streams", "time"),  # evicts idle values
 }

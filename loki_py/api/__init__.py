@@ -7,5 +7,6 @@ add a route, write a function with FastAPI's decorators in the file of its topic
 Reading order: `front` receives requests and passes all but pushes to `server`. `route`
 wraps every route function: `context` admits the caller by the rules in `auth`,
 `dependencies` supplies the tenant and the `backends`, and `http` reads the request and
-sends the response. `openapi` and `docs` describe the API.
+sends the response. `openapi` and `docs` describe the API. `listener` is the interface
+for other protocols.
 """

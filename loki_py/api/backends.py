@@ -1,16 +1,22 @@
 """What serves the routes of a process; `dependencies` hands it to their functions."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
+
+from starlette.types import ASGIApp
 
 from loki_py.analysis.insights.service import InsightQuerier
 from loki_py.analysis.patterns.querier import PatternQuerier
 from loki_py.api.admin.ring_pages import Rings
 from loki_py.api.context import Process
+from loki_py.api.push.bodies import PushCaps
+from loki_py.api.push.handler import Acceptor
 from loki_py.compaction.service import Compactor
 from loki_py.config.limits import Overrides
 from loki_py.deletion.service import Deletions
+from loki_py.distributor.backfill import Backfill
+from loki_py.distributor.service import Distributor
 from loki_py.querier.metadata.service import IndexQuerier
 from loki_py.querier.service import Querier
 from loki_py.querier.tail.service import TailQuerier
@@ -33,6 +39,22 @@ class IngesterBackend(Protocol):
     def prepare(self, *, wanted: bool) -> None: ...
 
     async def shut_down(self, *, flush: bool, terminate: bool) -> None: ...
+
+
+@dataclass(frozen=True, slots=True)
+class DistributorBackend:
+    """Where pushes go.
+
+    Attributes:
+        otlp: takes OTLP bodies, whatever carries them.
+        routes: applications that read their request bodies themselves, by path.
+    """
+
+    distributor: Distributor
+    backfill: Backfill
+    caps: PushCaps
+    otlp: Acceptor
+    routes: Mapping[str, ASGIApp]
 
 
 @dataclass(frozen=True, slots=True)

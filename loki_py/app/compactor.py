@@ -102,7 +102,7 @@ def _disk_of(base: Base, ingesters: Ingesters) -> tuple[DiskShare, HotTier] | No
     share_max = config.storage.disk_share_max
     if not share_max or not config.compactor.retention_enabled:
         return None
-    if ingesters.cluster is not None or config.common.storage.s3.bucket:
+    if ingesters.cluster is not None or config.common.storage.remote:
         raise ConfigInvalid(
             "storage.disk_share_max is for one process that stores on its own disk"
         )

@@ -1,23 +1,18 @@
 """Construct the distributor of a process, and the backfill that the feeder shares."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-
 from starlette.types import ASGIApp
 
+from loki_py.api.backends import DistributorBackend
 from loki_py.api.context import ApiContext
 from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push.backfill import backfill_route
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.handler import PUSH_ROUTES, PushRoute, loki_route
 from loki_py.api.push.otlp import OTLP, OTLP_ROUTES, otlp_acceptor
-from loki_py.api.push.otlp_grpc import OtlpCalls
-from loki_py.api.push.otlp_grpc_listener import OtlpGrpc
 from loki_py.app.base import Base, Component
 from loki_py.app.deletion import Deletion
 from loki_py.app.ingester import Ingesters
-from loki_py.base.runtime.lifecycle import ReadinessCheck, Service
-from loki_py.config.certificates import ServerCertificates
+from loki_py.base.runtime.lifecycle import Service
 from loki_py.distributor.backfill import Backfill
 from loki_py.distributor.hidden import HiddenEntries
 from loki_py.distributor.metrics import DistributorMetrics
@@ -25,28 +20,13 @@ from loki_py.distributor.service import Distributor
 from loki_py.model.backfill import BACKFILL_PATH
 
 
-@dataclass(frozen=True, slots=True)
-class DistributorBackend:
-    """Where pushes go.
-
-    Attributes:
-        routes: applications that read their request bodies themselves, by path.
-    """
-
-    distributor: Distributor
-    backfill: Backfill
-    caps: PushCaps
-    routes: Mapping[str, ASGIApp]
-
-
 def distributor_component(
     base: Base,
     ingesters: Ingesters,
     deletion: Deletion,
     api: ApiContext,
-    certificates: ServerCertificates | None,
 ) -> Component[DistributorBackend]:
-    config, own = base.config, base.config.distributor
+    own = base.config.distributor
     metrics, sink = DistributorMetrics(base.registry), ingesters.sink
     services: dict[str, Service] = {**deletion.services}
     if deletion.in_force is not None:
@@ -64,19 +44,14 @@ def distributor_component(
     in_flight = BytesInFlight(own.inflight_bytes_max)
     caps = PushCaps(own.body_bytes_max, own.decoded_bytes_max, in_flight)
     exports = otlp_acceptor(distributor, base.overrides, api, caps, own.otlp_config)
-    checks: list[ReadinessCheck] = []
-    if config.otlp.grpc_listen_port:
-        grpc = OtlpGrpc(OtlpCalls(exports), config.otlp, config.server, certificates)
-        services["otlp-grpc"] = grpc
-        checks.append(grpc.reason_not_ready)
     backfill = backfill_of(base, ingesters, deletion, metrics, distributor)
     routes: dict[str, ASGIApp] = {
         **dict.fromkeys(PUSH_ROUTES, loki_route(distributor, api, caps)),
         **dict.fromkeys(OTLP_ROUTES, PushRoute(exports, OTLP)),
         BACKFILL_PATH: backfill_route(backfill, api, caps),
     }
-    backend = DistributorBackend(distributor, backfill, caps, routes)
-    return Component(backend, services, checks)
+    backend = DistributorBackend(distributor, backfill, caps, exports, routes)
+    return Component(backend, services)
 
 
 def backfill_of(

@@ -19,6 +19,7 @@ from loki_py.config.schema import Config
 from loki_py.config.storage_schema import StorageConfig
 from loki_py.ring.kv.abc import KvStore
 from loki_py.storage.abc import Bucket
+from loki_py.storage.buckets import buckets_of
 from loki_py.storage.cache import CacheMetrics, SharedCache
 
 if TYPE_CHECKING:
@@ -64,10 +65,7 @@ class SystemEnvironment:
     def buckets_of(
         self, places: Sequence[StorageConfig], registry: CollectorRegistry
     ) -> Sequence[Bucket]:
-        from loki_py.storage.s3 import S3Metrics, S3Store
-
-        metrics = S3Metrics(registry)
-        return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]
+        return list(buckets_of(places, registry))
 
     def memcached_of(self, config: Config, metrics: CacheMetrics) -> SharedCache:
         from loki_py.storage.cache_memcached import MemcachedCache

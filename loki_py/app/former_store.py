@@ -13,7 +13,6 @@ from pathlib import Path
 from loki_py.app.machine import instance_id_of
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.schema import Config
-from loki_py.config.storage_schema import StorageConfig
 from loki_py.model.object_keys import parts_of_key
 from loki_py.storage.abc import ObjectStore, StoreRefused
 
@@ -50,7 +49,7 @@ def choose_store(
                 break
     if not writers:
         return configured
-    old, new = _place_of(config, storage.former), _place_of(config, storage)
+    old, new = config.place_of(storage.former), config.place_of(storage)
     advice = (
         f"to use {new}, stop the store and move the tenants' folders there; to stay "
         f"with {old}, remove object_prefix, storage_prefix or the named store"
@@ -78,9 +77,3 @@ def _writers(store: ObjectStore) -> Iterator[str]:
         yield from (parts.writer for parts in packs if parts is not None)
         if any(key.endswith(".json") for key in store.list(f"{folder}/rules/")):
             yield ""
-
-
-def _place_of(config: Config, storage: StorageConfig) -> str:
-    if storage.s3.bucket:
-        return f"s3://{storage.s3.bucket}/{storage.prefix}"
-    return config.directory_of(storage)

@@ -4,33 +4,11 @@ from functools import partial
 
 from prometheus_client import Counter
 
-from loki_py.api.backends import QuerierBackend
-from loki_py.api.context import ApiContext
 from loki_py.app.base import Base
-from loki_py.app.distributor import DistributorBackend
-from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.process import JobRunner
-from loki_py.config.schema import Config
 from loki_py.lake.extra import require_extra
 from loki_py.lake.publishing import Publisher
 from loki_py.lake.sink import Sink
-
-
-def flight_of(
-    config: Config,
-    api: ApiContext,
-    querier: QuerierBackend | None,
-    pushes: DistributorBackend | None,
-) -> Service:
-    from loki_py.api.lake.flight import FlightService  # noqa: PLC0415  # loads a gRPC
-
-    return FlightService(
-        api,
-        config.server,
-        config.lake.flight_listen_port,
-        querier.queries if querier else None,
-        (pushes.distributor, pushes.caps) if pushes else None,
-    )
 
 
 def tables_of(

@@ -30,7 +30,7 @@ def is_clustered(config: Config) -> bool:
 def check_cluster(config: Config) -> None:
     """Check the settings that all members of a cluster need."""
     storage = config.common.storage
-    if not storage.s3.bucket and not storage.filesystem.chunks_directory:
+    if not storage.remote and not storage.filesystem.chunks_directory:
         raise ConfigInvalid(
             "a cluster needs an object store that all its processes share: set "
             "common.storage.s3, or common.storage.filesystem.chunks_directory to a "
@@ -69,7 +69,7 @@ def index_lag_ns(config: Config) -> int:
     """Return the time after which every querier knows a flush."""
     lag_ns = INDEX_REFRESH_NS + INDEX_MARGIN_NS
     storage = config.common.storage
-    if storage.s3.bucket or is_local_folder(Path(config.chunks_directory)):
+    if storage.remote or is_local_folder(Path(config.chunks_directory)):
         return lag_ns
     return lag_ns + DIRECTORY_CACHE_NS
 

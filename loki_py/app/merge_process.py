@@ -1,21 +1,19 @@
-"""The process that merges packs, run by `compaction/process.py`; pipes to it.
-
-It ends when its standard input does, so it never outlives its parent for long.
-"""
+"""The worker process that merges packs for `compaction/process.py`."""
 
 import os
-import pickle
-import signal
-import sys
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeAlias
 
 from loki_py.app.memory import keep_freed_memory
+from loki_py.base.system.worker import serve
 
 if TYPE_CHECKING:
     from loki_py.app.environment import Environment
     from loki_py.compaction.workspace import Workspace
     from loki_py.config.schema import Config
+
+_Job: TypeAlias = tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 
 NICENESS = 10
 """Leaves others nearly all that they want: pushes take no longer during a merge. At 19,
@@ -31,32 +29,20 @@ ENVIRONMENT = {
 }
 
 
-def main() -> None:
-    """Run jobs until there are no more."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # meant for who started it
-    os.environ.update(ENVIRONMENT)
-    keep_freed_memory()
-    jobs = os.fdopen(os.dup(sys.stdin.fileno()), "rb")
-    results = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
-    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # what else is printed
-    config, instance_id = pickle.load(jobs)  # noqa: S301  our own process's
-    from loki_py.app.environment import SYSTEM  # noqa: PLC0415  after ENVIRONMENT
+def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
+    from loki_py.app.environment import SYSTEM  # noqa: PLC0415  # after ENVIRONMENT
     from loki_py.base.runtime.logs import configure_logs  # noqa: PLC0415
 
+    config, instance_id = settings
     configure_logs(config.server.log_level, log_format=config.server.log_format)
     workspace = workspace_of(config, instance_id, SYSTEM)
     os.nice(NICENESS)
-    while True:
-        try:
-            job, args, options = pickle.load(jobs)  # noqa: S301  our own process's
-        except EOFError:
-            return
-        try:
-            found = job(workspace, *args, **options)
-        except Exception as error:  # noqa: BLE001  raised where the compactor waits
-            found = error
-        pickle.dump(found, results)
-        results.flush()
+
+    def run(job: _Job) -> object:
+        function, args, options = job
+        return function(workspace, *args, **options)
+
+    return run
 
 
 def scratch_of(config: "Config", instance_id: str) -> Path:
@@ -68,7 +54,7 @@ def workspace_of(
     config: "Config", instance_id: str, environment: "Environment"
 ) -> "Workspace":
     """Return the workspace of a configuration, ready."""
-    from prometheus_client import CollectorRegistry  # noqa: PLC0415  see `main`
+    from prometheus_client import CollectorRegistry  # noqa: PLC0415  # after ENVIRONMENT
 
     from loki_py.app.stores import store_of  # noqa: PLC0415
     from loki_py.compaction.workspace import Workspace  # noqa: PLC0415
@@ -80,7 +66,6 @@ def workspace_of(
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except BrokenPipeError:  # the parent was killed during a job
-        os._exit(1)
+    os.environ.update(ENVIRONMENT)
+    keep_freed_memory()
+    serve(_handler_of)

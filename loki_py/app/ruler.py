@@ -8,6 +8,7 @@ from loki_py.api.backends import RulerBackend
 from loki_py.app.base import Base, Component
 from loki_py.app.notifications import news_of
 from loki_py.app.querier import ReadPath
+from loki_py.base.runtime.lru import Lru
 from loki_py.model.results import Data
 from loki_py.querier.requests import InstantRequest, RangeRequest
 from loki_py.querier.service import Querier
@@ -41,15 +42,13 @@ class RuleAnswers:
 
     def __init__(self, querier: Querier) -> None:
         self._querier = querier
-        self._shared: dict[tuple[str, int], SharedRanges] = {}
+        self._shared = Lru[SharedRanges](SHARED_TIMES_MAX)
 
     async def ask(self, tenant: str, query: str, at_ns: int) -> Data:
         shared = self._shared.get(key := (tenant, at_ns))
         if shared is None:
-            shared = self._shared[key] = SharedRanges()
-            asyncio.get_running_loop().call_later(SHARED_S, self._shared.pop, key, None)
-        while len(self._shared) > SHARED_TIMES_MAX:
-            del self._shared[next(iter(self._shared))]
+            self._shared.put(key, shared := SharedRanges())
+            asyncio.get_running_loop().call_later(SHARED_S, self._shared.drop, key)
         request = InstantRequest(
             query, at_ns, limit=1, tags={"source": "ruler"}, shared=shared
         )

@@ -14,6 +14,7 @@ from loki_py.api.auth.tenants import Tenancy
 from loki_py.api.auth.tokens import JwtVerifier, TokenBook
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
+from loki_py.app.listeners import LISTENERS
 from loki_py.app.member_settings import is_clustered
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lifecycle import Service
@@ -21,6 +22,7 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import RequestMetrics
 from loki_py.base.runtime.reloading import Reloader
 from loki_py.config.certificates import ExpiryWatch, ServerCertificates
+from loki_py.config.key_paths import find
 from loki_py.config.schema import Config
 
 _PAGES = (
@@ -71,7 +73,7 @@ def api_of(
     settings, tls = config.security, config.server.http_tls_config
     several = config.querier.takes_several_tenants
     tenancy = Tenancy(config.auth_enabled, config.no_auth_tenant, several)
-    for key, why in open_doors(config):
+    for key, why in security_warnings(config):
         _log.warning(why, setting=key)
     loads: dict[str, Callable[[], None]] = {}
     if files := dict(_certificate_files(config.model_dump(by_alias=True))):
@@ -106,17 +108,14 @@ def api_of(
     return context, certificates, services
 
 
-def open_doors(config: Config) -> Iterator[tuple[str, str]]:
+def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     """Yield settings that allow more than the administrator may expect, and why."""
-    server, otlp = config.server, config.otlp
-    addresses = {
-        "server.http_listen_address": server.http_listen_address,
-        "server.admin_listen_address": server.admin_listen_address,
-        "otlp.grpc_listen_address": otlp.grpc_listen_address,
-    }
+    server, settings = config.server, config.model_dump(by_alias=True)
+    keys = ["server.http_listen_address", "server.admin_listen_address"]
+    keys += [each.address_key for each in LISTENERS]
     if not (config.security.enabled or server.http_tls_config.is_mutual):
-        for key, address in addresses.items():
-            if _is_reached_from_elsewhere(address):
+        for key in dict.fromkeys(keys):
+            if _is_reached_from_elsewhere(str(find(settings, key))):
                 yield key, "whoever reaches this address may do everything"
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),

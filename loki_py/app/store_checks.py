@@ -46,7 +46,7 @@ def verify_all(
     with _store_to_read(config) as wired:
         store = wired.store
         chosen = _chosen(store, tenants)
-        if not chosen and config.common.storage.s3.bucket:
+        if not chosen and config.common.storage.remote:
             raise ConfigInvalid("the bucket has no tenant; check its name and prefix")
         for tenant in chosen:
             yield from findings_of(store, tenant, partial(on_pack, tenant))
@@ -103,7 +103,7 @@ def rebuild_all(
 
 
 def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredStore]:
-    is_local = not config.common.storage.s3.bucket
+    is_local = not config.common.storage.remote
     if is_local and not Path(config.chunks_directory).is_dir():
         raise ConfigInvalid(
             f"there is no store in {config.chunks_directory}; name the server's "

@@ -34,7 +34,7 @@ class WiredStore:
         open: connects; may block.
         location: returns the URL that other programs put before keys; may block.
         closing: called in this order at the stop.
-        buckets: the clients of S3 behind `store`.
+        buckets: the remote stores behind `store`.
         shared: memcached, which other processes read too; None without.
     """
 
@@ -72,7 +72,7 @@ def store_of(
     wired = _uncached(config, environment, registry)
     if not (caches.memcached.is_enabled or caches.embedded.enabled):
         return wired
-    if not storage.s3.bucket:
+    if storage.remote is None:
         log.warning("objects are files, the cache is not used")
         return wired
     metrics = CacheMetrics(registry)
@@ -90,12 +90,12 @@ def _uncached(
 ) -> WiredStore:
     storage = config.common.storage
     places = [storage] if storage.former is None else [storage, storage.former]
-    remote = [each for each in places if each.s3.bucket]
+    remote = [each for each in places if each.remote]
     buckets = environment.buckets_of(remote, registry) if remote else ()
     remaining = iter(buckets)
     stores: list[FilesystemStore | Bucket] = [
         next(remaining)
-        if each.s3.bucket
+        if each.remote
         else FilesystemStore(Path(config.directory_of(each)))
         for each in places
     ]
@@ -132,6 +132,6 @@ def _uncached(
 
 
 def _url_of(config: Config, place: StorageConfig) -> str:
-    if place.s3.bucket:
-        return f"s3://{place.s3.bucket}/{place.prefix}"
+    if place.remote:
+        return config.place_of(place)
     return f"file://{Path(config.directory_of(place)).resolve()}/"

@@ -17,18 +17,21 @@ from loki_py.api.admin.ring_pages import NoCluster, Rings
 from loki_py.api.backends import (
     Backends,
     CompactorBackend,
+    DistributorBackend,
     QuerierBackend,
     RulerBackend,
 )
 from loki_py.api.context import ApiContext, Process
 from loki_py.api.front import Front
+from loki_py.api.listener import ListenerContext
 from loki_py.app.base import Base, Component
 from loki_py.app.compactor import compactor_component
 from loki_py.app.deletion import deletion_of
-from loki_py.app.distributor import DistributorBackend, distributor_component
+from loki_py.app.distributor import distributor_component
 from loki_py.app.environment import SYSTEM, Environment
 from loki_py.app.feeder import feeder_component
 from loki_py.app.ingester import Ingesters, Patterns, ingester_component, ingesters_of
+from loki_py.app.listeners import listeners_of
 from loki_py.app.machine import DataLock, instance_id_of
 from loki_py.app.member_settings import clustered, is_clustered
 from loki_py.app.membership import Shutdown
@@ -147,7 +150,7 @@ def wire(
     )
     patterns = Patterns(base) if config.pattern_ingester.enabled else None
     ingesters = ingesters_of(base, patterns)
-    components = _components_of(base, ingesters, patterns, api, certificates)
+    components = _components_of(base, ingesters, patterns, api)
     querier, pushes = (
         _backend_of(components.querier),
         _backend_of(components.distributor),
@@ -157,10 +160,10 @@ def wire(
     for each in components.in_order():
         services |= each.services
         checks += each.checks
-    if config.lake.flight_listen_port and (querier or pushes):
-        from loki_py.app.lake import flight_of  # noqa: PLC0415  # rarely needed
-
-        services["flight"] = flight_of(config, api, querier, pushes)
+    context = ListenerContext(config, api, certificates, querier, pushes)
+    for name, listening in listeners_of(context).items():
+        services[name] = listening.service
+        checks.append(listening.check)
     checks += ingesters.cluster.checks if ingesters.cluster else []
     lifecycle: Lifecycle = Lifecycle(services, checks)
     backends = Backends(
@@ -175,8 +178,8 @@ def wire(
     )
     has, admin = _routers_of(base), None
     if config.server.admin_listen_address:
-        admin = _listener_of(backends, api, has - {"page"}, {}, is_first=False)
-    app = _listener_of(backends, api, has, pushes.routes if pushes else {})
+        admin = _front_of(backends, api, has - {"page"}, {}, is_first=False)
+    app = _front_of(backends, api, has, pushes.routes if pushes else {})
     has_page, lag = "page" in has, LoopLag(registry)
     return Wired(
         app, lifecycle, certificates, admin, has_page, base.store, ingesters, lag
@@ -205,7 +208,6 @@ def _components_of(
     ingesters: Ingesters,
     patterns: Patterns | None,
     api: ApiContext,
-    certificates: ServerCertificates | None,
 ) -> _Components:
     roles, cluster = base.roles, ingesters.cluster
     deletion = deletion_of(base, cluster)
@@ -217,9 +219,7 @@ def _components_of(
     if reads and "querier" in roles:
         querier = querier_component(base, ingesters, reads, patterns)
     if "distributor" in roles:
-        distributor = distributor_component(
-            base, ingesters, deletion, api, certificates
-        )
+        distributor = distributor_component(base, ingesters, deletion, api)
     if "compactor" in roles:
         compactor = compactor_component(base, ingesters, reads)
     if reads and "ruler" in roles:
@@ -248,7 +248,7 @@ def _routers_of(base: Base) -> set[str]:
     return {*roles, "process", *(name for name, is_there in more.items() if is_there)}
 
 
-def _listener_of(
+def _front_of(
     backends: Backends,
     context: ApiContext,
     has: Collection[str],

@@ -13,6 +13,7 @@ from urllib.parse import quote
 import msgspec
 import typer
 
+from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.cli.admin.index_commands import verify
 from loki_py.cli.admin.sql_commands import sql
 from loki_py.cli.connection import Connection
@@ -35,7 +36,6 @@ from loki_py.cli.query.printing import Look, print_labels
 from loki_py.cli.query.runner import QueryRunner, print_lines
 from loki_py.cli.terminal import read_text, say, shown, shown_json
 from loki_py.client.connection import API, QUERY, Params, path_of
-from loki_py.querier.sizes import decimal_size_text
 
 Selector = Annotated[str, argument("A stream selector.", "QUERY")]
 Step = Annotated[str, option("Length of an interval, such as 1m.")]
@@ -186,11 +186,6 @@ def _analysis_of(found: Sequence[dict[str, str]]) -> list[str]:
     ]
 
 
-def print_size(size_bytes: int) -> str:
-    """Return a size as logcli prints it: `1.5kB`."""
-    return decimal_size_text(size_bytes).replace(" ", "")
-
-
 def stats(
     query: Selector, *, span: Span, quiet: Quiet = False, connection: Connection
 ) -> None:
@@ -199,7 +194,7 @@ def stats(
     print("{")
     for name in ("bytes", "chunks", "streams", "entries"):
         count = int(found.get(name) or 0)
-        text = print_size(count) if name == "bytes" else count
+        text = decimal_size_text(count) if name == "bytes" else count
         print(f"  {_look().blue(name)}: {text}")
     print("}")
 

@@ -45,7 +45,7 @@ _BOOLEANS = {
 }
 
 
-def in_our_words(arguments: Sequence[str]) -> list[str]:
+def translated_arguments(arguments: Sequence[str]) -> list[str]:
     """Return our command line for one that may be Loki's.
 
     Raises: ConfigInvalid if a switch has no value or an invalid one.

@@ -19,7 +19,8 @@ from typing import Annotated
 
 import typer
 
-from loki_py.cli.loki_switches import VERSION, in_our_words
+from loki_py.cli.cpu import supported_cpu
+from loki_py.cli.loki_switches import VERSION, translated_arguments
 from loki_py.cli.terminal import say
 from loki_py.errors import ConfigInvalid, LokiError
 
@@ -223,7 +224,7 @@ def command_line(name: str = "") -> typer.Typer:
     return app
 
 
-def speak_utf8() -> None:
+def print_utf8() -> None:
     """Print UTF-8 whatever the locale is, so that lines look as they were pushed."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
@@ -242,20 +243,25 @@ def typed_text(argument: str) -> str:
     return argument.removeprefix("\ufeff")
 
 
+def _run() -> None:
+    arguments = translated_arguments([typed_text(each) for each in sys.argv[1:]])
+    if arguments == [VERSION]:
+        version()  # at once, since Typer needs pydantic to read arguments
+        sys.exit()
+    if arguments and arguments[0][:1] == "-":
+        from loki_py.cli.connection import Connection  # noqa: PLC0415
+        from loki_py.cli.options import in_front_moved  # noqa: PLC0415
+
+        arguments = in_front_moved(arguments, Connection)
+    command_line(*arguments[:1])(arguments)
+
+
 def main() -> None:
     """Run the command line; errors are one line on standard error."""
-    speak_utf8()
+    print_utf8()
     try:
-        arguments = in_our_words([typed_text(each) for each in sys.argv[1:]])
-        if arguments == [VERSION]:
-            version()  # at once, since Typer needs pydantic to read arguments
-            sys.exit()
-        if arguments and arguments[0][:1] == "-":
-            from loki_py.cli.connection import Connection  # noqa: PLC0415
-            from loki_py.cli.options import in_front_moved  # noqa: PLC0415
-
-            arguments = in_front_moved(arguments, Connection)
-        command_line(*arguments[:1])(arguments)
+        with supported_cpu():
+            _run()
     except BrokenPipeError:
         # The reader of our output has closed the pipe, as `head` does.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

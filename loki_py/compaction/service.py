@@ -104,7 +104,7 @@ class Compactor:
             await end_task(task)
         with contextlib.suppress(LokiError, OSError):  # its caller has got that
             await end_task(self._work)
-        await asyncio.to_thread(self.tools.jobs.release, for_good=True)
+        await asyncio.to_thread(self.tools.jobs.close)
 
     def held(self) -> list[str]:
         """Return why deletion is suspended or lags behind."""
@@ -202,7 +202,7 @@ class Compactor:
             await asyncio.sleep(LINGER_S)
             async with self._one_at_a_time:
                 if not self._has_worked.is_set():
-                    await asyncio.to_thread(self.tools.jobs.release)
+                    await asyncio.to_thread(self.tools.jobs.stop)
 
     async def _record_start(self) -> None:
         """Record the time for the next start, unless that is work for a round."""

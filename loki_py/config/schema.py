@@ -390,6 +390,12 @@ class Config(Section):
         root = storage.filesystem.chunks_directory or self._below_prefix("chunks")
         return f"{root.rstrip('/')}/{storage.prefix[:-1]}" if storage.prefix else root
 
+    def place_of(self, storage: StorageConfig) -> str:
+        """Return the URL of a store's bucket and prefix, or else its directory."""
+        if (remote := storage.remote) is None:
+            return self.directory_of(storage)
+        return f"{remote.scheme}://{remote.bucket}/{storage.prefix}"
+
     @property
     def ruler_wal_directory(self) -> str:
         return self.ruler.wal.directory or self._below_prefix("ruler-wal")

@@ -2,7 +2,7 @@
 
 import json
 import re
-from typing import Annotated, Literal, Self
+from typing import Annotated, ClassVar, Literal, Self
 
 from pydantic import AfterValidator, Field, SecretStr, model_validator
 
@@ -25,6 +25,17 @@ class FilesystemConfig(Section):
     """`common.storage.filesystem`: objects in a directory."""
 
     chunks_directory: str = ""
+
+
+class BucketConfig(Section):
+    """The settings of a kind of remote store; it is used if its bucket is set.
+
+    Attributes:
+        scheme: of its URLs, and its key in `storage.buckets.BUCKETS`.
+    """
+
+    scheme: ClassVar[str]
+    bucket: str = ""
 
 
 class S3HttpConfig(Section):
@@ -73,7 +84,7 @@ class S3SseConfig(Section):
         return self
 
 
-class S3Config(Section):
+class S3Config(BucketConfig):
     """`common.storage.s3`: objects in a bucket; used if a bucket is set.
 
     Attributes:
@@ -86,6 +97,7 @@ class S3Config(Section):
         storage_class: of new objects; empty means the bucket's default.
     """
 
+    scheme = "s3"
     bucket: str = Field("", alias="bucketnames")
     endpoint: str = ""
     region: str = ""
@@ -141,12 +153,26 @@ class StorageConfig(Section):
     filesystem: FilesystemConfig = FilesystemConfig.model_construct()
     s3: S3Config = S3Config.model_construct()
 
+    @property
+    def remote(self) -> BucketConfig | None:
+        """The section of the bucket that is used; None if objects are files."""
+        return next(iter(self._buckets().values()), None)
+
+    def _buckets(self) -> dict[str, BucketConfig]:
+        """Return the sections that name a bucket, by the key that names it."""
+        return {
+            f"{name}.{type(section).model_fields['bucket'].alias or 'bucket'}": section
+            for name, section in self
+            if isinstance(section, BucketConfig) and section.bucket
+        }
+
     @model_validator(mode="after")
     def _check_one(self) -> Self:
-        if self.s3.bucket and self.filesystem.chunks_directory:
-            raise ValueError(
-                "s3.bucketnames and filesystem.chunks_directory exclude each other"
-            )
+        keys = [*self._buckets()]
+        if self.filesystem.chunks_directory:
+            keys.append("filesystem.chunks_directory")
+        if len(keys) > 1:
+            raise ValueError(f"{' and '.join(keys)} exclude each other")
         return self
 
 

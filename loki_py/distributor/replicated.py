@@ -11,6 +11,7 @@ from typing import Protocol
 import numpy as np
 from prometheus_client import CollectorRegistry
 
+from loki_py.base.runtime.generations import GenerationCache
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import Tasks
@@ -29,7 +30,7 @@ from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.lookup import ReplicaTable, Tokens
 
-TOKENS_MAX = 200_000
+TOKENS_MAX = 100_000
 """Streams whose token is cached; beyond it, the cache is emptied."""
 
 STOP_S_MAX = 5.0
@@ -60,22 +61,21 @@ class ReplicationMetrics:
 
 
 class TokenCache:
+    """The ring tokens of the streams that were pushed recently."""
+
     def __init__(self) -> None:
-        self._tokens: dict[str, dict[LabelSet, int]] = {}
-        self._count = 0
+        self._cache = GenerationCache[tuple[str, str], int](TOKENS_MAX)
 
     def tokens_of(self, tenant: str, streams: Sequence[LabelSet]) -> Tokens:
         """Return the token (uint32) of each of `streams`."""
-        known = self._tokens.setdefault(tenant, {})
-        found = list(map(known.get, streams))
+        keys = [(tenant, labels.text) for labels in streams]
+        found = self._cache.find_young(keys)
         if None in found:
-            for position, labels in enumerate(streams):
-                if found[position] is None:
-                    found[position] = known[labels] = token_of(tenant, labels)
-                    self._count += 1
-            if self._count > TOKENS_MAX:
-                self._tokens.clear()
-                self._count = 0
+            self._cache.rotate_if_due()
+            for at, key in enumerate(keys):
+                if found[at] is None:
+                    found[at] = token = token_of(tenant, streams[at])
+                    self._cache.put(key, token)
         return np.array(found, np.uint32)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from loki_py.base.runtime.generations import GenerationCache
 from loki_py.config.limits import Limits
 from loki_py.distributor import refusals
 from loki_py.distributor.level_words import (
@@ -22,8 +23,6 @@ EVERY_POLICY = "*"
 
 STREAMS_MAX = 100_000
 """Label sets in a generation of the cache; each set of limits has two generations."""
-GENERATION_S = 300
-"""An older generation accepts no more label sets: streams churn all day."""
 TABLES_MAX = 64
 """Distinct sets of limits for which label sets are cached."""
 
@@ -84,23 +83,6 @@ class StreamResolver:
         return table.resolve(streams)
 
 
-class _Generation:
-    """The label sets that were seen since a time."""
-
-    def __init__(self, since_s: float) -> None:
-        self._since_s = since_s
-        # By identity first: the decoder hands out one object for one spelling.
-        self.by_id: dict[int, ResolvedStream] = {}
-        self.labels: dict[str, LabelSet] = {}  # by canonical text
-
-    def put(self, resolved: ResolvedStream) -> None:
-        self.by_id[id(resolved.source)] = resolved
-        self.labels[resolved.labels.text] = resolved.labels
-
-    def is_over(self, now_s: float) -> bool:
-        return len(self.by_id) > STREAMS_MAX or now_s - self._since_s > GENERATION_S
-
-
 class _Table:
     """The label sets seen under one value of the limits."""
 
@@ -108,28 +90,26 @@ class _Table:
         self._limits = limits
         self._policies = _policies_of(limits)
         self._enforces = bool(limits.enforced_labels or limits.policy_enforced_labels)
-        self._clock = clock
-        self._young, self._old = _Generation(clock()), _Generation(0)
+        # Each stream has two keys: the identity of the label set that was pushed, since
+        # the decoder returns one object per spelling; and the text of the stored one.
+        self._cache = GenerationCache[int | str, ResolvedStream](2 * STREAMS_MAX, clock)
 
     def resolve(self, streams: Sequence[LabelSet]) -> list[ResolvedStream]:
-        found = list(map(self._young.by_id.get, map(id, streams)))
+        found = self._cache.find_young(map(id, streams))
         if all(found):
             return found  # type: ignore[return-value]
-        now_s = self._clock()
-        if self._young.is_over(now_s):
-            self._old, self._young = self._young, _Generation(now_s)
+        if self._cache.rotate_if_due():
             found = [None] * len(streams)
         return [
-            known or self._kept(new) or self._resolved(new)
+            known or self._cached(new)
             for known, new in zip(found, streams, strict=True)
         ]
 
-    def _kept(self, source: LabelSet) -> ResolvedStream | None:
-        """Look in the old generation, and copy a hit to the young one."""
-        known = self._old.by_id.get(id(source))
-        if known is not None:
-            self._young.put(known)
-        return known
+    def _cached(self, source: LabelSet) -> ResolvedStream:
+        resolved = self._cache.find(id(source)) or self._resolved(source)
+        self._cache.put(id(source), resolved)
+        self._cache.put(resolved.labels.text, resolved)
+        return resolved
 
     def _resolved(self, source: LabelSet) -> ResolvedStream:
         limits, given = self._limits, dict(source.pairs)
@@ -138,8 +118,8 @@ class _Table:
         if limits.discover_service_name and not is_own and SERVICE_NAME not in given:
             pair = SERVICE_NAME, _service_of(given, limits.discover_service_name)
             labels = LabelSet(tuple(sorted((*source.pairs, pair))))
-        for generation in (self._young, self._old):
-            labels = generation.labels.get(labels.text, labels)
+        if (equal := self._cache.find(labels.text)) is not None:
+            labels = equal.labels
         policy = ""
         for name, matchers in self._policies:
             if selects(matchers, labels):
@@ -150,7 +130,7 @@ class _Table:
         if len(given) < len(source.pairs) or not _is_plainly_short(labels, limits):
             fault = fault_of(labels, limits)
         missing = self._missing(labels, policy) if self._enforces else ()
-        resolved = ResolvedStream(
+        return ResolvedStream(
             source=source,
             labels=labels,
             fault=fault,
@@ -160,8 +140,6 @@ class _Table:
             severity=None if severity is None else level_of_severity_number(severity),
             suspect=fault is not None or bool(missing),
         )
-        self._young.put(resolved)
-        return resolved
 
     def _missing(self, labels: LabelSet, policy: str) -> tuple[str, ...]:
         by_policy = self._limits.policy_enforced_labels

@@ -47,7 +47,7 @@ class Sink:
 
     async def stop(self) -> None:
         await end_task(self._task)
-        await asyncio.to_thread(self.jobs.release, for_good=True)
+        await asyncio.to_thread(self.jobs.close)
 
     def note(self, tenant: str, name: str) -> None:
         """Take note of a tenant's current snapshot; from any thread."""
@@ -78,7 +78,7 @@ class Sink:
                 if self._copied.get(tenant) != self._wanted[tenant]:
                     await self._copy(tenant, self._wanted[tenant])
             self._has_work.clear()
-            await asyncio.to_thread(self.jobs.release)
+            await asyncio.to_thread(self.jobs.stop)
 
     async def _copy(self, tenant: str, name: str) -> None:
         try:

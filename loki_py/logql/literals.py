@@ -156,16 +156,6 @@ def parse_size_literal(text: str) -> int:
     return int(parse_size(text))
 
 
-def print_bytes(size: int) -> str:
-    """Return a size with SI units and at most one decimal: `5.0kB`, `15MB`; lossy."""
-    if size < 10:
-        return f"{size}B"
-    power = min(int(math.log(size) / math.log(1000)), 6)
-    value = math.floor(size / 1000**power * 10 + 0.5) / 10
-    unit = ("B", "kB", "MB", "GB", "TB", "PB", "EB")[power]
-    return f"{value:.1f}{unit}" if value < 10 else f"{value:.0f}{unit}"
-
-
 def parse_float(text: str) -> float:
     """Return the number that Go's strconv.ParseFloat reads."""
     quoted = quote(text)

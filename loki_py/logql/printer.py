@@ -6,9 +6,9 @@ As in Loki, sizes are rounded to one decimal and ranges to the millisecond.
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
+from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.logql import ast
 from loki_py.logql.literals import (
-    print_bytes,
     print_float,
     print_go_duration,
     print_prometheus_duration,
@@ -113,7 +113,7 @@ def print_label_filter(tree: ast.LabelFilter) -> str:
         case ast.DurationFilter():
             return f"{tree.name}{tree.op.value}{print_go_duration(tree.value_ns)}"
         case ast.BytesFilter():
-            return f"{tree.name}{tree.op.value}{print_bytes(tree.value_bytes)}"
+            return f"{tree.name}{tree.op.value}{decimal_size_text(tree.value_bytes)}"
         case ast.IpFilter():
             op = "!=" if tree.is_negative else "="
             return f"{tree.name}{op}ip({quote(tree.pattern)})"

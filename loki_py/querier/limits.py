@@ -9,13 +9,13 @@ from dataclasses import dataclass
 
 import re2
 
+from loki_py.base.encoding.sizes import size_text
 from loki_py.config.limits import BlockedQuery, Limits
 from loki_py.errors import LimitExceeded, QueryInvalid, RequestRejected
 from loki_py.logql import ast
 from loki_py.logql.exec.range_plan import all_ranges_of
 from loki_py.logql.literals import print_go_duration, print_prometheus_duration
 from loki_py.model.matchers import Matcher
-from loki_py.querier.sizes import size_text
 
 _FNV_OFFSET = 0x811C9DC5
 _FNV_PRIME = 0x01000193

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from loki_py.base.encoding.sizes import size_text
 from loki_py.base.runtime.scheduler import HELD_PER_FREE, Quota
 from loki_py.errors import LimitExceeded
-from loki_py.querier.sizes import size_text
 
 T = TypeVar("T")
 

@@ -1,7 +1,8 @@
-"""Object stores: where flushed data lives, and caches before them.
+"""Object stores, where flushed data lives, and the caches in front of them.
 
-Reading order: `abc`, `filesystem`; `ranges`, `aws_credentials`, `s3`; `cache`,
-`cache_memcached`, `caching`, `deferred`; `fetch`, `packs`, `inventory`, `removal`.
-Modules that import boto3 or pymemcache say so and are imported only where they are
-used.
+Reading order: `abc`, `filesystem`; `buckets` lists the remote stores: `s3`, with
+`ranges` and `aws_credentials`. Caches: `cache`, `cache_memcached`, `caching`. On top of
+any store: `deferred`, `fetch`, `packs`, `inventory`, `removal`.
+
+Modules that import boto3 or pymemcache are imported only if the settings need them.
 """

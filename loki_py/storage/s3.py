@@ -14,7 +14,7 @@ import io
 import itertools
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -30,10 +30,15 @@ from loki_py.base.encoding.checksum import crc32c, crc32c_of_all
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import backoff_s
-from loki_py.config.storage_schema import S3BackoffConfig, S3Config, S3SseConfig
+from loki_py.config.storage_schema import (
+    S3BackoffConfig,
+    S3Config,
+    S3SseConfig,
+    StorageConfig,
+)
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ObjectNotFound, TruncatedData, Unavailable
-from loki_py.storage.abc import StoreRefused, check_key, check_prefix, is_key
+from loki_py.storage.abc import Bucket, StoreRefused, check_key, check_prefix, is_key
 from loki_py.storage.aws_credentials import session_of
 from loki_py.storage.ranges import RangeInput
 
@@ -332,6 +337,14 @@ class S3Store:
         size = self.size(key)
         length = min(size, length)
         return size, self._range(key, size - length, length) if size else b""
+
+
+def new_buckets(
+    places: Sequence[StorageConfig], registry: CollectorRegistry
+) -> Sequence[Bucket]:
+    """Return a client for each place; see `storage.buckets`."""
+    metrics = S3Metrics(registry)
+    return [S3Store(each.s3, metrics, prefix=each.prefix) for each in places]
 
 
 class _Retries:

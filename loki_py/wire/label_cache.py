@@ -3,12 +3,11 @@
 import time
 from collections.abc import Callable, Sequence
 
+from loki_py.base.runtime.generations import GenerationCache
 from loki_py.model.labels import LabelSet
 
 KEYS_MAX = 100_000
 """Keys of one generation; two generations are held."""
-GENERATION_S = 300
-"""An older generation accepts no more keys: streams churn all day."""
 PAIRS_MAX = 20_000
 """Label pairs that are cached so that label sets can share them."""
 KEY_BYTES_MAX = 4096
@@ -27,11 +26,7 @@ class LabelCache:
     def __init__(
         self, *, keys_max: int = KEYS_MAX, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._keys_max = keys_max
-        self._clock = clock
-        self._since_s = clock()
-        self._young: dict[bytes, LabelSet] = {}
-        self._old: dict[bytes, LabelSet] = {}
+        self._cache = GenerationCache[bytes, LabelSet](keys_max, clock)
         self._pairs: dict[tuple[str, str], tuple[str, str]] = {}
 
     def get_all(
@@ -41,7 +36,7 @@ class LabelCache:
 
         Raises: whatever `parse` does.
         """
-        found = list(map(self._young.get, keys))
+        found = self._cache.find_young(keys)
         if all(found):
             return found  # type: ignore[return-value]
         return [
@@ -62,17 +57,9 @@ class LabelCache:
         return LabelSet(tuple([pairs.setdefault(pair, pair) for pair in labels.pairs]))
 
     def find(self, key: bytes) -> LabelSet | None:
-        labels = self._young.get(key)
-        if labels is None:
-            labels = self._old.get(key)
-            if labels is not None:
-                self.put(key, labels)
-        return labels
+        return self._cache.find(key)
 
     def put(self, key: bytes, labels: LabelSet) -> None:
-        if len(key) > KEY_BYTES_MAX:
-            return
-        now_s = self._clock()
-        if len(self._young) >= self._keys_max or now_s - self._since_s > GENERATION_S:
-            self._old, self._young, self._since_s = self._young, {}, now_s
-        self._young[key] = labels
+        if len(key) <= KEY_BYTES_MAX:
+            self._cache.rotate_if_due()
+            self._cache.put(key, labels)

@@ -1,5 +1,7 @@
 """Write protobuf by hand: small messages that need no class of the runtime."""
 
+from loki_py.base.encoding.varint import varint
+
 _VARINT, _BYTES = 0, 2
 
 
@@ -11,12 +13,3 @@ def number_field(field: int, value: int) -> bytes:
 def bytes_field(field: int, value: bytes) -> bytes:
     """Return a field with bytes, a string or a message."""
     return varint(field << 3 | _BYTES) + varint(len(value)) + value
-
-
-def varint(value: int) -> bytes:
-    """Encode a number that is not negative."""
-    encoded = b""
-    while value > 0x7F:
-        encoded += bytes([value & 0x7F | 0x80])
-        value >>= 7
-    return encoded + bytes([value])

@@ -15,8 +15,9 @@ from functools import lru_cache
 
 import cramjam
 
+from loki_py.base.encoding.varint import varint
 from loki_py.model.results import Labels
-from loki_py.wire.proto_parts import bytes_field, varint
+from loki_py.wire.proto_parts import bytes_field
 
 _STALE = 0x7FF0000000000002.to_bytes(8, "little")
 """The value that ends a series."""

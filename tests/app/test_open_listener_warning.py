@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.app.security import open_doors
+from loki_py.app.security import security_warnings
 from loki_py.config.loader import parse_config
 
 HTTP = "server.http_listen_address"
@@ -37,4 +37,4 @@ CLUSTER = (
 def test_what_is_open_is_told_by_its_setting(assignments, told):
     config = parse_config("", assignments=assignments)
 
-    assert [key for key, _ in open_doors(config)] == told
+    assert [key for key, _ in security_warnings(config)] == told

@@ -36,11 +36,11 @@ async def test_services_of_one_process_start_and_stop_in_order(tmp_path):
         "ingester",
         "querier",
         "hidden-entries",
-        "otlp-grpc",
         "compactor",
         "notifier",
         "remote-write",
         "ruler",
+        "otlp-grpc",
     ]
     assert ready is None
     assert {state.value for state in lifecycle.states.values()} == {"Terminated"}

@@ -5,7 +5,7 @@ import io
 import pytest
 from test_client_commands import data
 
-from loki_py.cli.client_commands import print_size
+from loki_py.base.encoding.sizes import decimal_size_text
 
 INDEX = "/loki/api/v1/index"
 FIELDS = "/loki/api/v1/detected_fields"
@@ -31,7 +31,7 @@ def test_stats_are_four_figures(server, run):
     [(0, "0B"), (9, "9B"), (999, "999B"), (1_500, "1.5kB"), (82_854_982, "83MB")],
 )
 def test_sizes_are_those_of_loki(size_bytes, text):
-    assert print_size(size_bytes) == text
+    assert decimal_size_text(size_bytes) == text
 
 
 def test_volumes_are_indented_json(server, run):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import typer
 
-from loki_py.cli.loki_switches import OWN, in_our_words
+from loki_py.cli.loki_switches import OWN, translated_arguments
 from loki_py.cli.main import command_line
 from loki_py.errors import ConfigInvalid
 
@@ -46,7 +46,7 @@ PROGRAM = Path(sys.executable).parent / "loki-py"
 def test_switches_of_loki_are_options_of_ours(theirs, ours, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
 
-    assert " ".join(in_our_words(theirs.split())) == ours
+    assert " ".join(translated_arguments(theirs.split())) == ours
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_switches_of_loki_are_options_of_ours(theirs, ours, monkeypatch, tmp_pat
     ],
 )
 def test_our_own_command_lines_stay_as_they_are(line):
-    assert in_our_words(line.split()) == line.split()
+    assert translated_arguments(line.split()) == line.split()
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_our_own_command_lines_stay_as_they_are(line):
 )
 def test_wrong_switches_are_named(line, message):
     with pytest.raises(ConfigInvalid, match=message):
-        in_our_words(line.split())
+        translated_arguments(line.split())
 
 
 def test_first_file_that_is_there_is_read(monkeypatch, tmp_path):
@@ -86,12 +86,12 @@ def test_first_file_that_is_there_is_read(monkeypatch, tmp_path):
     (tmp_path / "config.yaml").touch()
     start = ["serve", "--like-loki"]
 
-    assert in_our_words(["-config.file=a.yaml,config.yaml"]) == [
+    assert translated_arguments(["-config.file=a.yaml,config.yaml"]) == [
         *start,
         "--config",
         "config.yaml",
     ]
-    assert in_our_words(["-target=all"]) == [
+    assert translated_arguments(["-target=all"]) == [
         *start,
         "--target",
         "all",

@@ -1,7 +1,8 @@
 """What is known of streams is kept while they are pushed, and then forgotten."""
 
+from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.config.limits import Limits
-from loki_py.distributor.streams import GENERATION_S, StreamResolver
+from loki_py.distributor.streams import StreamResolver
 from loki_py.model.labels import LabelSet
 
 

@@ -65,8 +65,10 @@ class InProcess:
     def run(self, job, /, *args, **options):
         return job(self.space, *args, **options)
 
-    def release(self, *, for_good=False):
+    def stop(self):
         pass
+
+    close = stop
 
 
 class Ingesters:

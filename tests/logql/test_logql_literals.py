@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from loki_py.base.encoding.sizes import decimal_size_text
 from loki_py.logql.literals import (
     TextInvalid,
     parse_duration,
@@ -12,7 +13,6 @@ from loki_py.logql.literals import (
     parse_prometheus_duration,
     parse_size,
     parse_size_literal,
-    print_bytes,
     print_float,
     print_go_duration,
     print_prometheus_duration,
@@ -135,7 +135,7 @@ def test_text_that_is_no_size_literal_is_refused(text):
 def test_size_is_printed_with_one_decimal():
     sizes = [0, 9, 10, 5000, 20 * 2**20, 10**18]
 
-    assert [print_bytes(size) for size in sizes] == [
+    assert [decimal_size_text(size) for size in sizes] == [
         "0B", "9B", "10B", "5.0kB", "21MB", "1.0EB",
     ]  # fmt: skip
 

@@ -2,11 +2,11 @@
 
 import pytest
 
+from loki_py.base.encoding.sizes import size_text
 from loki_py.config.limits import Limits
 from loki_py.errors import RequestRejected
 from loki_py.logql.parser import parse
 from loki_py.querier import limits as rules
-from loki_py.querier.sizes import size_text
 
 S = 1_000_000_000
 RATE = 'sum(rate({app="a"}[20m])) / sum(rate({env="b"}[5m] offset 1h))'

@@ -304,8 +304,11 @@ class MergeProcess:
             raise found
         return found
 
-    def release(self, *, for_good: bool = False) -> None:
-        self._is_closed |= for_good
+    def close(self) -> None:
+        self._is_closed = True
+        self.stop()
+
+    def stop(self) -> None:
         if self._process is not None:
             SCHEDULER.kill(self._process)
 

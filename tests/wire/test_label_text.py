@@ -4,9 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from loki_py.base.runtime.generations import GENERATION_S
 from loki_py.errors import RequestRejected
 from loki_py.model.labels import LabelSet
-from loki_py.wire.label_cache import GENERATION_S, LabelCache
+from loki_py.wire.label_cache import LabelCache
 from loki_py.wire.label_text import parse_labels
 
 names = st.from_regex(r"[a-zA-Z_][a-zA-Z0-9_]{0,5}", fullmatch=True)

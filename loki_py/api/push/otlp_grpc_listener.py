@@ -9,6 +9,7 @@ import socket
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.otlp_grpc import OtlpCalls
 from loki_py.base.runtime.logs import logger_of
 from loki_py.config.certificates import ServerCertificates
@@ -109,3 +110,15 @@ def _check_free(address: str, port: int) -> None:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         probe.bind((address, port))
         probe.listen(1)
+
+
+def _build(context: ListenerContext) -> Listening | None:
+    config = context.config
+    if not (config.otlp.grpc_listen_port and context.pushes):
+        return None
+    calls = OtlpCalls(context.pushes.otlp)
+    service = OtlpGrpc(calls, config.otlp, config.server, context.certificates)
+    return Listening(service, service.reason_not_ready)
+
+
+OTLP_GRPC = Listener("otlp-grpc", "otlp.grpc_listen_address", _build)

@@ -1,4 +1,4 @@
-"""Sizes as Loki's error texts and logcli print them."""
+"""Rounded byte sizes, as Loki's error messages, LogQL and logcli print them."""
 
 from collections.abc import Sequence
 
@@ -15,11 +15,11 @@ def size_text(size_bytes: int) -> str:
 
 
 def decimal_size_text(size_bytes: int) -> str:
-    """Return a size in powers of 1,000: `1.5 GB`.
+    """Return a size in powers of 1,000, without a space: `1.5GB`.
 
     Source: humanize.Bytes.
     """
-    return _scaled(size_bytes, 1000, _DECIMAL_UNITS)
+    return _scaled(size_bytes, 1000, _DECIMAL_UNITS).replace(" ", "")
 
 
 def _scaled(size_bytes: int, base: int, units: Sequence[str]) -> str:

@@ -31,6 +31,7 @@ import pyarrow as pa
 
 from loki_py.base.encoding.checksum import crc32c
 from loki_py.base.encoding.parquet_check import PARQUET_MAGIC
+from loki_py.base.encoding.varint import varint
 from loki_py.chunks.pack.byte_ranges import ByteRange, Fetched, coalesce
 from loki_py.errors import BadChecksum, BadMagic, TruncatedData, Undecodable
 
@@ -234,13 +235,3 @@ def _footer_of(tail: "pa.Buffer") -> "pa.Buffer":
     if footer_bytes > start:
         raise TruncatedData(f"{len(tail)} bytes do not hold a footer of {footer_bytes}")
     return tail.slice(start - footer_bytes)
-
-
-def varint(number: int) -> bytes:
-    """Return a number as Thrift writes lengths: seven bits a byte, the lowest first."""
-    encoded = bytearray()
-    while number >= 0x80:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    encoded.append(number)
-    return bytes(encoded)

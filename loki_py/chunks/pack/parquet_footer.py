@@ -18,9 +18,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from loki_py.base.encoding.parquet_check import PARQUET_MAGIC
+from loki_py.base.encoding.varint import varint
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.chunks.pack.byte_ranges import ByteRange
-from loki_py.chunks.pack.format import varint
 from loki_py.errors import Undecodable
 from loki_py.model.batch import Rows
 

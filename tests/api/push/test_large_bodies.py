@@ -7,7 +7,6 @@ import pytest
 from fakes.push_bodies import push_body_of
 
 from loki_py.api.http.bodies import BytesInFlight
-from loki_py.api.push import large_bodies
 from loki_py.api.push.bodies import SMALL_BYTES_MAX, PushCaps
 from loki_py.api.push.large_bodies import LargeBodies
 from loki_py.errors import BodyTooLarge, Overloaded, ValidationFailed
@@ -29,7 +28,7 @@ def body_of(size):
 def bodies():
     made = LargeBodies()
     yield made
-    made._end()
+    made._worker.close()
 
 
 async def decoded(bodies, data, *, decoded_bytes_max=DECODED_MAX, **how):
@@ -43,7 +42,7 @@ async def test_a_small_body_needs_no_process(bodies):
     found = await decoded(bodies, body_of(1_000_000))
 
     assert len(found.batch) == 1_000
-    assert bodies._process is None
+    assert bodies._worker._process is None
 
 
 @pytest.mark.slow
@@ -53,7 +52,7 @@ async def test_a_large_body_is_decoded_by_a_process(bodies):
     found = await decoded(bodies, body)
 
     here = PushDecoder().decode(body, decoded_bytes_max=DECODED_MAX, **HOW)
-    assert bodies._process is not None
+    assert bodies._worker._process is not None
     assert found.batch.line.equals(here.batch.line)
     assert found.batch.streams == here.batch.streams
     assert found.batch.timestamp_ns.tolist() == here.batch.timestamp_ns.tolist()
@@ -70,7 +69,7 @@ async def test_a_process_that_is_lost_is_replaced(bodies, monkeypatch):
     """Whoever waits is told to try again."""
     body = body_of(2 * SMALL_BYTES_MAX)
     with monkeypatch.context() as patched:
-        patched.setattr(large_bodies, "COMMAND", ("false",))
+        patched.setattr(bodies._worker, "_command", ("false",))
         with pytest.raises(Overloaded, match="exited"):
             await decoded(bodies, body)
 

@@ -1,0 +1,33 @@
+"""The listeners that a process may have beside those of HTTP and of the cluster."""
+
+from loki_py.api.listener import Listener, ListenerContext, Listening
+from loki_py.api.push.otlp_grpc_listener import OTLP_GRPC
+
+
+def _flight(context: ListenerContext) -> Listening | None:
+    """It stands here, because importing its module loads a second gRPC library."""
+    config, querier, pushes = context.config, context.querier, context.pushes
+    if not (config.lake.flight_listen_port and (querier or pushes)):
+        return None
+    from loki_py.api.lake.flight import FlightService  # noqa: PLC0415
+
+    service = FlightService(
+        context.api,
+        config.server,
+        config.lake.flight_listen_port,
+        querier.queries if querier else None,
+        (pushes.distributor, pushes.caps) if pushes else None,
+    )
+    return Listening(service)
+
+
+LISTENERS = [
+    OTLP_GRPC,
+    Listener("flight", "server.http_listen_address", _flight),
+]
+
+
+def listeners_of(context: ListenerContext) -> dict[str, Listening]:
+    """Return the listeners that the settings turn on, by name."""
+    built = {each.name: each.build(context) for each in LISTENERS}
+    return {name: each for name, each in built.items() if each is not None}

@@ -1,0 +1,52 @@
+"""A cache for hot paths that look up many keys at once; otherwise use `lru`."""
+
+import time
+from collections.abc import Callable, Hashable, Iterable
+from typing import Generic, TypeVar
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+
+GENERATION_S = 300
+"""How long a generation lasts at most, because streams come and go all day."""
+
+
+class GenerationCache(Generic[K, V]):
+    """Two dictionaries, a young and an old one. A hit in the young one costs no more
+    than the lookup. A value that is unused for two generations is dropped.
+
+    Args:
+        keys_max: `rotate_if_due` ends a generation that has this many keys.
+        clock: returns seconds.
+    """
+
+    def __init__(
+        self, keys_max: int, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._keys_max = keys_max
+        self._clock = clock
+        self._since_s = clock()
+        self._young: dict[K, V] = {}
+        self._old: dict[K, V] = {}
+
+    def find_young(self, keys: Iterable[K]) -> list[V | None]:
+        """Return the values that the young generation has; `find` may have more."""
+        return list(map(self._young.get, keys))
+
+    def find(self, key: K) -> V | None:
+        """Return the key's value, and keep it for another generation."""
+        value = self._young.get(key)
+        if value is None and (value := self._old.get(key)) is not None:
+            self._young[key] = value
+        return value
+
+    def put(self, key: K, value: V) -> None:
+        self._young[key] = value
+
+    def rotate_if_due(self) -> bool:
+        """Start a generation if the young one is full or old; call it before `put`."""
+        now_s = self._clock()
+        if len(self._young) < self._keys_max and now_s - self._since_s <= GENERATION_S:
+            return False
+        self._old, self._young, self._since_s = self._young, {}, now_s
+        return True

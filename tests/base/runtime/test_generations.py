@@ -1,0 +1,18 @@
+"""The generation cache retains what is used, and stays within its bound."""
+
+from loki_py.base.runtime.generations import GenerationCache
+
+
+def test_only_used_values_survive_two_generations():
+    cache = GenerationCache(keys_max=2)
+    cache.put("used", 1)
+    cache.put("unused", 2)
+
+    assert cache.rotate_if_due()
+    assert cache.find_young(["used"]) == [None]
+    assert cache.find("used") == 1
+    assert not cache.rotate_if_due()
+    cache.put("new", 3)
+    assert cache.rotate_if_due()
+
+    assert [cache.find(key) for key in ("used", "unused", "new")] == [1, None, 3]
