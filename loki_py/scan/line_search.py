@@ -21,6 +21,10 @@ Span: TypeAlias = tuple[int, Rows]
 """Adjoining lines in a buffer: where offset 0 lies, and their offsets with the end."""
 
 
+Terms: TypeAlias = tuple[bytes, int, int, bool]
+"""The fields of `struct terms` in `base/kernels/search.c`."""
+
+
 class Hits(NamedTuple):
     """The lines that may pass.
 
@@ -39,9 +43,7 @@ class Needle(Protocol):
     """Strings of which a line must contain one."""
 
     @property
-    def terms(self) -> tuple[bytes, int, int, bool]:
-        """The arguments for `struct terms` of `base/kernels/search.c`."""
-        ...
+    def terms(self) -> Terms: ...
 
     @property
     def found(self) -> str:

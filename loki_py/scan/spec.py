@@ -22,8 +22,6 @@ class Columns:
         metadata: the metadata names needed; ALL_METADATA (None) for all.
         in_place: whether lines may come as views of where they lie, good for as
             long as the batch is.
-        is_transient: whether no line outlives the batch. Else views into a decoded
-            buffer would keep all of it in memory.
         search: finds lines that a reader may leave out; it may also keep them. The
             planner compiles it from `Scan.prefilter`.
         limit: if positive, a reader may leave out each row that this many others are
@@ -33,7 +31,6 @@ class Columns:
     line: bool = True
     metadata: frozenset[str] | None = ALL_METADATA
     in_place: bool = field(default=False, compare=False)
-    is_transient: bool = field(default=False, compare=False)
     search: LineSearch | None = field(default=None, compare=False)
     limit: int = field(default=0, compare=False)
     newest_first: bool = field(default=True, compare=False)

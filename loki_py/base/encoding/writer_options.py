@@ -8,7 +8,7 @@ import pyarrow as pa
 
 PARQUET_OPTIONS = {
     "version": "2.6",  # has timestamps in ns and unsigned integers
-    "data_page_version": "1.0",  # `chunks.pack.parquet_pages` skips rows only in these
+    "data_page_version": "1.0",  # `chunks.pack.page_search` reads only these
     "compression": "zstd",
     "use_byte_stream_split": False,
     "use_compliant_nested_type": True,

@@ -6,6 +6,6 @@ The format: `schema`, `order`, `format`, `parquet_footer`, `footer`; its optiona
 Writing: `writer`, with `columns` and `rollup_writer`.
 
 Reading: `selection` chooses rows, `reader` says which `byte_ranges` they need, and
-`decoding` decodes them, with `row_selection` and `parquet_pages`. Queries use `scan`,
+`decoding` decodes them, with `row_selection`. Queries use `scan`,
 with `page_search`, and `rollup_reader`. `check` verifies a whole pack.
 """

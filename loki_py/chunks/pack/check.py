@@ -2,19 +2,26 @@
 
 from collections import Counter
 
+import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from loki_py.chunks.pack.decoding import FetchedRows, column_names_of, decoded, verified
 from loki_py.chunks.pack.footer import PackFooter
-from loki_py.chunks.pack.parquet_pages import PLAIN_BYTES_MAX, texts_of
+from loki_py.chunks.pack.page_search import searched_pages
 from loki_py.chunks.pack.rollups import decoded_blocks
 from loki_py.chunks.pack.schema import UNPARSED
 from loki_py.chunks.pack.selection import PackSelection
 from loki_py.errors import Undecodable
+from loki_py.model.batch import value_bytes_of
+from loki_py.scan.line_search import Terms
 from loki_py.scan.spec import Columns
 
 PART_BYTES = 4 << 20
 """Lines that are decoded at once."""
+
+_SPACE: Terms = (b"\x01 ", 2, 0, False)
+"""The search for a space, which most lines have."""
 
 
 def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
@@ -44,7 +51,7 @@ def check_decoding(data: "pa.Buffer", *, footer_bytes: int) -> None:
 
 
 def _check_rows(part: FetchedRows) -> None:
-    """Decode with pyarrow, and compare with what `parquet_pages` makes of the texts."""
+    """Decode with pyarrow, and compare with what the page search finds in the lines."""
     selection, footer = part.selection, part.selection.footer
     layouts = filter(None, (footer.promoted[n] for n in selection.row_groups.tolist()))
     coded = sorted({name for each in layouts for name in each.columns.values()})
@@ -54,9 +61,11 @@ def _check_rows(part: FetchedRows) -> None:
     rows = decoded([part], {*column_names_of([selection], Columns()), *texts})
     if len(rows.batch(Columns())) != selection.rows_stored:
         raise Undecodable(f"row group {selection.row_groups[0]} has rows of no chunk")
-    for name in texts:
-        excerpt, data = verified([part], [name])
-        if excerpt.plain_bytes <= PLAIN_BYTES_MAX:
-            own = texts_of(excerpt, data, rows.rows.numbers)
-            if own is not None and not own[name].equals(rows.column(name)):
-                raise Undecodable(f"{excerpt}: two decoders find different texts")
+    excerpt, data = verified([part], ["line"])
+    hits = searched_pages(excerpt, data, rows.rows.numbers, _SPACE)
+    if hits is not None:
+        lines = rows.column("line")
+        expected = lines.filter(pc.match_substring(lines, " "))
+        are_sizes_equal = np.array_equal(hits.line_bytes, value_bytes_of(lines))
+        if not (are_sizes_equal and hits.lines.equals(expected)):
+            raise Undecodable(f"{excerpt}: two decoders find different lines")

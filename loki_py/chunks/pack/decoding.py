@@ -6,7 +6,7 @@ cost that exceeds that of a small service's rows in one pack.
 """
 
 from collections.abc import Collection, Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -16,7 +16,6 @@ import pyarrow.parquet as pq
 
 from loki_py.chunks.pack.byte_ranges import Fetched, PackRead
 from loki_py.chunks.pack.parquet_footer import Excerpt
-from loki_py.chunks.pack.parquet_pages import PLAIN_BYTES_MAX, texts_of, viewed_texts
 from loki_py.chunks.pack.row_selection import RowSelection, select_rows
 from loki_py.chunks.pack.schema import NANOS_PER_TICK, REST
 from loki_py.chunks.pack.selection import PackSelection
@@ -25,12 +24,7 @@ from loki_py.model.batch import REST_TYPE, EntryBatch, Rows, Timestamps, joined_
 from loki_py.model.runs import run_starts
 from loki_py.scan.spec import Columns
 
-SPARSE_SHARE, SKIPPED_VALUES_MIN = 1 / 4, 16_384
-"""Texts are taken out of their pages if at most this share of the rows is selected, and
-so many values are skipped. Else that takes more memory or time than pyarrow does."""
-
 _TEXT_TYPE = pa.large_string()
-_NOT_TEXTS = frozenset({"timestamp", "nanos", REST})
 
 
 class FetchedRows(NamedTuple):
@@ -83,7 +77,6 @@ class Decoded:
     Attributes:
         table: columns with all rows.
         ends: by selection, the row of the table before which its row groups end.
-        taken: columns with only the wanted rows.
     """
 
     selections: Sequence[PackSelection]
@@ -91,7 +84,6 @@ class Decoded:
     ends: Sequence[int]
     timestamp_ns: Timestamps
     rows: RowSelection
-    taken: Mapping[str, "pa.Array"] = field(default_factory=dict)
 
     @classmethod
     def of(cls, selections: Sequence[PackSelection], table: "pa.Table") -> "Decoded":
@@ -139,8 +131,6 @@ class Decoded:
         """Return the wanted rows of a column; nulls for None."""
         if name is None:
             return pa.nulls(len(self.rows.stream), kind)
-        if name in self.taken:
-            return self.taken[name]
         values = self.rows.of_column(_whole(self.table[name]))
         return values if values.type == kind else values.cast(kind)
 
@@ -162,7 +152,7 @@ class Decoded:
         )
 
     def _unless_null(self, name: str) -> "pa.Array | None":
-        if name not in self.taken and self.table[name].null_count == len(self.table):
+        if self.table[name].null_count == len(self.table):
             return None
         values = self.column(name, REST_TYPE if name == REST else _TEXT_TYPE)
         return None if values.null_count == len(values) else values
@@ -203,46 +193,23 @@ def decoded(
     names: Collection[str],
     *,
     coded: Sequence[str] = (),
-    as_views: bool = False,
 ) -> Decoded:
     """Return some columns of the files.
 
     Args:
         parts: with equal `layout_of`, and none without rows.
         coded: the columns that stay dictionary-encoded.
-        as_views: whether lines may be string views, which saves copies of them.
 
     Raises: CorruptData.
     """
     selections = [part.selection for part in parts]
     if not names:
         return Decoded.of(selections, pa.table({}))
-    texts = {*names}.difference(_NOT_TEXTS, coded)
-    stored = sum(each.rows_stored for each in selections)
-    wanted = sum(each.rows_max for each in selections)
-    is_sparse = (
-        wanted <= stored * SPARSE_SHARE
-        and (stored - wanted) * len(texts) >= SKIPPED_VALUES_MIN
-    )
-    if not is_sparse:
-        texts &= {"line"} if as_views else set()
-    if texts and _plain_bytes_of(selections, texts) <= PLAIN_BYTES_MAX:
-        others = verified(parts, {*names} - texts)
-        found = Decoded.of(selections, _table_of(*others, coded))
-        paged, rows = verified(parts, texts), found.rows.numbers
-        if is_sparse and (taken := texts_of(*paged, rows)) is not None:
-            return replace(found, taken=taken)
-        if not is_sparse and (lines := viewed_texts(*paged, rows)) is not None:
-            return replace(found, taken={"line": lines})
     return Decoded.of(selections, _table_of(*verified(parts, {*names}), coded))
 
 
 def _excerpt_of(selection: PackSelection, names: Collection[str]) -> Excerpt:
     return selection.footer.parquet.excerpt(selection.row_groups, names)
-
-
-def _plain_bytes_of(selections: Sequence[PackSelection], names: Collection[str]) -> int:
-    return sum(_excerpt_of(each, names).plain_bytes for each in selections)
 
 
 def verified(

@@ -2,6 +2,9 @@
 
 Copying lines costs as much as decompressing them. So pages are decompressed straight
 into the kernel's memory, a few at a time, and searched while the CPU has them cached.
+
+The kernels know the pages that we write: version 1, zstd, plain, without nulls. pyarrow
+decodes all others.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,13 +19,14 @@ import zstandard
 
 from loki_py.base.kernels.sandbox import Filled, Output, run
 from loki_py.chunks.pack.parquet_footer import Excerpt
-from loki_py.chunks.pack.parquet_pages import TEXTS, pages_of
 from loki_py.model.batch import Rows
 from loki_py.model.runs import run_starts
-from loki_py.scan.line_search import Needle
+from loki_py.scan.line_search import Terms
 
 SLICE_BYTES = 2 << 20
 """About so much is decompressed and searched per call."""
+
+_PAGE_BYTES_MIN = 8
 
 
 class PageHits(NamedTuple):
@@ -39,7 +43,7 @@ class PageHits(NamedTuple):
 
 
 def searched_pages(
-    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows, needle: Needle
+    excerpt: Excerpt, data: Sequence["pa.Buffer"], rows: Rows, terms: Terms
 ) -> PageHits | None:
     """Return which of some rows may pass; None unless the pages are as we write them.
 
@@ -48,16 +52,16 @@ def searched_pages(
         data: the bytes of its ranges.
         rows: ascending, counted through its row groups.
     """
-    if (found := pages_of(excerpt, data)) is None:
+    if (found := _pages_of(excerpt, data)) is None:
         return None
     pages, frames = found[0], found[1].tobytes()
-    kind, chunk, values, _ = pages.T
-    if (kind != TEXTS).any() or np.bincount(chunk, values).tolist() != excerpt.rows:
+    _, chunk, values, _ = pages.T
+    if np.bincount(chunk, values).tolist() != excerpt.rows:
         return None
     is_wanted = np.zeros(sum(excerpt.rows), np.bool_)
     is_wanted[rows] = True
     try:
-        parts = [*_searched(pages, frames, is_wanted, needle, excerpt)]
+        parts = [*_searched(pages, frames, is_wanted, terms, excerpt)]
     except (zstandard.ZstdError, _OtherPages):
         return None
     is_hit, sizes, text = (np.concatenate(each) for each in zip(*parts, strict=True))
@@ -69,6 +73,27 @@ def searched_pages(
     return PageHits(hits, lines, line_bytes)
 
 
+def _pages_of(
+    excerpt: Excerpt, data: Sequence["pa.Buffer"]
+) -> tuple[Rows, npt.NDArray[np.uint8]] | None:
+    """Return a `struct page` for each page, and their compressed bytes.
+
+    The thread's next kernel call overwrites the bytes.
+    """
+    lengths = [chunk[1] for chunks in excerpt.chunks for chunk in chunks]
+    room = sum(lengths) // _PAGE_BYTES_MIN
+    pages, frames, found = run(
+        *("page_frames", list(data), len(lengths), np.array(lengths, np.int64), room),
+        *(Output(np.uint32, 4 * room), Output(np.uint8, sum(lengths))),
+        Output(np.uint32, 3),
+    )
+    is_valid, pages_count, frames_bytes = found.tolist()
+    listed = pages[: 4 * pages_count].reshape(-1, 4).copy()
+    if not is_valid or listed[:, -1].sum() > excerpt.plain_bytes:
+        return None
+    return listed, frames[:frames_bytes]
+
+
 class _OtherPages(Exception):
     """Pages have nulls, or other sizes than their headers say."""
 
@@ -77,7 +102,7 @@ def _searched(
     pages: Rows,
     frames: bytes,
     is_wanted: npt.NDArray[np.bool_],
-    needle: Needle,
+    terms: Terms,
     excerpt: Excerpt,
 ) -> Iterator[tuple[npt.NDArray[Any], ...]]:
     """Yield for some pages at a time: which lines hit, all sizes, the hits' bytes."""
@@ -93,7 +118,7 @@ def _searched(
         _, is_hit, sizes, text, (is_valid, text_bytes) = run(
             *("find_in_pages", Filled(size_bytes, partial(_read_into, reader))),
             *(counts[first:end], end - first, excerpt.columns[0].is_nullable),
-            *(*needle.terms, is_wanted[row:row_end], Output(np.int64, count + 1)),
+            *(*terms, is_wanted[row:row_end], Output(np.int64, count + 1)),
             *(Output(np.bool_, count), Output(np.uint32, count)),
             *(Output(np.uint8, size_bytes), Output(np.uint32, 2)),
         )

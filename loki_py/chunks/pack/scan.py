@@ -72,7 +72,7 @@ def scanned(
             yield from found
         else:
             names = column_names_of(selections, columns)
-            rows = decoded(alike, names, as_views=columns.is_transient)
+            rows = decoded(alike, names)
             yield from _by_part(rows.batch(columns), rows)
 
 
@@ -97,7 +97,9 @@ def _searched(parts: Sequence[FetchedRows], columns: Columns) -> list[Scanned] |
     is_in_time = all(each.is_in_time for each in selections)
     times = [] if is_in_time else column_names_of(selections, TIMES_ONLY)
     located = decoded(parts, times)
-    hits = searched_pages(*verified(parts, ["line"]), located.rows.numbers, needle)
+    hits = searched_pages(
+        *verified(parts, ["line"]), located.rows.numbers, needle.terms
+    )
     if hits is None:
         return None
     rows, edges = hits.rows, located.edges

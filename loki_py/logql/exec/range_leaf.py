@@ -197,7 +197,7 @@ class RangeEvaluator:
         *,
         series_max: int = 0,
     ) -> None:
-        self.columns = replace(pipeline.columns, is_transient=True)
+        self.columns = pipeline.columns
         self.rows_matched = 0
         self.by_line = pipeline.by_line
         self._pipeline = pipeline

@@ -13,7 +13,7 @@ from loki_py.logql.exec.stream_table import StreamTables
 from loki_py.logql.required_strings import Clause
 from loki_py.model.batch import EntryBatch, joined_arrays, offsets_of
 from loki_py.model.labels import LabelSet
-from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits, Span
+from loki_py.scan.line_search import SEARCHED_ROWS_MIN, Hits, Span, Terms
 from loki_py.scan.prefilter import Prefilter
 from loki_py.scan.spec import Columns, Scan
 
@@ -65,7 +65,7 @@ class _Needle:
         return min(map(len, self.strings))
 
     @property
-    def terms(self) -> tuple[bytes, int, int, bool]:
+    def terms(self) -> Terms:
         strings = b"".join(bytes([len(each)]) + each for each in self.strings)
         return strings, len(strings), self.case_bit, bool(self.label)
 

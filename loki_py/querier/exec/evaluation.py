@@ -7,7 +7,6 @@ from itertools import groupby
 
 import numpy as np
 
-from loki_py.base.encoding.string_views import is_viewed
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
@@ -111,11 +110,7 @@ class Evaluation:
             stats.units_read += len(task.fragment.members)
         elif not stats.units_repeated:
             stats.units_read += 1
-        # Views of a pack's lines refer to decoded buffers, not to a mapped file.
-        has_buffers = not task.fragment.is_local and is_viewed(batch.line)
-        decoded_bytes = stats.block_bytes if has_buffers else 0
-        rows_bytes = max(batch.held_bytes, decoded_bytes)
-        self._context.memory.set(started, started.fetch_bytes + rows_bytes)
+        self._context.memory.set(started, started.fetch_bytes + batch.held_bytes)
 
     def _map(self, tasks: Sequence[StartedTask], batches: Sequence[EntryBatch]) -> None:
         """Evaluate the rows of the tasks together, in batches of about BATCH_NS."""

@@ -11,10 +11,10 @@ from test_packs import opened, sorted_batch, written
 
 from loki_py.chunks.pack import check as pack_check
 from loki_py.chunks.pack import columns as pack_columns
-from loki_py.chunks.pack import decoding as pack_decoding
 from loki_py.chunks.pack.byte_ranges import SparseFile
 from loki_py.chunks.pack.check import check_decoding
 from loki_py.chunks.pack.decoding import FetchedRows
+from loki_py.chunks.pack.page_search import searched_pages
 from loki_py.chunks.pack.reader import row_read
 from loki_py.chunks.pack.scan import scanned
 from loki_py.chunks.pack.writer import _CheckedSink
@@ -23,12 +23,6 @@ from loki_py.index.files import PackEntry, encode_index_file
 from loki_py.scan.spec import Columns
 
 NAMES = ("area", "id", "zone")
-
-
-@pytest.fixture(autouse=True)
-def _prefer_own_decoder(monkeypatch):
-    monkeypatch.setattr(pack_decoding, "SKIPPED_VALUES_MIN", 1)
-    monkeypatch.setattr(pack_decoding, "SPARSE_SHARE", 1)
 
 
 def batch_with(seed):
@@ -74,7 +68,7 @@ def test_each_column_is_read_in_any_encoding(monkeypatch, options, seed):
     one_stream = selection_of(pack, pack.footer.chunks[0])
 
     for name in NAMES:
-        columns = Columns(metadata=frozenset({name}), is_transient=True)
+        columns = Columns(metadata=frozenset({name}))
         wanted = [
             (*row[:3], {k: v for k, v in row[3].items() if k == name}, {})
             for row in rows_of(batch)
@@ -159,10 +153,10 @@ def test_pack_with_valid_checksums_of_invalid_pages_is_not_called_damaged(monkey
 
 
 def test_check_notices_that_the_decoders_disagree(monkeypatch):
-    def wrong(excerpt, _data, rows):
-        return {excerpt.columns[0].name: pa.array(["?"] * len(rows), pa.large_string())}
+    def wrong(*arguments):
+        return searched_pages(*arguments)._replace(lines=pa.array(["?"], "large_utf8"))
 
-    monkeypatch.setattr(pack_check, "texts_of", wrong)
+    monkeypatch.setattr(pack_check, "searched_pages", wrong)
 
     with pytest.raises(Undecodable, match="two decoders"):
         check(opened(written(batch_with(0))[0]))

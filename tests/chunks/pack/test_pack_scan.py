@@ -12,8 +12,6 @@ from fakes.packs import released_packs, selection_of, stored_packs
 from fakes.searches import prefilter_with, search_for
 from test_packs import opened, sorted_batch, written
 
-from loki_py.base.encoding.string_views import is_viewed
-from loki_py.chunks.pack import decoding as pack_decoding
 from loki_py.chunks.pack import page_search
 from loki_py.chunks.pack import scan as pack_scan
 from loki_py.chunks.pack.decoding import FetchedRows
@@ -45,10 +43,8 @@ def pack():
     return opened(written(sorted_batch(rows), row_group_bytes=2_000)[0])
 
 
-@pytest.fixture(autouse=True, params=[1, 1 << 60], ids=["from pages", "by pyarrow"])
-def _search_few_rows(monkeypatch, request):
-    monkeypatch.setattr(pack_decoding, "SKIPPED_VALUES_MIN", request.param)
-    monkeypatch.setattr(pack_decoding, "SPARSE_SHARE", 1)
+@pytest.fixture(autouse=True)
+def _search_few_rows(monkeypatch):
     monkeypatch.setattr(pack_scan, "SEARCHED_ROWS_MIN", 1)
 
 
@@ -118,16 +114,6 @@ def test_packs_of_earlier_releases_are_searched():
         assert rows_of(found.batch) == [row for row in every if word in row[2]]
 
 
-def test_transient_lines_are_views(pack):
-    for each in (pack, *released_packs()):
-        selection = selection_of(each)
-
-        found = scan(each, selection, Columns(is_transient=True)).batch
-
-        assert is_viewed(found.line)
-        assert rows_of(found) == rows_of(each.run(row_read(selection, Columns())))
-
-
 def test_pack_of_empty_lines_is_searched_without_harm():
     rows = [({"app": "a"}, n, "", {"id": str(n)}) for n in range(3)]
     pack = opened(written(sorted_batch(rows))[0])
@@ -190,7 +176,7 @@ def test_packs_that_are_decoded_together_have_their_own_rows(seed):
     parts = parts_of(packs, lambda p: p.footer.chunks[:: dice.randint(1, 3)], **time)
 
     for metadata in (None, frozenset(), frozenset({"id"})):
-        columns = Columns(metadata=metadata, is_transient=dice.random() < 0.5)
+        columns = Columns(metadata=metadata)
         assert_read_as_if_alone(parts, columns)
         assert_read_as_if_alone(parts, columns, "rare")
         assert_read_as_if_alone(parts, replace(columns, line=False))
