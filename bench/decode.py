@@ -18,7 +18,7 @@ import pyarrow as pa
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import PushAnswer
+from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.levels import LevelDetector
 from loki_py.distributor.metrics import DistributorMetrics
@@ -86,7 +86,7 @@ class NowhereIngester:
 
     async def push(self, _tenant, _batch):
         """Take the batch."""
-        return PushAnswer()
+        return PushResult()
 
 
 def new_distributor() -> Distributor:

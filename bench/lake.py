@@ -21,7 +21,7 @@ from bench.workload import DAY_NS, Workload
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.client import Client, FlightClient
 from loki_py.compaction.catalog import Catalog
-from loki_py.compaction.verify import Listing
+from loki_py.compaction.verify import CheckedCatalog
 from loki_py.compaction.workspace import Workspace
 from loki_py.lake.publishing import write_snapshot
 from loki_py.model.object_keys import day_of
@@ -61,7 +61,9 @@ def measure_read(server: Server, way: str, read: Callable[[], pl.DataFrame]) -> 
 
 def measure_publishing(root: Path, packs: int) -> None:
     store = FilesystemStore(root)
-    model = max(Listing.of(store, TENANT).catalog.live(), key=lambda f: f.size_bytes)
+    model = max(
+        CheckedCatalog.of(store, TENANT).catalog.live(), key=lambda f: f.size_bytes
+    )
     space, catalog = Workspace(store, "bench", root, SystemClock()), Catalog()
 
     def add_day(number: int) -> None:

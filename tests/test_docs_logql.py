@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from fakes.logql_scripts import cases_of, leaf_spec_of, shown
 from fakes.templates import made_by
-from naive.evaluate import Question
+from naive.evaluate import QueryCase
 
 from loki_py.errors import RequestRejected
 from loki_py.logql import ast
@@ -63,7 +63,7 @@ def test_example_has_the_answer_on_the_page(entries, numbers, query, expected):
     """What the page says is what the engine answers."""
     batch = batch_of([(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries])
     try:
-        got = shown(engine_answer(leaf_spec_of(numbers, query, Question), [batch]))
+        got = shown(engine_result(leaf_spec_of(numbers, query, QueryCase), [batch]))
     except RequestRejected as error:
         got = [f"error: {error}".split("\n")[0]]
 

@@ -42,7 +42,7 @@ MAY_DO_IO = {
     "ring.kv", "ring.holders", "ring.holder_keys", "ring.identity", "ring.mirror",
     "ring.lifecycler", "ring.watcher",
     "cluster.replicas", "cluster.transport",
-    "deletion.in_force", "deletion.service", "deletion.store",
+    "deletion.active", "deletion.service", "deletion.store",
     "distributor.backfill", "distributor.groups", "distributor.hidden",
     "distributor.replicated", "distributor.metrics", "distributor.service",
     "distributor.writes",

@@ -125,7 +125,7 @@ class ApiContext:
 
 
 @dataclass(slots=True)
-class StandingRight:
+class TokenWatch:
     """Ends a long response when its caller's token expires or is revoked."""
 
     headers: RawHeaders

@@ -18,7 +18,7 @@ from loki_py.api.http.responses import wrong_method
 from loki_py.api.http.sockets import is_socket, with_sockets
 
 if TYPE_CHECKING:
-    from loki_py.api.server import Server
+    from loki_py.api.server import ApiServer
 
 _SLASHES = re.compile("//+")
 
@@ -35,7 +35,7 @@ class Front:
 
     def __init__(
         self,
-        make: Callable[[], "Server"],
+        make: Callable[[], "ApiServer"],
         pushes: Mapping[str, ASGIApp],
         context: ApiContext,
         *,
@@ -44,13 +44,13 @@ class Front:
     ) -> None:
         self._make = make
         self._making = asyncio.Lock()
-        self._routes: Server | None = None
+        self._routes: ApiServer | None = None
         self._pushes = pushes
         self._early = early
         guarded = refusing(self._entry, sites, self._may_be_linked, context.audit)
         self._app = with_sockets(with_headers(guarded, context.headers))
 
-    async def routes(self) -> "Server":
+    async def routes(self) -> "ApiServer":
         """Return the routes, once they are made."""
         async with self._making:
             if self._routes is None:

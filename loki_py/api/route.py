@@ -17,9 +17,9 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from loki_py.api.auth.access import Gate, access_of
-from loki_py.api.context import ApiContext, StandingRight
+from loki_py.api.context import ApiContext, TokenWatch
 from loki_py.api.dependencies import one_tenant, several_tenants
-from loki_py.api.http.bodies import Holding
+from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
 from loki_py.api.http.requests import RESPONSES_BYTES_MAX, LokiRequest
 from loki_py.api.http.responses import (
@@ -109,7 +109,7 @@ class LokiRoute(APIRoute):
         sent, status = Sent(), BROKEN_OFF_STATUS
         with (
             context.metrics.in_flight(request.method, self.gate.name),
-            Holding(request.listener.responses) as request.holding,
+            BodyReservation(request.listener.responses) as request.holding,
             Job() as request.job,
         ):
             try:
@@ -132,7 +132,7 @@ class LokiRoute(APIRoute):
             request: LokiRequest = given.scope[_REQUEST]
             context = request.context
             headers = request.scope["headers"]
-            request.right = StandingRight(headers, self.gate, context)
+            request.right = TokenWatch(headers, self.gate, context)
             try:
                 response = await _read(self._respond(request, context, inner))
                 request.holding.tenant = request.caller.tenant

@@ -13,13 +13,13 @@ from starlette.types import Receive, Scope, Send
 from loki_py.api import docs
 from loki_py.api.backends import Backends
 from loki_py.api.context import ApiContext
-from loki_py.api.http.requests import LISTENER, Listener
+from loki_py.api.http.requests import LISTENER, ListenerState
 from loki_py.api.http.responses import not_found
 from loki_py.api.openapi import LokiApi
 from loki_py.api.route import LokiRoute
 
 
-class Server:
+class ApiServer:
     """All routes of a listener but those of pushes.
 
     Args:
@@ -52,7 +52,7 @@ class Server:
             exception_handlers={404: self._redirect_or_404},
         )
         self._api.push_paths = tuple(push_paths)
-        self._listener = Listener(context, backends)
+        self._listener = ListenerState(context, backends)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         scope[LISTENER] = self._listener

@@ -25,7 +25,7 @@ from loki_py.cluster.protocols import EntrySink
 from loki_py.cluster.replicas.copies import ReplicatedCopies
 from loki_py.cluster.replicas.remote_fragments import Peer
 from loki_py.cluster.replicas.source import ReplicatedSource
-from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_server import GrpcServer
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.cluster.transport.pool import IngesterPool
@@ -82,9 +82,9 @@ class Cluster:
         pool = partial(
             IngesterPool, config.ingester_client, network=network, clock=clock
         )
-        caller = Caller(settings.placement, self._ring.stamp)
+        caller = CallerIdentity(settings.placement, self._ring.stamp)
         self._pool = pool(caller=caller, local=self._local_of)
-        self._queriers_pool = pool(caller=Caller(settings.placement))
+        self._queriers_pool = pool(caller=CallerIdentity(settings.placement))
         self._sent = TransferCounters(registry, "sent")
         self._replication = ReplicationMetrics(registry)
         client_of, zones = self._pool.client_of, ring.zone_awareness_enabled
@@ -305,14 +305,14 @@ class Cluster:
         ingester = self._ingester
         why_not = ingester.reason_not_ready if ingester else lambda: None
         holder = self.membership.holder if self.membership else None
-        callee = _Callee(self.identity, self._own.instance_id, self._ring, holder)
+        callee = _ThisCallee(self.identity, self._own.instance_id, self._ring, holder)
         return GrpcServer(
             self._config.server, why_not, network=self._network, callee=callee
         )
 
 
 @dataclass(frozen=True, slots=True)
-class _Callee:
+class _ThisCallee:
     """This process for its gRPC server; a `grpc_server.Callee`."""
 
     own: OwnIdentity

@@ -17,11 +17,11 @@ from loki_py.base.runtime.lifecycle import Service
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
-from loki_py.compaction.policy import Policy
+from loki_py.compaction.policy import CompactionPolicy
 from loki_py.compaction.reports import CompactorMetrics
-from loki_py.compaction.retention_rules import RulesInForce
-from loki_py.compaction.service import Compactor, HotTier
-from loki_py.compaction.tenant import Tools
+from loki_py.compaction.retention_rules import ActiveRetentionRules
+from loki_py.compaction.service import Compactor, HotCopies
+from loki_py.compaction.tenant import CompactorContext
 from loki_py.config.limits import RETENTION_LIMITS
 from loki_py.deletion.store import DeleteStore
 from loki_py.errors import ConfigInvalid
@@ -44,7 +44,7 @@ def compactor_component(
         from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
 
         tables, sinks = tables_of(base, jobs, metrics.failures)
-    tools = Tools(
+    tools = CompactorContext(
         base.store.store,
         jobs,
         _policy_of(base),
@@ -54,7 +54,7 @@ def compactor_component(
         closed_ns=own.closed_ns,
         delay_ns=own.grace_ns,
         tables=tables,
-        on_changed=reads.reader.index.look_again if reads else lambda _: None,
+        on_changed=reads.reader.index.refresh_listing if reads else lambda _: None,
     )
     compactor = Compactor(
         tools,
@@ -71,16 +71,16 @@ def compactor_component(
     return Component(CompactorBackend(compactor, sinks), services)
 
 
-def _policy_of(base: Base) -> Policy:
+def _policy_of(base: Base) -> CompactionPolicy:
     store, overrides, own = base.store.store, base.overrides, base.config.compactor
 
     def has_overrides() -> bool:
         return any(each.given & RETENTION_LIMITS for each in overrides.tenants.values())
 
     share_max = base.config.storage.disk_share_max
-    rules = RulesInForce(overrides, share_max, own.retention_enabled)
+    rules = ActiveRetentionRules(overrides, share_max, own.retention_enabled)
     installations = Installations(store, rules, base.instance_id)
-    return Policy(
+    return CompactionPolicy(
         DeleteStore(store),
         overrides,
         Holds(store, base.clock, has_overrides, installations),
@@ -97,7 +97,7 @@ async def _installation_id(base: Base, ingesters: Ingesters) -> str:
     return await asyncio.to_thread(id_in_directory, Path(common.path_prefix), new_id)
 
 
-def _disk_of(base: Base, ingesters: Ingesters) -> tuple[DiskShare, HotTier] | None:
+def _disk_of(base: Base, ingesters: Ingesters) -> tuple[DiskShare, HotCopies] | None:
     config = base.config
     share_max = config.storage.disk_share_max
     if not share_max or not config.compactor.retention_enabled:

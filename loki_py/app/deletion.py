@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
-from loki_py.app.notifications import news_of
+from loki_py.app.notifications import notifications_of
 from loki_py.base.runtime.lifecycle import Service
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.service import Deletions
 from loki_py.deletion.store import DeleteStore
 
@@ -25,7 +25,7 @@ class Deletion:
         services: needed by every component that uses one of the two.
     """
 
-    in_force: RemovalsInForce | None = None
+    in_force: ActiveTombstones | None = None
     requests: Deletions | None = None
     services: Mapping[str, Service] = field(default_factory=dict)
 
@@ -35,8 +35,8 @@ def deletion_of(base: Base, cluster: "Cluster | None") -> Deletion:
     if not own.retention_enabled:
         return Deletion()
     stored = DeleteStore(base.store.store)
-    in_force = RemovalsInForce(stored, overrides, clock)
-    services, notify = news_of(
+    in_force = ActiveTombstones(stored, overrides, clock)
+    services, notify = notifications_of(
         base,
         cluster,
         "deletion",

@@ -46,7 +46,7 @@ class _TooLarge(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class ClientTimeouts:
     """How long the connections of one server wait for their clients.
 
     Attributes:
@@ -74,7 +74,7 @@ class HttpProtocol(HttpToolsProtocol):
     _around_bytes = 0
     """What came since the last head or piece of body, but for twice the latter."""
 
-    def __init__(self, patience: Patience, **settings: Any) -> None:
+    def __init__(self, patience: ClientTimeouts, **settings: Any) -> None:
         super().__init__(**settings)
         self._patience = patience
 

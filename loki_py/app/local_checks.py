@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from loki_py.base.encoding.framing import Damaged
+from loki_py.base.encoding.framing import DamagedRange
 from loki_py.chunks.block.reader import BlockFile
 from loki_py.chunks.inspect import OK, block_file_rows
 from loki_py.compaction.verify import Finding, repair_of
@@ -63,7 +63,7 @@ def _check_segment(buffer: "pa.Buffer") -> None:
     except TruncatedData:
         return  # it is being created, or was during a crash
     for found in iter_records_or_damage(buffer):
-        if not isinstance(found, Damaged):
+        if not isinstance(found, DamagedRange):
             with _decoding():
                 decode(found)
         elif not found.torn:

@@ -32,7 +32,7 @@ from loki_py.ring.settings import OwnInstance, RingSettings
 from loki_py.ring.watcher import RingWatcher
 from loki_py.ruler.service import Place
 
-LOOK_S = 1.0
+POLL_S = 1.0
 """How often an ingester checks its holder key."""
 
 LEAVING_S = 1.0
@@ -71,12 +71,12 @@ class IngesterMembership:
     async def stop(self) -> None:
         """Leave the ring; for good if the ingester flushes everything anyway."""
         try:
-            await self.leave(for_good=self.ingester.flush_on_stop)
+            await self.leave(permanently=self.ingester.flush_on_stop)
         except KvUnavailable as error:
             _log.warning("flushed, but the ring still misses us", error=str(error))
 
-    async def leave(self, *, for_good: bool) -> None:
-        """Stop taking pushes; with `for_good`, also flush everything.
+    async def leave(self, *, permanently: bool) -> None:
+        """Stop taking pushes; with `permanently`, also flush everything.
 
         Returns when the flush is durable and no query needs this ingester any more.
 
@@ -89,7 +89,7 @@ class IngesterMembership:
             self.lifecycler.leave()
             await asyncio.sleep(LEAVING_S)
             self._left = True
-        if not for_good or self._holds_nothing:
+        if not permanently or self._holds_nothing:
             return
         self.ingester.close_to_pushes()
         await self.ingester.flush(self.successors)
@@ -148,7 +148,7 @@ class IngesterMembership:
             if self.holder.is_claimed:
                 self.lifecycler.join()
             is_well = self.holder.is_claimed and not failures
-            await asyncio.sleep(LOOK_S if is_well else backoff_s(failures))
+            await asyncio.sleep(POLL_S if is_well else backoff_s(failures))
 
 
 @dataclass(slots=True)
@@ -271,7 +271,7 @@ class Shutdown:
         """
         async with self._busy:
             if self.membership is not None:
-                await self.membership.leave(for_good=flush)
+                await self.membership.leave(permanently=flush)
             self.ingester.close_to_pushes()
             if flush and self.membership is None:
                 await self.ingester.flush()

@@ -5,13 +5,13 @@ from typing import TYPE_CHECKING
 
 from loki_py.app.base import Base
 from loki_py.base.runtime.lifecycle import Service
-from loki_py.ring.kv.notifications import TenantNews
+from loki_py.ring.kv.notifications import TenantNotifications
 
 if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
 
 
-def news_of(
+def notifications_of(
     base: Base,
     cluster: "Cluster | None",
     topic: str,
@@ -27,5 +27,7 @@ def news_of(
     if cluster is None:
         return {}, notify_this_process
     key = f"{base.config.common.ring.kvstore.prefix}{topic}s"
-    news = TenantNews(cluster.kv, key, changed=changed, all_changed=all_changed)
+    news = TenantNotifications(
+        cluster.kv, key, changed=changed, all_changed=all_changed
+    )
     return {f"{topic}-news": news}, news.tell

@@ -16,7 +16,7 @@ from loki_py.api.context import ApiContext
 from loki_py.api.query import index, insights, labels, tail
 from loki_py.api.query import queries as query
 from loki_py.api.route import LokiRoute
-from loki_py.api.server import Server
+from loki_py.api.server import ApiServer
 
 ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "ingester": [admin.actions, ring.actions],
@@ -45,7 +45,7 @@ def server_of(
     context: ApiContext,
     *,
     is_first: bool,
-) -> Server:
+) -> ApiServer:
     """Return the routes of a listener.
 
     Args:
@@ -66,7 +66,7 @@ def server_of(
         from loki_py.api.lake import iceberg  # noqa: PLC0415  # rarely needed
 
         routers += [iceberg.router, iceberg.refusals]
-    return Server(
+    return ApiServer(
         routers,
         backends,
         push_paths,

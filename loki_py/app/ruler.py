@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from loki_py.api.backends import RulerBackend
 from loki_py.app.base import Base, Component
-from loki_py.app.notifications import news_of
+from loki_py.app.notifications import notifications_of
 from loki_py.app.querier import ReadPath
 from loki_py.base.runtime.lru import Lru
 from loki_py.model.results import Data
@@ -15,14 +15,14 @@ from loki_py.querier.service import Querier
 from loki_py.querier.shared_ranges import SharedRanges
 from loki_py.ruler.alert_store import StoredAlerts
 from loki_py.ruler.catalog import RuleCatalog
-from loki_py.ruler.group_run import Evaluator
+from loki_py.ruler.group_run import RuleContext
 from loki_py.ruler.metrics import GroupMetrics, NotifierMetrics, WriterMetrics
 from loki_py.ruler.notifier import Notifier, alertmanager_of
 from loki_py.ruler.relabel import check_steps
 from loki_py.ruler.remote_write import RemoteWriter, WriterSettings, remote_write_of
 from loki_py.ruler.service import Ruler
 from loki_py.ruler.store import RuleStore
-from loki_py.ruler.templates import Surroundings
+from loki_py.ruler.templates import TemplateContext
 from loki_py.ruler.trial import RuleTrials, RunCost
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ SHARED_TIMES_MAX, SHARED_S = 16, 60.0
 _TRIAL_TAGS = {"source": "rule-trial"}
 
 
-class RuleAnswers:
+class RuleQueries:
     """Runs the queries of rules and of trials, under the limits of their tenants.
 
     Queries of the same time, as those of a group, read equal ranges only once.
@@ -80,14 +80,14 @@ def ruler_component(
     """Raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
     ring = cluster.rulers if cluster else None
-    answers = RuleAnswers(reads.new_querier(base.overrides, results=reads.results))
+    answers = RuleQueries(reads.new_querier(base.overrides, results=reads.results))
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(base), _writer_of(base)
-    evaluator = Evaluator(own, answers.ask, notifier, writer, clock)
+    evaluator = RuleContext(own, answers.ask, notifier, writer, clock)
     metrics = GroupMetrics(base.registry)
     ruler = Ruler(groups, store, evaluator, metrics, ring.owns if ring else None)
-    news, notify = news_of(
+    news, notify = notifications_of(
         base, cluster, "rule", changed=ruler.changed, all_changed=ruler.changed
     )
     services = {**reads.services, **({"ruler-ring": ring} if ring else {})}
@@ -96,7 +96,7 @@ def ruler_component(
     catalog = RuleCatalog(
         groups, alerts, ruler, base.overrides, clock, interval_ns, notify
     )
-    surroundings = Surroundings(own.external_labels, own.external_url)
+    surroundings = TemplateContext(own.external_labels, own.external_url)
     trials = RuleTrials(answers, interval_ns, surroundings)
     return Component(RulerBackend(catalog, trials), services)
 

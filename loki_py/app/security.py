@@ -11,7 +11,7 @@ from loki_py.api.auth.access import Guard
 from loki_py.api.auth.audit import AuditLog
 from loki_py.api.auth.sites import Sites
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.api.auth.tokens import JwtVerifier, TokenBook
+from loki_py.api.auth.tokens import JwtVerifier, TokenRegistry
 from loki_py.api.context import ApiContext
 from loki_py.api.http.errors import Headers
 from loki_py.app.listeners import LISTENERS
@@ -88,7 +88,7 @@ def api_of(
         if settings.jwt.jwks_file:
             verifier = JwtVerifier(settings.jwt, clock)
             loads["jwks"], verify = verifier.load, verifier.verify
-        tokens = TokenBook(settings.tokens, settings.tokens_file)
+        tokens = TokenRegistry(settings.tokens, settings.tokens_file)
         if settings.tokens_file:
             loads["tokens"] = tokens.load
         guard = Guard(tenancy, tokens.find, verify)

@@ -21,7 +21,7 @@ import uvicorn
 from starlette.concurrency import run_in_threadpool
 
 from loki_py.api.http.path_prefix import with_path_prefix
-from loki_py.app.http_protocol import HttpProtocol, Patience
+from loki_py.app.http_protocol import ClientTimeouts, HttpProtocol
 from loki_py.app.machine import check_address_space, keep_private, raise_files_max
 from loki_py.app.memory import give_back_free_memory
 from loki_py.app.stop_deadline import StopDeadline
@@ -33,7 +33,7 @@ from loki_py.app.websockets import (
 )
 from loki_py.app.wiring import Wired, wire
 from loki_py.base.kernels.sandbox import compiled, release_memories
-from loki_py.base.runtime.lifecycle import Lifecycle, State
+from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 from loki_py.base.runtime.logs import LogLevel, logger_of
 from loki_py.base.runtime.tasks import end_task
 from loki_py.config.certificates import ServerCertificates
@@ -86,7 +86,9 @@ def _deadline_of(wired: Wired) -> StopDeadline:
     states = wired.lifecycle.states
 
     def stopping() -> str:
-        return ",".join(name for name in states if states[name] is State.STOPPING)
+        return ",".join(
+            name for name in states if states[name] is ServiceState.STOPPING
+        )
 
     def is_flushing() -> bool:
         return (
@@ -258,7 +260,7 @@ class _HttpServer(uvicorn.Server):
 
 def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
     tls = wired.certificates
-    patience = Patience(
+    patience = ClientTimeouts(
         config.server.http_read_ns_max / NS_PER_S,
         config.server.http_write_ns_max / NS_PER_S,
     )

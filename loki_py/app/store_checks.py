@@ -30,7 +30,7 @@ from loki_py.storage.inventory import tenants_in
 if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
 
-    from loki_py.lake.table import Table
+    from loki_py.lake.table import LakeTable
 
 
 def verify_all(
@@ -58,7 +58,7 @@ def verify_all(
 @contextlib.contextmanager
 def sql_database(
     config: Config, tenant: str
-) -> "Iterator[tuple[DuckDBPyConnection, Table, int]]":
+) -> "Iterator[tuple[DuckDBPyConnection, LakeTable, int]]":
     """Yield a database with the table of a tenant, or of the only one.
 
     The number is that of the delete requests whose lines may still be in the table.

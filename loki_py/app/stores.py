@@ -122,7 +122,7 @@ def _uncached(
             with suppress(Unavailable):  # we may have no right to use it
                 former.start()
         # Otherwise the first call that the bucket answers makes the choice.
-        if all(bucket.answered_at_start for bucket in buckets):
+        if all(bucket.was_reachable for bucket in buckets):
             deferred.chosen()
 
     def location() -> str:

@@ -53,7 +53,7 @@ from loki_py.deletion.retention import check_retention
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 
 if TYPE_CHECKING:
-    from loki_py.api.server import Server
+    from loki_py.api.server import ApiServer
     from loki_py.importing.feeder.status import FeederParts
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ T = TypeVar("T")
 _log = logger_of("feeder")
 
 
-class AloneView:
+class SingleProcessRing:
     """The ring of a single process."""
 
     def __init__(self, own: InstanceDesc) -> None:
@@ -259,7 +259,7 @@ def _front_of(
     process = backends.process
     server = process.config.server
 
-    def routes() -> "Server":
+    def routes() -> "ApiServer":
         from loki_py.app.routes import server_of  # noqa: PLC0415  # see `api.front`
 
         return server_of(has, backends, pushes, context, is_first=is_first)
@@ -304,7 +304,7 @@ def _rings_of(base: Base, ingesters: Ingesters, version: str) -> Rings:
         release=version,
     )
     names = "ingester", "distributor", "compactor", "ruler"
-    views = cluster.rings if cluster else dict.fromkeys(names, AloneView(own))
+    views = cluster.rings if cluster else dict.fromkeys(names, SingleProcessRing(own))
     heartbeat_ns = config.common.ring.heartbeat_timeout_ns
     rings = Rings(views, heartbeat_ns, cluster or NoCluster())
     register_ring_metrics(base.registry, rings)

@@ -21,8 +21,8 @@ from loki_py.cli.ingest.push import push
 from loki_py.cli.options import (
     Coloured,
     Quiet,
-    Span,
     Stats,
+    TimeOptions,
     Timezone,
     argument,
     has_colours,
@@ -32,7 +32,7 @@ from loki_py.cli.options import (
 )
 from loki_py.cli.query.commands import LogQuery, Output, check_output, query, tail
 from loki_py.cli.query.insight_commands import changes, patterns, top_values
-from loki_py.cli.query.printing import Look, print_labels
+from loki_py.cli.query.printing import EntryStyle, print_labels
 from loki_py.cli.query.runner import QueryRunner, print_lines
 from loki_py.cli.terminal import read_text, say, shown, shown_json
 from loki_py.client.connection import API, QUERY, Params, path_of
@@ -42,7 +42,7 @@ Step = Annotated[str, option("Length of an interval, such as 1m.")]
 
 
 @dataclass(frozen=True, slots=True)
-class Volumes:
+class VolumeOptions:
     """Options for the bytes of streams."""
 
     limit: Annotated[int, option("Largest number of series.", min=1)] = 30
@@ -66,8 +66,8 @@ class Volumes:
         runner.samples(f"{API}/index/{route}", params)
 
 
-def _look(*, coloured: bool = False) -> Look:
-    return Look(has_colours=coloured or has_colours())
+def _look(*, coloured: bool = False) -> EntryStyle:
+    return EntryStyle(has_colours=coloured or has_colours())
 
 
 def _get(connection: Connection, route: str, params: Params, *, quiet: bool) -> Any:
@@ -136,7 +136,7 @@ def instant_query(
 def labels(
     name: Annotated[str | None, argument("List this label's values.")] = None,
     *,
-    span: Span,
+    span: TimeOptions,
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
@@ -151,7 +151,7 @@ def series(
         list[str] | None, argument("Selectors; all streams without one.", "MATCHER…")
     ] = None,
     *,
-    span: Span,
+    span: TimeOptions,
     analyze: Annotated[
         bool, option("Count each label's values instead.", "--analyze-labels")
     ] = False,
@@ -187,7 +187,7 @@ def _analysis_of(found: Sequence[dict[str, str]]) -> list[str]:
 
 
 def stats(
-    query: Selector, *, span: Span, quiet: Quiet = False, connection: Connection
+    query: Selector, *, span: TimeOptions, quiet: Quiet = False, connection: Connection
 ) -> None:
     """Print how many streams, chunks, entries and bytes a selector matches."""
     found = _get(connection, "index/stats", span.params(query), quiet=quiet)
@@ -200,7 +200,11 @@ def stats(
 
 
 def volume(
-    query: Selector, *, span: Span, volumes: Volumes, connection: Connection
+    query: Selector,
+    *,
+    span: TimeOptions,
+    volumes: VolumeOptions,
+    connection: Connection,
 ) -> None:
     """Print the bytes of streams, summed by labels."""
     volumes.show(connection, "volume", span.params(query))
@@ -209,9 +213,9 @@ def volume(
 def volume_range(
     query: Selector,
     *,
-    span: Span,
+    span: TimeOptions,
     step: Step = "1h",
-    volumes: Volumes,
+    volumes: VolumeOptions,
     connection: Connection,
 ) -> None:
     """Print the bytes of streams, summed by labels and interval."""
@@ -222,7 +226,7 @@ def detected_fields(
     logql: LogQuery,
     field: Annotated[str, argument("List this field's values.")] = "",
     *,
-    span: Span,
+    span: TimeOptions,
     limit: Annotated[
         int, option("Most fields or values.", "--field-limit", "--limit", min=1)
     ] = 100,

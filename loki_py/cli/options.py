@@ -55,7 +55,7 @@ Coloured = Annotated[
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class TimeOptions:
     """A time range; `timezone` is that of times without an offset."""
 
     since: Since = "1h"

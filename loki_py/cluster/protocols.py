@@ -43,7 +43,7 @@ class Discard:
 
 
 @dataclass(frozen=True, slots=True)
-class PushAnswer:
+class PushResult:
     """What an ingester did with a batch.
 
     Attributes:
@@ -85,14 +85,14 @@ class Selection:
     skipped: Skipped = NOTHING_SKIPPED
 
 
-class Warned(NamedTuple, Generic[T_co]):
+class WithWarnings(NamedTuple, Generic[T_co]):
     """A result, and warnings about entries that it may lack."""
 
     value: T_co
     warnings: Sequence[str] = ()
 
 
-def warnings_of(results: Iterable[Warned[object]]) -> tuple[str, ...]:
+def warnings_of(results: Iterable[WithWarnings[object]]) -> tuple[str, ...]:
     """Return the warnings of all results, each once."""
     return tuple(dict.fromkeys(text for each in results for text in each.warnings))
 
@@ -100,7 +100,7 @@ def warnings_of(results: Iterable[Warned[object]]) -> tuple[str, ...]:
 class EntrySink(Protocol):
     """One ingester, or all of them, as a distributor sees it."""
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch; returns once what is accepted is on disk, fsynced.
 
         Raises: Unavailable if nothing of the batch was accepted.
@@ -117,7 +117,7 @@ class EntrySource(Protocol):
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[Sequence[LabelSet]]:
+    ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets of matching streams with entries in the interval.
 
         No matchers select every stream.
@@ -136,7 +136,7 @@ class LabelledSource(EntrySource, Protocol):
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Warned[Collection[str]]:
+    ) -> WithWarnings[Collection[str]]:
         """Return the label names of the streams that `series` returns.
 
         Args:
@@ -172,7 +172,7 @@ class Arrivals:
     dropped_count: int = 0
 
 
-class Following(Protocol):
+class Subscription(Protocol):
     """The entries of some streams from now on, until it is closed."""
 
     async def begun(self) -> None:
@@ -197,7 +197,7 @@ class Following(Protocol):
 class EntryFeed(Protocol):
     """One ingester, or all of them, as a tail sees it."""
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
+    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
         """Subscribe to new entries of matching streams.
 
         Every entry that becomes durable after it has begun comes once, after it
@@ -209,7 +209,7 @@ class EntryFeed(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class HeldPatterns:
+class PatternsInMemory:
     """What one instance counted and holds in memory.
 
     Attributes:
@@ -229,7 +229,7 @@ class PatternSource(Protocol):
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> HeldPatterns:
+    ) -> PatternsInMemory:
         """Return what it counted of matching streams in [start, end).
 
         Counts that have left memory are already in the object store.
@@ -244,7 +244,7 @@ class PatternSources(Protocol):
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[HeldPatterns]:
+    ) -> Sequence[PatternsInMemory]:
         """Return what they hold; replicas count the same lines.
 
         Raises: Unavailable if too many of them do not answer.
@@ -315,14 +315,14 @@ class LocalCopies(Protocol):
 class ServedIngester(IngesterClient, EntryFeed, PatternSource, LocalCopies, Protocol):
     """All that one ingester does for others."""
 
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store entries of any order at any rate, as `push` does otherwise.
 
         Their streams do not count as active, and tails and patterns do not see them.
         """
         ...
 
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store what another ingester took from clients and has not flushed.
 
         As `push`, but rates and ages were checked before, and tails have seen it.

@@ -26,7 +26,7 @@ from loki_py.compaction.workspace import AtStep
 from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import MergeRecord
-from loki_py.model.tombstones import Removals
+from loki_py.model.tombstones import Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import check_pack, problem_of
 from loki_py.storage.removal import Reason, remove_object
@@ -117,8 +117,8 @@ class Cleaner:
         due = self.due
         if record.retention == due.retention and record.now_ns <= due.now_ns:
             return True
-        then = Removals((), record.retention, record.now_ns)
-        now = Removals((), due.retention, due.now_ns)
+        then = Tombstones((), record.retention, record.now_ns)
+        now = Tombstones((), due.retention, due.now_ns)
         is_known = merge.replaces <= self.catalog.files.keys()
         return is_known and self.jobs.run(is_still_expired, merge.replaces, then, now)
 

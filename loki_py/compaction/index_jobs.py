@@ -14,7 +14,7 @@ from loki_py.compaction.workspace import Workspace
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.index.files import decode_index_file, encode_index_file
 from loki_py.model.object_keys import ObjectKey
-from loki_py.model.tombstones import FIRST_NS, Removals
+from loki_py.model.tombstones import FIRST_NS, Tombstones
 from loki_py.storage.inventory import problem_of, read_entry
 
 
@@ -74,7 +74,7 @@ def copy_index(space: Workspace, key: str, without: Collection[str]) -> FileSumm
 
 
 def is_still_expired(
-    space: Workspace, keys: Iterable[str], then: Removals, now: Removals
+    space: Workspace, keys: Iterable[str], then: Tombstones, now: Tombstones
 ) -> bool:
     """Return whether all entries of these files that were expired then are so now.
 
@@ -82,7 +82,7 @@ def is_still_expired(
     """
     stored = stored_of([space.read_index(key) for key in keys])
 
-    def bounds_of(removals: Removals) -> np.typing.NDArray[np.int64]:
+    def bounds_of(removals: Tombstones) -> np.typing.NDArray[np.int64]:
         periods = map(removals.retention.period_ns_of, stored.streams)
         bounds = [removals.now_ns - each if each else FIRST_NS for each in periods]
         return np.array(bounds, np.int64)

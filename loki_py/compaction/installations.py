@@ -19,7 +19,7 @@ from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import ULID_PATTERN, made_ns_of
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
-from loki_py.compaction.retention_rules import InstallationRules, Rules
+from loki_py.compaction.retention_rules import InstallationRules, RetentionRules
 from loki_py.config.units import DAY_NS, HOUR_NS, print_time
 from loki_py.errors import ObjectNotFound, Unavailable
 from loki_py.storage.abc import ObjectStore
@@ -63,7 +63,7 @@ class InstallationRecord(msgspec.Struct, frozen=True):
     version: int = VERSION
 
 
-class _Found(NamedTuple):
+class _StoredRecords(NamedTuple):
     """The records in the store.
 
     Attributes:
@@ -164,7 +164,7 @@ class Installations:
     def _name(self) -> str:
         return f"{self.instance} with id {self.own_id}"
 
-    def _held(self, rules: InstallationRules) -> dict[str, Rules]:
+    def _held(self, rules: InstallationRules) -> dict[str, RetentionRules]:
         """Return the former rules of the tenants whose overrides have vanished."""
         return {
             tenant: before
@@ -178,14 +178,14 @@ class Installations:
             own and own.rules == rules and abs(now_ns - own.now_ns) < RENEWAL_NS
         )
 
-    def _listed(self, now_ns: int) -> _Found:
+    def _listed(self, now_ns: int) -> _StoredRecords:
         """Raises: Unavailable."""
         for _ in range(LISTINGS_MAX):
             with suppress(ObjectNotFound):  # it has just been renewed under another key
                 return self._read(now_ns)
         raise Unavailable(f"the records below {PREFIX} keep changing")
 
-    def _read(self, now_ns: int) -> _Found:
+    def _read(self, now_ns: int) -> _StoredRecords:
         """Raises: ObjectNotFound, Unavailable."""
         keys = list(filter(_KEY.fullmatch, self.store.list(PREFIX)))
         ours = [key for key in keys if key.endswith(f"-{self.own_id}.json")]
@@ -197,7 +197,7 @@ class Installations:
             for key in sorted({*ours, *recent, *keys[-1:]})
         }
         ours = [key for key in ours if records[key]]
-        return _Found(
+        return _StoredRecords(
             records[ours[-1]] if ours else None,
             records[keys[-1]] if keys else None,
             {key: records[key] or _unknown(key) for key in recent if key not in ours},

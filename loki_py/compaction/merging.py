@@ -20,14 +20,20 @@ import msgspec
 from loki_py.base.runtime.logs import logger_of
 from loki_py.compaction.catalog import FileSummary, pack_keys_of
 from loki_py.compaction.index_jobs import summarize
-from loki_py.compaction.plan import Plan, Stored, passes_of, plan_of, stored_of
+from loki_py.compaction.plan import (
+    IndexContents,
+    MergePlan,
+    passes_of,
+    plan_of,
+    stored_of,
+)
 from loki_py.compaction.rewrite import Rewriter
 from loki_py.compaction.workspace import Superseded, Workspace
 from loki_py.deletion.due import Due
 from loki_py.errors import CorruptData, LokiError, ObjectNotFound
 from loki_py.index.files import MergeRecord, PackEntry
 from loki_py.model.object_keys import day_of
-from loki_py.model.tombstones import NO_REMOVALS, Removals, StreamRemovals
+from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
 from loki_py.storage.inventory import keys_of
 from loki_py.storage.removal import Reason, remove_object
 
@@ -61,7 +67,7 @@ class MergeJob:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class PublishedMerge:
     """A merge that was published.
 
     Attributes:
@@ -79,7 +85,7 @@ class Outcome:
     line_bytes: int
 
 
-def merge_files(space: Workspace, job: MergeJob) -> Outcome | None:
+def merge_files(space: Workspace, job: MergeJob) -> PublishedMerge | None:
     """Do the merge; return None if there is nothing to change.
 
     Raises:
@@ -113,9 +119,9 @@ def merge_files(space: Workspace, job: MergeJob) -> Outcome | None:
         raise
     removed = rewriter.removed + plan.rows_gone
     record = _record_of(
-        job, stored, plan, removals.removals if removed else NO_REMOVALS
+        job, stored, plan, removals.removals if removed else NO_TOMBSTONES
     )
-    return Outcome(
+    return PublishedMerge(
         _publish(space, job, entries, record),
         record,
         len(written),
@@ -142,7 +148,9 @@ def drop_files(space: Workspace, job: MergeJob, limit: str) -> FileSummary:
     return _publish(space, job, (), record)[0]
 
 
-def _planned(space: Workspace, job: MergeJob) -> tuple[Stored, StreamRemovals, Plan]:
+def _planned(
+    space: Workspace, job: MergeJob
+) -> tuple[IndexContents, StreamTombstones, MergePlan]:
     first, *others = files = job.files
     stored = stored_of([space.read_index(file.key) for file in files])
     due = job.due.within(
@@ -150,23 +158,23 @@ def _planned(space: Workspace, job: MergeJob) -> tuple[Stored, StreamRemovals, P
         newest_ns=max(file.newest_ns for file in files),
         applied=frozenset.intersection(*(file.deletes_applied for file in files)),
     )
-    removals = (due.removals() if due else NO_REMOVALS).over(stored.streams)
+    removals = (due.removals() if due else NO_TOMBSTONES).over(stored.streams)
     rewrite_all = job.upgrades or bool(others) or not first.is_in_place
     return stored, removals, plan_of(stored, removals, rewrite_all=rewrite_all)
 
 
 def _record_of(
-    job: MergeJob, stored: Stored, plan: Plan, removals: Removals
+    job: MergeJob, stored: IndexContents, plan: MergePlan, removals: Tombstones
 ) -> MergeRecord:
     """Return the replaced packs, and those of the removals that concern them."""
     unchanged = {pack.ref.key for pack in plan.unchanged}
     replaced = [pack for pack in stored.packs if pack.ref.key not in unchanged]
 
-    def concerns(some: Removals) -> bool:
+    def concerns(some: Tombstones) -> bool:
         over = some.over(stored.streams)
         return any(over.touched(pack.runs).any() for pack in replaced)
 
-    ids = [each.id for each in removals.requests if concerns(Removals((each,)))]
+    ids = [each.id for each in removals.requests if concerns(Tombstones((each,)))]
     expires = concerns(replace(removals, requests=()))
     return MergeRecord(
         packs=tuple(pack.ref.key for pack in replaced),
@@ -178,7 +186,7 @@ def _record_of(
 
 
 def _check_rows(
-    stored: Stored, plan: Plan, written: Sequence[PackEntry], dropped: int
+    stored: IndexContents, plan: MergePlan, written: Sequence[PackEntry], dropped: int
 ) -> None:
     """Raise CorruptData unless each row of the old packs is accounted for."""
     before = sum(pack.rows for pack in stored.packs)

@@ -18,7 +18,7 @@ from loki_py.index.files import IndexFile, PackEntry, PackRef
 from loki_py.model.chunk_refs import CHUNK_COLUMNS
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.runs import StreamRuns
-from loki_py.model.tombstones import FIRST_NS, StreamRemovals
+from loki_py.model.tombstones import FIRST_NS, StreamTombstones
 
 DAYS_AT_ONCE_MAX = 32
 """Days that one pass over the packs writes; each needs memory for a row group."""
@@ -56,7 +56,7 @@ class StoredPack:
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class IndexContents:
     """What some index files of a tenant describe.
 
     Attributes:
@@ -89,7 +89,7 @@ class Stored:
         )
 
 
-def stored_of(files: Sequence[IndexFile]) -> Stored:
+def stored_of(files: Sequence[IndexFile]) -> IndexContents:
     """Return what the files describe; a pack that several name counts once.
 
     Raises: CorruptData if labels are not canonical.
@@ -106,7 +106,7 @@ def stored_of(files: Sequence[IndexFile]) -> Stored:
         for number, ref in enumerate(file.packs):
             own = chunks.filter(pl.col("pack") == number)
             packs.setdefault(ref.key, StoredPack(ref, position, own))
-    return Stored(tuple(streams), tuple(packs.values()))
+    return IndexContents(tuple(streams), tuple(packs.values()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +129,7 @@ class Merge:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class MergePlan:
     """What becomes of the packs.
 
     Attributes:
@@ -143,7 +143,9 @@ class Plan:
     rows_gone: int
 
 
-def plan_of(stored: Stored, removals: StreamRemovals, *, rewrite_all: bool) -> Plan:
+def plan_of(
+    stored: IndexContents, removals: StreamTombstones, *, rewrite_all: bool
+) -> MergePlan:
     """Return what to do with the packs; `removals` refers to `stored.streams`.
 
     Args:
@@ -160,7 +162,7 @@ def plan_of(stored: Stored, removals: StreamRemovals, *, rewrite_all: bool) -> P
         rows_gone += int(pack.chunks["rows"].to_numpy()[gone].sum())
         if not gone.all():
             rewritten.append(replace(pack, chunks=pack.chunks.filter(~gone)))
-    return Plan(tuple(unchanged), tuple(rewritten), rows_gone)
+    return MergePlan(tuple(unchanged), tuple(rewritten), rows_gone)
 
 
 def passes_of(

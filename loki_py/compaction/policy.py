@@ -22,7 +22,7 @@ K = TypeVar("K", bound=Hashable)
 
 
 @dataclass(slots=True)
-class Ages(Generic[K]):
+class AgeClock(Generic[K]):
     """Measures how old things are, also if a clock that was ahead has dated them."""
 
     clock: Clock
@@ -45,7 +45,7 @@ class Ages(Generic[K]):
 
 
 @dataclass(slots=True)
-class Policy:
+class CompactionPolicy:
     """Says for all tenants what is due.
 
     Attributes:
@@ -59,7 +59,7 @@ class Policy:
     clock: Clock
     cancel_ns: int
     is_enabled: bool = True
-    _ages: dict[str, Ages[str]] = field(default_factory=dict)
+    _ages: dict[str, AgeClock[str]] = field(default_factory=dict)
 
     def due_of(self, tenant: str) -> Due:
         """Return what may be removed of a tenant; nothing while deletion is held.
@@ -73,7 +73,7 @@ class Policy:
             return Due((), processed, erasing)
         limits = self.overrides.limits_of(tenant)
         requests = [each.request for each in listed if limits.deletion_mode == REMOVES]
-        ages = self._ages.pop(tenant, None) or Ages[str](self.clock)
+        ages = self._ages.pop(tenant, None) or AgeClock[str](self.clock)
         age_ns = ages.of({each.id: each.created_ns for each in requests})
         if requests:
             self._ages[tenant] = ages

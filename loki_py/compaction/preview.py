@@ -11,14 +11,14 @@ from loki_py.compaction.cleaning import reason_of
 from loki_py.compaction.merging import preview_merge
 from loki_py.compaction.reports import Report
 from loki_py.compaction.size_limits import Cutoff, days_over
-from loki_py.compaction.tenant import Round, TenantCompactor, Tools
+from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
 from loki_py.config.units import print_time
 from loki_py.errors import ObjectNotFound
 from loki_py.storage.removal import Reason
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedAction:
     """An object and what would happen to it; the fields are those of the API.
 
     Attributes:
@@ -37,8 +37,12 @@ class Planned:
 
 
 def preview_of(
-    own: TenantCompactor, tools: Tools, kind: Round, disk: Cutoff, report: Report
-) -> list[Planned]:
+    own: TenantCompactor,
+    tools: CompactorContext,
+    kind: Round,
+    disk: Cutoff,
+    report: Report,
+) -> list[PlannedAction]:
     """Return the plan for a tenant whose requests and objects were just listed.
 
     For a filter it names the packs that may match, since no line is read.
@@ -50,8 +54,10 @@ def preview_of(
     rows = [*_hidden_next(own, tools, kind, cutoff)]
     if not is_held:
         rows += _hidden_before(own, tools, cutoff, report)
-        patterns = tools.patterns.plan(own.tenant, own.pattern_removals(kind))
-        rows += [Planned(own.tenant, k, 0, "delete", why.value) for k, why in patterns]
+        patterns = tools.patterns.plan(own.tenant, own.pattern_tombstones(kind))
+        rows += [
+            PlannedAction(own.tenant, k, 0, "delete", why.value) for k, why in patterns
+        ]
     sizes = {p.key: p.object_bytes for f in own.catalog.files.values() for p in f.packs}
     return [
         replace(row, bytes=sizes.get(key) or _size_of(tools, key))
@@ -60,8 +66,8 @@ def preview_of(
 
 
 def _hidden_next(
-    own: TenantCompactor, tools: Tools, kind: Round, cutoff: Cutoff
-) -> Iterator[Planned]:
+    own: TenantCompactor, tools: CompactorContext, kind: Round, cutoff: Cutoff
+) -> Iterator[PlannedAction]:
     for job in own.due_merges(kind):
         record = tools.jobs.run(preview_merge, job)
         reason, ids = (
@@ -69,16 +75,16 @@ def _hidden_next(
             " ".join(record.requests + record.late_requests),
         )
         for key in (*job.keys, *record.packs) if record.packs else ():
-            yield Planned(own.tenant, key, 0, "hide", reason.value, ids)
+            yield PlannedAction(own.tenant, key, 0, "hide", reason.value, ids)
     for files in days_over(own.catalog.live(), cutoff).values():
         reason = Reason.SIZE_LIMIT
         for key in pack_keys_of(files).union(file.key for file in files):
-            yield Planned(own.tenant, key, 0, "hide", reason.value, cutoff.limit)
+            yield PlannedAction(own.tenant, key, 0, "hide", reason.value, cutoff.limit)
 
 
 def _hidden_before(
-    own: TenantCompactor, tools: Tools, cutoff: Cutoff, report: Report
-) -> Iterator[Planned]:
+    own: TenantCompactor, tools: CompactorContext, cutoff: Cutoff, report: Report
+) -> Iterator[PlannedAction]:
     cleaner, delays_ns = own.cleaner(cutoff, report), own.delays_left_ns()
     for merge in own.catalog.open_merges():
         keys = cleaner.remains_of(merge)
@@ -90,10 +96,10 @@ def _hidden_before(
             until = print_time(tools.clock.now_ns() + left_ns)
             action, detail = "wait", f"until {until}"
         for key in keys:
-            yield Planned(own.tenant, key, 0, action, reason.value, detail)
+            yield PlannedAction(own.tenant, key, 0, action, reason.value, detail)
 
 
-def _size_of(tools: Tools, key: str) -> int:
+def _size_of(tools: CompactorContext, key: str) -> int:
     try:
         return tools.store.size(key)
     except ObjectNotFound:

@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.compaction.catalog import folder_of
-from loki_py.compaction.merging import Outcome
+from loki_py.compaction.merging import PublishedMerge
 from loki_py.errors import LokiError
 from loki_py.storage.removal import Reason
 
@@ -57,7 +57,7 @@ class CompactorMetrics:
 
 
 @dataclass(slots=True)
-class Work:
+class DayReport:
     """What a round did for one day of a tenant; the fields are those of the API.
 
     Attributes:
@@ -89,9 +89,9 @@ class Report:
 
     tenant: str
     metrics: CompactorMetrics
-    days: dict[str, Work] = field(default_factory=dict)
+    days: dict[str, DayReport] = field(default_factory=dict)
 
-    def merged(self, day: str, outcome: Outcome, seconds: float) -> None:
+    def merged(self, day: str, outcome: PublishedMerge, seconds: float) -> None:
         work, metrics = self._work(day), self.metrics
         work.entries += outcome.rows
         work.duplicates += outcome.duplicates
@@ -157,5 +157,5 @@ class Report:
             exc_info=None if is_expected else error,
         )
 
-    def _work(self, day: str) -> Work:
-        return self.days.setdefault(day, Work(self.tenant, day))
+    def _work(self, day: str) -> DayReport:
+        return self.days.setdefault(day, DayReport(self.tenant, day))

@@ -10,7 +10,7 @@ from loki_py.deletion.retention import retention_of
 from loki_py.model.tombstones import FOR_EVER, Retention
 
 
-class Rules(msgspec.Struct, frozen=True, omit_defaults=True):
+class RetentionRules(msgspec.Struct, frozen=True, omit_defaults=True):
     """What removes the old entries of one tenant.
 
     Attributes:
@@ -22,7 +22,7 @@ class Rules(msgspec.Struct, frozen=True, omit_defaults=True):
     bytes_max: int = 0
     given: tuple[str, ...] = ()
 
-    def is_shorter_than(self, other: "Rules") -> bool:
+    def is_shorter_than(self, other: "RetentionRules") -> bool:
         """Return whether these may remove an entry that the others retain."""
         return _is_lower(self.bytes_max, other.bytes_max) or _is_shorter(
             self.retention, other.retention
@@ -37,8 +37,8 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
         is_enabled: `compactor.retention_enabled`; if false, the rules remove nothing.
     """
 
-    defaults: Rules = Rules()
-    tenants: Mapping[str, Rules] = {}
+    defaults: RetentionRules = RetentionRules()
+    tenants: Mapping[str, RetentionRules] = {}
     disk_share_max: float = 0.0
     is_enabled: bool = True
 
@@ -46,7 +46,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
     def is_empty(self) -> bool:
         return self == InstallationRules(is_enabled=self.is_enabled)
 
-    def of_tenant(self, tenant: str) -> Rules:
+    def of_tenant(self, tenant: str) -> RetentionRules:
         return self.tenants.get(tenant, self.defaults)
 
     def is_shorter_than(self, other: "InstallationRules", tenant: str) -> bool:
@@ -63,7 +63,7 @@ class InstallationRules(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 @dataclass(slots=True)
-class RulesInForce:
+class ActiveRetentionRules:
     """Returns the present rules; they are made again only if the overrides change."""
 
     overrides: Overrides
@@ -89,9 +89,9 @@ class RulesInForce:
         return cached[2]
 
 
-def _rules_of(limits: Limits) -> Rules:
+def _rules_of(limits: Limits) -> RetentionRules:
     given = tuple(sorted(limits.given & RETENTION_LIMITS))
-    return Rules(retention_of(limits), limits.retention_bytes, given)
+    return RetentionRules(retention_of(limits), limits.retention_bytes, given)
 
 
 def _is_lower(limit: float, other: float) -> bool:

@@ -32,7 +32,7 @@ from loki_py.index.files import PackEntry
 from loki_py.logql.stages.promoted import parse_lines
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
-from loki_py.model.tombstones import StreamRemovals
+from loki_py.model.tombstones import StreamTombstones
 from loki_py.scan.spec import TIMES_ONLY, Columns
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.fetch import prefetched
@@ -78,7 +78,7 @@ class Rewriter:
     folder: Path
     upload: Upload
     streams: Sequence[LabelSet]
-    removals: StreamRemovals
+    removals: StreamTombstones
     pack_bytes: int
     rows: int = 0
     duplicates: int = 0

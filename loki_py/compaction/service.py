@@ -23,10 +23,10 @@ from loki_py.compaction.catalog import folder_of
 from loki_py.compaction.disk_share import DiskShare
 from loki_py.compaction.installations import RENEWAL_NS
 from loki_py.compaction.policy import disk_cutoff_of
-from loki_py.compaction.preview import Planned, preview_of
-from loki_py.compaction.reports import CompactorMetrics, Report, Work
+from loki_py.compaction.preview import PlannedAction, preview_of
+from loki_py.compaction.reports import CompactorMetrics, DayReport, Report
 from loki_py.compaction.size_limits import Cutoff
-from loki_py.compaction.tenant import Round, TenantCompactor, Tools
+from loki_py.compaction.tenant import CompactorContext, Round, TenantCompactor
 from loki_py.errors import LokiError, NotReady
 from loki_py.storage.inventory import tenants_in
 
@@ -44,7 +44,7 @@ LINGER_S = 10
 log = logger_of("compactor")
 
 
-class HotTier(Protocol):
+class HotCopies(Protocol):
     """The local copies of flushed entries in this process."""
 
     def hot_tier_bytes(self) -> int: ...
@@ -53,7 +53,7 @@ class HotTier(Protocol):
 
 
 @dataclass(slots=True)
-class Progress:
+class CompactorProgress:
     """What the status page shows.
 
     Attributes:
@@ -64,7 +64,7 @@ class Progress:
 
     due: Sequence[str] = ()
     running: str | None = None
-    done: Sequence[Work] = ()
+    done: Sequence[DayReport] = ()
 
 
 @dataclass(slots=True, eq=False)
@@ -79,14 +79,14 @@ class Compactor:
         scratch: the `Workspace.folder` of its jobs.
     """
 
-    tools: Tools
+    tools: CompactorContext
     metrics: CompactorMetrics
     identify: Callable[[], Awaitable[str]]
     interval_ns: int
     owns: Callable[[str], bool] = lambda _: True
-    disk: tuple[DiskShare, HotTier] | None = None
+    disk: tuple[DiskShare, HotCopies] | None = None
     scratch: Path | None = None
-    progress: Progress = field(default_factory=Progress)
+    progress: CompactorProgress = field(default_factory=CompactorProgress)
     _tenants: dict[str, TenantCompactor] = field(default_factory=dict)
     _rests: dict[str, int] = field(default_factory=dict)
     _one_at_a_time: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -127,20 +127,20 @@ class Compactor:
             for key, problem in own.set_aside().items()
         ]
 
-    async def run(self, *, closed: bool = False) -> Sequence[Work]:
+    async def run(self, *, closed: bool = False) -> Sequence[DayReport]:
         """Do all that is due now; return what was done.
 
         Raises: Unavailable if the object store cannot be listed.
         """
         return await self._alone(lambda: self._round(Round(True, closed)))
 
-    async def run_scheduled(self) -> Sequence[Work]:
+    async def run_scheduled(self) -> Sequence[DayReport]:
         """Do a round as the timer does."""
         return await self._alone(lambda: self._round(Round()))
 
     async def preview(
         self, *, closed: bool = False
-    ) -> tuple[list[Planned], list[Work]]:
+    ) -> tuple[list[PlannedAction], list[DayReport]]:
         """Return what `run` would remove, and the tenants for which that is unknown.
 
         Raises: Unavailable.
@@ -235,7 +235,7 @@ class Compactor:
         if not reasons and (notice := self.tools.policy.holds.notice()):
             log.info("the store has been paused", reason=notice)
 
-    async def _round(self, kind: Round) -> list[Work]:
+    async def _round(self, kind: Round) -> list[DayReport]:
         with self.metrics.running.track_inprogress():
             await asyncio.to_thread(self._empty_scratch)
             await self._update_holds()
@@ -325,7 +325,7 @@ class Compactor:
         catalogs = (own.catalog for own in self._tenants.values())
         return disk_cutoff_of(catalogs, self._room_bytes())
 
-    def _preview(self, kind: Round) -> tuple[list[Planned], list[Work]]:
+    def _preview(self, kind: Round) -> tuple[list[PlannedAction], list[DayReport]]:
         self.tools.policy.holds.update(write=False)
         self._find_tenants()
         reports = {name: Report(name, self.metrics) for name in self._tenants}

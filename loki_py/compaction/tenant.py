@@ -24,7 +24,7 @@ from loki_py.compaction.catalog import (
 from loki_py.compaction.cleaning import Cleaner
 from loki_py.compaction.index_jobs import index_pack, summarize
 from loki_py.compaction.merging import MergeJob, drop_files, merge_files
-from loki_py.compaction.policy import Ages, Policy
+from loki_py.compaction.policy import AgeClock, CompactionPolicy
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.reports import Report
 from loki_py.compaction.rewrite import PackDamaged
@@ -35,7 +35,7 @@ from loki_py.config.units import DAY_NS, HOUR_NS, MINUTE_NS
 from loki_py.deletion.due import Due
 from loki_py.deletion.requests import DeleteRequest
 from loki_py.errors import CorruptData, NotReady, ObjectNotFound
-from loki_py.model.tombstones import FOR_EVER, Removals, Retention
+from loki_py.model.tombstones import FOR_EVER, Retention, Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of, problem_of
 from loki_py.storage.removal import Reason
@@ -59,18 +59,18 @@ BUSY_NS = HOUR_NS
 class PatternFiles(Protocol):
     """Stored patterns, which hold text of lines. Blocking."""
 
-    def scrub(self, tenant: str, removals: Removals, *, before_ns: int = 0) -> None:
+    def scrub(self, tenant: str, removals: Tombstones, *, before_ns: int = 0) -> None:
         """Destroy the patterns of removed lines, and of the days before a time."""
         ...
 
     def plan(
-        self, tenant: str, removals: Removals, *, before_ns: int = 0
+        self, tenant: str, removals: Tombstones, *, before_ns: int = 0
     ) -> Sequence[tuple[str, Reason]]:
         """Return the objects that `scrub` would remove."""
         ...
 
 
-class Tables(Protocol):
+class LakeTables(Protocol):
     """The views of the index that other query engines read. Blocking."""
 
     def update(
@@ -81,7 +81,7 @@ class Tables(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Tools:
+class CompactorContext:
     """What the work on all tenants shares.
 
     Attributes:
@@ -92,7 +92,7 @@ class Tools:
 
     store: ObjectStore
     jobs: JobRunner
-    policy: Policy
+    policy: CompactionPolicy
     copies: LocalCopies
     patterns: PatternFiles
     clock: Clock
@@ -100,7 +100,7 @@ class Tools:
     delay_ns: int
     on_changed: Callable[[str], None] = lambda _: None
     at_step: AtStep = lambda _: None
-    tables: Tables | None = None
+    tables: LakeTables | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ class TenantCompactor:
         bad_packs: why some packs cannot be read, by key; they are not merged.
     """
 
-    def __init__(self, tenant: str, tools: Tools) -> None:
+    def __init__(self, tenant: str, tools: CompactorContext) -> None:
         self.tenant = tenant
         self.catalog = Catalog()
         self.bad_packs: dict[str, str] = {}
@@ -141,10 +141,10 @@ class TenantCompactor:
         self._evicted: dict[DeleteRequest, set[str]] = {}
         self._tried: dict[str, tuple[Due, bool]] = {}  # by file: did nothing match?
         self._outdated: Collection[str] = ()
-        self._scrubbed: tuple[Removals, int] | None = None
-        self._merge_ages = Ages[str](tools.clock)
-        self._pack_ages = Ages[str](tools.clock)
-        self._rule_ages = Ages[Retention](tools.clock)
+        self._scrubbed: tuple[Tombstones, int] | None = None
+        self._merge_ages = AgeClock[str](tools.clock)
+        self._pack_ages = AgeClock[str](tools.clock)
+        self._rule_ages = AgeClock[Retention](tools.clock)
 
     @property
     def is_busy(self) -> bool:
@@ -270,7 +270,7 @@ class TenantCompactor:
         ages = self._merge_ages.of(merges)
         return {key: max(self._tools.delay_ns - ages[key], 0) for key in merges}
 
-    def pattern_removals(self, kind: Round) -> Removals:
+    def pattern_tombstones(self, kind: Round) -> Tombstones:
         """Return what may be removed from patterns, which cannot be undone."""
         due = kind.scheduled(self._due)
         age_ns = self._rule_ages.of({due.retention: None})[due.retention]
@@ -397,7 +397,7 @@ class TenantCompactor:
         try:
             if dropped:
                 end_ns = _end_ns_of(max(dropped))
-                self._tools.patterns.scrub(self.tenant, Removals(), before_ns=end_ns)
+                self._tools.patterns.scrub(self.tenant, Tombstones(), before_ns=end_ns)
             cleaner.clean(ripe, checks_all=kind.is_manual)
         finally:
             self._tools.on_changed(self.tenant)
@@ -412,7 +412,7 @@ class TenantCompactor:
             for request in self._evicted
             if request in due.unprocessed and self._is_in_no_pack(request)
         ]
-        removals = self.pattern_removals(kind)
+        removals = self.pattern_tombstones(kind)
         state = removals, tools.clock.now_ns() // DAY_NS
         if done or kind.is_manual or state != self._scrubbed:
             tools.patterns.scrub(self.tenant, removals)

@@ -75,14 +75,14 @@ class RebuiltDay:
 
 
 @dataclass(slots=True)
-class Listing:
+class CheckedCatalog:
     """A tenant's catalog, and the errors of index files that cannot be read."""
 
     catalog: Catalog = field(default_factory=Catalog)
     errors: dict[str, CorruptData] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, store: ObjectStore, tenant: str) -> "Listing":
+    def of(cls, store: ObjectStore, tenant: str) -> "CheckedCatalog":
         found = cls()
         for key in keys_of(store, tenant, "index"):
             try:
@@ -105,7 +105,7 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
 
     Raises: Unavailable.
     """
-    catalog = Listing.of(store, tenant).catalog
+    catalog = CheckedCatalog.of(store, tenant).catalog
     refs = {pack.key: pack for file in catalog.live() for pack in file.packs}
     errors: _Errors = {}
     done_bytes, total_bytes = 0, sum(ref.object_bytes for ref in refs.values())
@@ -121,7 +121,7 @@ def findings_of(store: ObjectStore, tenant: str, on_pack: OnPack) -> list[Findin
         except (CorruptData, ObjectNotFound) as error:
             errors[key] = error
         on_pack(done_bytes, total_bytes)
-    listing = Listing.of(store, tenant)
+    listing = CheckedCatalog.of(store, tenant)
     return [
         *_of_requests(store, tenant),
         *_of_index(listing),
@@ -138,7 +138,7 @@ def rebuild_index(space: Workspace, tenant: str) -> Iterator[RebuiltDay]:
 
     Raises: UnknownVersion, Unavailable.
     """
-    store, listing = space.store, Listing.of(space.store, tenant)
+    store, listing = space.store, CheckedCatalog.of(space.store, tenant)
     catalog, problems = listing.catalog, {}
     for key, error in listing.errors.items():
         if isinstance(error, UnknownVersion):
@@ -189,7 +189,7 @@ def _of_requests(store: ObjectStore, tenant: str) -> Iterator[Finding]:
         yield Finding(str(error), repair)
 
 
-def _of_index(listing: Listing) -> Iterator[Finding]:
+def _of_index(listing: CheckedCatalog) -> Iterator[Finding]:
     replaced = listing.catalog.replaced()
     for key, error in listing.errors.items():
         if isinstance(error, UnknownVersion) or key not in replaced:

@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 from loki_py.errors import ConfigInvalid
 
 Values: TypeAlias = MutableMapping[str, Any]
-Tell: TypeAlias = Callable[[str, str], None]
+Note: TypeAlias = Callable[[str, str], None]
 """Called with a key and what happens instead of its effect."""
 
 
@@ -42,7 +42,7 @@ def put(values: Values, key: str, value: Any) -> None:
         assign(values, key, _merged(find(values, key), value))
 
 
-def rename(values: Values, names: Mapping[str, str], tell: Tell) -> None:
+def rename(values: Values, names: Mapping[str, str], tell: Note) -> None:
     """Move values from the keys of `names` to their values; later ones win."""
     for old, new in names.items():
         value = take(values, old)

@@ -103,7 +103,7 @@ class BlockedQuery(Section):
     tags: str = ""
 
 
-class StreamRetention(Section):
+class StreamRetentionConfig(Section):
     """How long the streams that match a selector are retained."""
 
     selector: str = ""
@@ -237,7 +237,7 @@ class Limits(Section):
     queriers_per_tenant_max: Whole = Field(0, alias="max_queriers_per_tenant")
     # Retention and deletion.
     retention_period_ns: Duration = Field(0, alias="retention_period")
-    retention_stream: tuple[StreamRetention, ...] = ()
+    retention_stream: tuple[StreamRetentionConfig, ...] = ()
     retention_bytes: SizeBytes = 0
     deletion_mode: Literal["disabled", "filter-only", "filter-and-delete"] = (
         "filter-and-delete"

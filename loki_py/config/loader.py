@@ -11,7 +11,7 @@ import yaml
 from pydantic import BaseModel, ValidationError
 
 from loki_py.config import loki_files, loki_storage
-from loki_py.config.key_paths import Tell, assign, find
+from loki_py.config.key_paths import Note, assign, find
 from loki_py.config.limits import YAML_NAMES, Limits
 from loki_py.config.redaction import kind_of, unknown_key_message, without_credentials
 from loki_py.config.scalars import value_of
@@ -37,7 +37,7 @@ def parse_config(
     assignments: Sequence[str] = (),
     environment: Mapping[str, str] | None = None,
     defaults: Mapping[str, str] = MappingProxyType({}),
-    tell: Tell = _silent,
+    tell: Note = _silent,
 ) -> Config:
     """Return the settings that `text`, the switches and the assignments describe.
 
@@ -106,7 +106,7 @@ def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
         raise ConfigInvalid(f"{what}: a mapping is part of itself") from None
 
 
-def _tell_references(wanted: Mapping[str, Any], tell: Tell) -> None:
+def _tell_references(wanted: Mapping[str, Any], tell: Note) -> None:
     for key, value in _leaves(wanted):
         if isinstance(value, str) and REFERENCE.search(value):
             tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
@@ -145,7 +145,7 @@ _KEYS = _keys_of(Config)
 
 
 def _key_errors(
-    values: dict[str, Any], tree: KeyTree, tell: Tell, prefix: str = ""
+    values: dict[str, Any], tree: KeyTree, tell: Note, prefix: str = ""
 ) -> Iterator[str]:
     """Yield an error for each unknown key.
 

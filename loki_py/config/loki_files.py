@@ -11,7 +11,7 @@ Pure.
 import re
 
 from loki_py.config import loki_storage
-from loki_py.config.key_paths import Tell, Values, find, put, rename, take
+from loki_py.config.key_paths import Note, Values, find, put, rename, take
 from loki_py.config.loki_keys import tree
 from loki_py.config.loki_refusals import check_refused
 
@@ -113,7 +113,7 @@ def our_key(key: str) -> str:
     return key
 
 
-def move(values: Values, tell: Tell) -> None:
+def move(values: Values, tell: Note) -> None:
     """Rename the keys that have another name in Loki."""
     loki_storage.move(values, tell)
     rename(values, _MOVED, tell)
@@ -123,7 +123,7 @@ def move(values: Values, tell: Tell) -> None:
         tell("common.storage.filesystem.rules_directory", f"it is read as {_RULES}")
 
 
-def adapt(values: Values, tell: Tell) -> None:
+def adapt(values: Values, tell: Note) -> None:
     """Replace values that only Loki accepts by ours with the same meaning.
 
     Raises: ValueError if there is none.
@@ -149,7 +149,7 @@ _MEMCACHED = "chunk_store_config.chunk_cache_config.memcached_client.addresses"
 _SRV = re.compile(r"dnssrv(?:noa)?\+(?:_[^.,]+\.)*([^,:]+)(?::\d+)?")
 
 
-def _adapt_memcached(values: Values, tell: Tell) -> None:
+def _adapt_memcached(values: Values, tell: Note) -> None:
     addresses = find(values, _MEMCACHED)
     if isinstance(addresses, str) and "dnssrv" in addresses:
         put(values, _MEMCACHED, _SRV.sub(r"dns+\1:11211", addresses))

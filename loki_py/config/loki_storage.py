@@ -11,7 +11,7 @@ from copy import deepcopy
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
-from loki_py.config.key_paths import Tell, Values, assign, find, put, rename, take
+from loki_py.config.key_paths import Note, Values, assign, find, put, rename, take
 from loki_py.config.redaction import shown
 from loki_py.config.scalars import value_of
 
@@ -81,7 +81,7 @@ def set_choosing(values: Values, given: Iterable[tuple[str, Any]]) -> None:
             assign(values, key, value)
 
 
-def move(values: Values, tell: Tell) -> None:
+def move(values: Values, tell: Note) -> None:
     """Rename the keys of the clients that Loki would use."""
     thanos = value_of(find(values, _THANOS))
     names = dict(MOVED)
@@ -97,7 +97,7 @@ def move(values: Values, tell: Tell) -> None:
         take(values, _S3 if store == "filesystem" else _CHUNKS)
 
 
-def choose(values: Values, tell: Tell) -> dict[str, Any] | None:
+def choose(values: Values, tell: Note) -> dict[str, Any] | None:
     """Complete `common.storage`; return it as it is without prefix and named store.
 
     Versions that ignored those two left their objects there. Returns None if neither
@@ -117,7 +117,7 @@ def choose(values: Values, tell: Tell) -> dict[str, Any] | None:
     return former if is_moved and isinstance(former, dict) else None
 
 
-def _use_named_store(values: Values, tell: Tell) -> bool:
+def _use_named_store(values: Values, tell: Note) -> bool:
     """Replace our store by the named one of `schema_config`, if it has one."""
     name = _store_of(values)
     for section, kind, settings in _named(values, name):
@@ -154,7 +154,7 @@ def _named(values: Values, name: object) -> Iterator[tuple[str, str, Any]]:
                 yield section, kind, stores[name]
 
 
-def _check_chosen(values: Values, tell: Tell) -> None:
+def _check_chosen(values: Values, tell: Note) -> None:
     """Refuse a `schema_config` that chooses a remote store unless a bucket is set."""
     store = _store_of(values)
     if store is None:
@@ -203,7 +203,7 @@ def _unsupported_message(key: str, kind: str) -> str:
     )
 
 
-def _use_prefix(values: Values, tell: Tell) -> bool:
+def _use_prefix(values: Values, tell: Note) -> bool:
     """Set our prefix from Loki's, unless it is set; return whether it was."""
     thanos = value_of(find(values, _THANOS))
     legacy = _take_prefix(values, "storage_config.object_prefix")
@@ -241,7 +241,7 @@ def _store_of(values: Values) -> Any:
     return last.get("object_store") if isinstance(last, dict) else None
 
 
-def _adapt_s3(values: Values, tell: Tell) -> None:
+def _adapt_s3(values: Values, tell: Note) -> None:
     url = take(values, f"{_S3}.s3")
     for name, value in _parts_of(url) if isinstance(url, str) and url else ():
         if find(values, f"{_S3}.{name}") is None:

@@ -1,7 +1,7 @@
 """Deletion and retention: which entries are gone, for queries and the compactor.
 
 Reading order: `requests` (a delete request, its text and its file), `retention` (how
-long entries are retained), `store` (requests as objects), `in_force` (what queries must
+long entries are retained), `store` (requests as objects), `active` (what queries must
 apply now), `service` (creates, lists and cancels requests), `due` (what the compactor
 removes).
 """

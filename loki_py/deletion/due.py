@@ -3,8 +3,8 @@
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 
-from loki_py.deletion.requests import DeleteRequest, removal_of
-from loki_py.model.tombstones import FOR_EVER, Removals, Retention
+from loki_py.deletion.requests import DeleteRequest, tombstone_of
+from loki_py.model.tombstones import FOR_EVER, Retention, Tombstones
 
 REMOVES = "filter-and-delete"
 """The only deletion mode in which requests remove anything from the store."""
@@ -46,13 +46,13 @@ class Due:
             if each.start_ns <= newest_ns and oldest_ns < each.end_ns
             if each.id not in applied
         )
-        if oldest_ns < Removals((), self.retention, self.now_ns).expiry_ns:
+        if oldest_ns < Tombstones((), self.retention, self.now_ns).expiry_ns:
             return replace(self, requests=requests)
         if requests:
             return replace(self, requests=requests, retention=FOR_EVER, now_ns=0)
         return None
 
-    def removals(self) -> Removals:
+    def removals(self) -> Tombstones:
         """Return the tombstones to apply to entries."""
-        requests = tuple(map(removal_of, self.requests))
-        return Removals(requests, self.retention, self.now_ns)
+        requests = tuple(map(tombstone_of, self.requests))
+        return Tombstones(requests, self.retention, self.now_ns)

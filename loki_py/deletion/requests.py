@@ -11,7 +11,7 @@ from loki_py.errors import CorruptData, QueryInvalid, UnknownVersion, Validation
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.logql.row_test import row_test_of
-from loki_py.model.tombstones import Removal
+from loki_py.model.tombstones import Tombstone
 
 VERSION = 1
 
@@ -79,7 +79,7 @@ def decode_request(data: bytes) -> DeleteRequest:
         request = decoder_of(DeleteRequest).decode(data)
         if envelope.crc not in {None, _crc_of(request)}:
             raise CorruptData("invalid delete request: its checksum is wrong")
-        removal_of(request)
+        tombstone_of(request)
     except (msgspec.MsgspecError, UnicodeDecodeError, ValidationFailed) as error:
         raise CorruptData(f"invalid delete request: {error}") from None
     return request
@@ -103,10 +103,10 @@ def has_filter(query: ast.LogQuery) -> bool:
     return row_test_of(query.stages) is not None
 
 
-def removal_of(request: DeleteRequest) -> Removal:
+def tombstone_of(request: DeleteRequest) -> Tombstone:
     query = deleting_query(request.query)
     passes = row_test_of(query.stages)
-    return Removal(
+    return Tombstone(
         query.matchers,
         request.start_ns,
         request.end_ns,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.config.limits import Overrides
-from loki_py.deletion.in_force import DISABLED
+from loki_py.deletion.active import DISABLED
 from loki_py.deletion.requests import (
     DeleteRequest,
     ListedRequest,

@@ -15,10 +15,10 @@ from functools import lru_cache
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.scheduler import FairSemaphore, FairThreadPool
-from loki_py.cluster.protocols import EntrySink, PushAnswer, ServedIngester
+from loki_py.cluster.protocols import EntrySink, PushResult, ServedIngester
 from loki_py.config.limits import Limits, Overrides
 from loki_py.config.units import NS_PER_S
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.hidden import hidden_counts
 from loki_py.distributor.metrics import (
     DistributorMetrics,
@@ -30,7 +30,7 @@ from loki_py.errors import RequestRejected
 from loki_py.model.backfill import RETENTION, BackfillResult
 from loki_py.model.batch import EntryBatch
 from loki_py.model.joined_batch import JoinedBatch
-from loki_py.model.tombstones import NO_REMOVALS, Removals
+from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 
 FORMAT = "backfill"
 """Its name in metrics."""
@@ -54,7 +54,7 @@ class BackfillSink:
 
     ingester: ServedIngester
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         return await self.ingester.backfill(tenant, batch)
 
 
@@ -71,7 +71,7 @@ class Backfill:
         sink: EntrySink,
         *,
         overrides: Overrides,
-        removals: RemovalsInForce | None,
+        removals: ActiveTombstones | None,
         metrics: DistributorMetrics,
         clock: Clock,
         live_pushes: Callable[[], int] = lambda: 0,
@@ -112,7 +112,7 @@ class Backfill:
         sender = Sender(tenant, FORMAT, limits.retention_period_ns)
         sizes = batch.total_line_bytes(), batch.total_metadata_bytes()
         self._metrics.received(sender, Received(len(batch), *sizes))
-        removals, result = NO_REMOVALS, BackfillResult(tenant=tenant)
+        removals, result = NO_TOMBSTONES, BackfillResult(tenant=tenant)
         if self._removals is not None:
             await self._removals.prepare(tenant)
             removals = self._removals.of(tenant)
@@ -127,7 +127,7 @@ class Backfill:
         return result
 
     async def _store(
-        self, sender: Sender, part: EntryBatch, limits: Limits, removals: Removals
+        self, sender: Sender, part: EntryBatch, limits: Limits, removals: Tombstones
     ) -> BackfillResult:
         tenant = sender.tenant
         prepared = self._thread.of(tenant).submit(
@@ -148,7 +148,7 @@ class Backfill:
         return BackfillResult(len(batch), refusals.entries_count, hidden, errors)
 
     def _prepare(
-        self, tenant: str, part: EntryBatch, limits: Limits, removals: Removals
+        self, tenant: str, part: EntryBatch, limits: Limits, removals: Tombstones
     ) -> tuple[EntryBatch, Refusals, dict[str, int]]:
         """Return the entries to store, the refusals, and what is hidden. Blocking."""
         [prepared] = self._preparation.prepare(

@@ -31,7 +31,7 @@ JOINED_BYTES_MAX = 128 << 10
 again if one of them failed."""
 
 
-class Body(Protocol):
+class RawBody(Protocol):
     """The body of a request, as it was received."""
 
     @property
@@ -67,12 +67,12 @@ class QueuedPush(NamedTuple):
     """A push, or a part of a large one, with the limits and the time of its arrival."""
 
     tenant: str
-    source: Body | EntryBatch
+    source: RawBody | EntryBatch
     limits: Limits
     now_ns: int
 
 
-class Outcome(NamedTuple):
+class PushOutcome(NamedTuple):
     """What became of a push.
 
     Attributes:
@@ -100,9 +100,9 @@ class GroupWork:
     def __init__(self) -> None:
         self._preparation = Preparation()
 
-    def run(self, pushes: Sequence[QueuedPush]) -> list[Outcome]:
+    def run(self, pushes: Sequence[QueuedPush]) -> list[PushOutcome]:
         """Return the outcomes of the first pushes, until they have PART_BYTES_MAX."""
-        outcomes: list[Outcome] = []
+        outcomes: list[PushOutcome] = []
         alike: dict[Hashable, list[_Opened]] = {}
         total_bytes = 0
         for position, push in enumerate(pushes):
@@ -111,33 +111,33 @@ class GroupWork:
             source, rules = push.source, rules_of(push.limits)
             if isinstance(source, EntryBatch):
                 alike.setdefault(rules, []).append(_Opened(position, push, source))
-                outcomes.append(Outcome(None))
+                outcomes.append(PushOutcome(None))
                 total_bytes += source.held_bytes
                 continue
             try:
                 plain = source.plain()
             except Exception as error:  # noqa: BLE001  # raised where the push waits
-                outcomes.append(Outcome(error))
+                outcomes.append(PushOutcome(error))
                 total_bytes += PART_BYTES_MAX // FAILED_BODIES_MAX
                 continue
             if plain is None:  # it was decompressed up to the limit
-                return self._completed([*outcomes, Outcome(None)], alike.values())
+                return self._completed([*outcomes, PushOutcome(None)], alike.values())
             is_joined = len(plain.data) <= JOINED_BYTES_MAX
             key = (rules, source.decoder, plain.form) if is_joined else position
             alike.setdefault(key, []).append(_Opened(position, push, plain))
-            outcomes.append(Outcome(None, len(plain.data)))
+            outcomes.append(PushOutcome(None, len(plain.data)))
             total_bytes += len(plain.data)
         return self._completed(outcomes, alike.values())
 
     def _completed(
-        self, outcomes: list[Outcome], alike: Iterable[list[_Opened]]
-    ) -> list[Outcome]:
+        self, outcomes: list[PushOutcome], alike: Iterable[list[_Opened]]
+    ) -> list[PushOutcome]:
         """Fill in the results of the pushes that can be joined with each other."""
         for opened in alike:
             opened.sort(key=lambda each: each.push.tenant)
             for each, result in zip(opened, self._results_of(opened), strict=True):
                 body_bytes = outcomes[each.position].body_bytes
-                outcomes[each.position] = Outcome(result, body_bytes)
+                outcomes[each.position] = PushOutcome(result, body_bytes)
         return outcomes
 
     def _results_of(self, opened: Sequence[_Opened]) -> Sequence[_Result]:

@@ -17,13 +17,13 @@ from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.lru import Lru
 from loki_py.base.runtime.metrics import TENANTS_MAX
 from loki_py.base.runtime.tasks import TaskService, in_own_thread
-from loki_py.cluster.protocols import EntrySink, PushAnswer
+from loki_py.cluster.protocols import EntrySink, PushResult
 from loki_py.config.units import MINUTE_NS, NS_PER_S
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.errors import LokiError
 from loki_py.model.batch import EntryBatch
-from loki_py.model.tombstones import Removal, Removals
+from loki_py.model.tombstones import Tombstone, Tombstones
 
 LATE_NS = 10 * NS_PER_S
 """Only pushes with older entries make us list delete requests. No request ends in the
@@ -56,7 +56,7 @@ class HiddenEntries(TaskService):
     def __init__(
         self,
         sink: EntrySink,
-        removals: RemovalsInForce,
+        removals: ActiveTombstones,
         metrics: DistributorMetrics,
         clock: Clock,
     ) -> None:
@@ -70,7 +70,7 @@ class HiddenEntries(TaskService):
         self._retry_ns = 0
         self._logged_ns = Lru[int](TENANTS_MAX)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         response = await self._sink.push(tenant, batch)
         if self._waiting_bytes < WAITING_BYTES_MAX and self._may_hide(tenant, batch):
             size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
@@ -92,10 +92,10 @@ class HiddenEntries(TaskService):
         is_known = self._removals.is_prepared(tenant)
         return not is_known and self._clock.monotonic_ns() >= self._retry_ns
 
-    def _removals_of(self, tenant: str, batch: EntryBatch) -> Removals:
+    def _removals_of(self, tenant: str, batch: EntryBatch) -> Tombstones:
         removals, times = self._removals.of(tenant), batch.timestamp_ns
         if not (removals and len(times)):
-            return Removals()
+            return Tombstones()
         return removals.within(start_ns=int(times.min()), end_ns=int(times.max()) + 1)
 
     async def _run(self) -> None:
@@ -122,7 +122,7 @@ class HiddenEntries(TaskService):
             for request, entries in await in_own_thread(count, name="hidden-entries"):
                 self._report(push.tenant, request, entries)
 
-    def _report(self, tenant: str, request: Removal | None, entries: int) -> None:
+    def _report(self, tenant: str, request: Tombstone | None, entries: int) -> None:
         reason = "retention" if request is None else "delete_request"
         self._metrics.hidden(tenant, reason, entries)
         cause, now_ns = (tenant, request and request.id), self._clock.monotonic_ns()
@@ -148,11 +148,11 @@ class HiddenEntries(TaskService):
 
 
 def hidden_counts(
-    batch: EntryBatch, removals: Removals
-) -> list[tuple[Removal | None, int]]:
+    batch: EntryBatch, removals: Tombstones
+) -> list[tuple[Tombstone | None, int]]:
     """Return how many entries each request hides, and retention (None); each once."""
-    causes: list[tuple[Removal | None, Removals]] = [
-        *((request, Removals((request,))) for request in removals.requests),
+    causes: list[tuple[Tombstone | None, Tombstones]] = [
+        *((request, Tombstones((request,))) for request in removals.requests),
         (None, replace(removals, requests=())),
     ]
     counts = []

@@ -31,19 +31,19 @@ class BodyKey(NamedTuple):
         return cls(len(body), crc32c(body))
 
 
-class _Refused(NamedTuple):
+class _RefusedBody(NamedTuple):
     entries_count: int
     size_bytes: int
     until_ns: int
 
 
 @dataclass(slots=True)
-class _Bucket:
+class _TokenBucket:
     """What a tenant may push now, and what its last refused bodies held."""
 
     bytes_left: float
     updated_ns: int
-    refused: dict[BodyKey, _Refused] = field(default_factory=dict)
+    refused: dict[BodyKey, _RefusedBody] = field(default_factory=dict)
 
 
 class RateLimiter:
@@ -55,7 +55,7 @@ class RateLimiter:
     """
 
     def __init__(self) -> None:
-        self._buckets = Lru[_Bucket](TENANTS_MAX)
+        self._buckets = Lru[_TokenBucket](TENANTS_MAX)
         self.distributors_count: Callable[[], int] = lambda: 1
         """Returns how many live distributors share a `global` rate, as far as known."""
 
@@ -85,7 +85,7 @@ class RateLimiter:
             bucket.refused.pop(body, None)
             if len(bucket.refused) >= REFUSED_BODIES_MAX:
                 del bucket.refused[next(iter(bucket.refused))]
-            bucket.refused[body] = _Refused(
+            bucket.refused[body] = _RefusedBody(
                 error.entries_count, error.size_bytes, now_ns + REMEMBERED_NS
             )
 
@@ -111,11 +111,11 @@ class RateLimiter:
             return limits.ingestion_rate_bytes // max(self.distributors_count(), 1)
         return limits.ingestion_rate_bytes
 
-    def _filled(self, tenant: str, limits: Limits, now_ns: int) -> _Bucket:
+    def _filled(self, tenant: str, limits: Limits, now_ns: int) -> _TokenBucket:
         burst_bytes = limits.ingestion_burst_bytes
         bucket = self._buckets.get(tenant)
         if bucket is None:
-            self._buckets.put(tenant, bucket := _Bucket(burst_bytes, now_ns))
+            self._buckets.put(tenant, bucket := _TokenBucket(burst_bytes, now_ns))
         elapsed_ns = max(now_ns - bucket.updated_ns, 0)
         filled = bucket.bytes_left + elapsed_ns * self._rate_of(limits) / NS_PER_S
         bucket.bytes_left, bucket.updated_ns = min(filled, burst_bytes), now_ns
@@ -125,7 +125,7 @@ class RateLimiter:
         self,
         tenant: str,
         limits: Limits,
-        bucket: _Bucket,
+        bucket: _TokenBucket,
         entries_count: int,
         size_bytes: int,
     ) -> IngestionRateExceeded:

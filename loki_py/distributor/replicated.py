@@ -15,12 +15,12 @@ from loki_py.base.runtime.generations import GenerationCache
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.metrics import Metrics
 from loki_py.base.runtime.tasks import Tasks
-from loki_py.cluster.protocols import Discard, EntrySink, PushAnswer
+from loki_py.cluster.protocols import Discard, EntrySink, PushResult
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replication import (
-    Outcome,
-    Part,
+    QuorumOutcome,
     QuorumTracker,
+    ReplicaBatch,
     check_enough_replicas,
     route,
 )
@@ -118,7 +118,7 @@ class ReplicatedSink:
         if self._sends:
             await asyncio.wait(self._sends, timeout=STOP_S_MAX)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch with a quorum of replicas of every stream.
 
         Returns as soon as the outcome is known, without waiting for further responses.
@@ -139,7 +139,7 @@ class ReplicatedSink:
         decided = asyncio.Event()
         discards: list[Discard] = []
 
-        async def send(part: Part) -> None:
+        async def send(part: ReplicaBatch) -> None:
             self._metrics.appends.labels(part.instance.instance_id).inc()
             try:
                 response = await self._sent(tenant, part)
@@ -149,18 +149,18 @@ class ReplicatedSink:
             else:
                 discards.extend(response.discards)
                 tracker.ack(part, response.rejected)
-            if tracker.outcome is not Outcome.PENDING:
+            if tracker.outcome is not QuorumOutcome.PENDING:
                 decided.set()
 
         for part in routes.parts:
             self._sends.start(send(part))
-        if tracker.outcome is Outcome.PENDING:
+        if tracker.outcome is QuorumOutcome.PENDING:
             await decided.wait()
-        if tracker.outcome is Outcome.LOST:
+        if tracker.outcome is QuorumOutcome.LOST:
             raise tracker.error()
         return _response_of(tracker.refusals, discards)
 
-    async def _sent(self, tenant: str, part: Part) -> PushAnswer:
+    async def _sent(self, tenant: str, part: ReplicaBatch) -> PushResult:
         name = part.instance.instance_id
         size_bytes = part.batch.total_line_bytes() + 12 * len(part.batch)
         inflight = self._inflight_bytes.get(name, 0)
@@ -187,7 +187,7 @@ class ReplicatedSink:
 
 def _response_of(
     refusals: Mapping[int, LokiError], discards: list[Discard]
-) -> PushAnswer:
+) -> PushResult:
     """Return what a quorum refused; what only a minority refused is stored."""
     # Replicas report the same entries, so keep the largest count of each kind.
     largest = {
@@ -195,4 +195,4 @@ def _response_of(
         for each in sorted(discards, key=lambda each: each.entries_count)
         if each.stream in refusals or (each.stream < 0 and refusals)
     }
-    return PushAnswer(refusals, tuple(largest.values()))
+    return PushResult(refusals, tuple(largest.values()))

@@ -21,7 +21,7 @@ Counts = npt.NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class ReplicaBatch:
     """What one instance gets of a push.
 
     Attributes:
@@ -44,7 +44,7 @@ class Routes:
         chosen: int by position in `streams`, the size of its replica set.
     """
 
-    parts: tuple[Part, ...]
+    parts: tuple[ReplicaBatch, ...]
     present: Flags
     chosen: Counts
 
@@ -61,7 +61,7 @@ def route(batch: EntryBatch, tokens: Tokens, table: ReplicaTable) -> Routes:
             continue
         streams = present & (replicas == position).any(axis=1)
         part = batch.filter(streams[batch.stream])
-        parts.append(Part(table.instances[position], part, streams))
+        parts.append(ReplicaBatch(table.instances[position], part, streams))
     return Routes(tuple(parts), present, (replicas != NOBODY).sum(axis=1))
 
 
@@ -82,7 +82,7 @@ def check_enough_replicas(
         )
 
 
-class Outcome(Enum):
+class QuorumOutcome(Enum):
     """What is known of a replicated push."""
 
     PENDING = "pending"
@@ -105,7 +105,7 @@ class QuorumTracker:
     """
 
     def __init__(self, routes: Routes, replication_factor: int) -> None:
-        self.outcome = Outcome.PENDING
+        self.outcome = QuorumOutcome.PENDING
         self._routes = routes
         self._factor = replication_factor
         self._needed = quorum_of(replication_factor)
@@ -122,7 +122,9 @@ class QuorumTracker:
         refused = self._is_rejected(0)
         return {n: error for n, error in self._refusals.items() if refused[n]}
 
-    def ack(self, part: Part, rejected: Mapping[int, LokiError]) -> Outcome:
+    def ack(
+        self, part: ReplicaBatch, rejected: Mapping[int, LokiError]
+    ) -> QuorumOutcome:
         """Record that an instance stored its part, except for some streams."""
         self._open -= part.streams
         self._acked += part.streams
@@ -135,7 +137,7 @@ class QuorumTracker:
                 self._failures.setdefault(part.instance.instance_id, error)
         return self._decide()
 
-    def fail(self, part: Part, error: LokiError) -> Outcome:
+    def fail(self, part: ReplicaBatch, error: LokiError) -> QuorumOutcome:
         """Record that an instance stored nothing, or that the outcome is unknown."""
         if isinstance(error, RequestRejected):
             refused = dict.fromkeys(np.flatnonzero(part.streams).tolist(), error)
@@ -169,10 +171,12 @@ class QuorumTracker:
         is_futile = refused > self._factor - self._needed
         return is_futile & (self._acked + refused >= self._needed)
 
-    def _decide(self) -> Outcome:
-        if self.outcome is Outcome.PENDING:
+    def _decide(self) -> QuorumOutcome:
+        if self.outcome is QuorumOutcome.PENDING:
             if self._short_of_quorum(self._open):
-                self.outcome = Outcome.LOST
+                self.outcome = QuorumOutcome.LOST
             elif not self._short_of_quorum(0):
-                self.outcome = Outcome.REJECTED if self.refusals else Outcome.REACHED
+                self.outcome = (
+                    QuorumOutcome.REJECTED if self.refusals else QuorumOutcome.REACHED
+                )
         return self.outcome

@@ -15,7 +15,7 @@ from loki_py.config.limits import Limits, Overrides
 from loki_py.config.schema import GROUP_WAIT_NS_MAX
 from loki_py.config.units import NS_PER_S
 from loki_py.distributor import refusals
-from loki_py.distributor.group_work import Body, GroupWork, Outcome, QueuedPush
+from loki_py.distributor.group_work import GroupWork, PushOutcome, QueuedPush, RawBody
 from loki_py.distributor.groups import PushGroups
 from loki_py.distributor.metrics import FORMAT, DistributorMetrics, Sender
 from loki_py.distributor.preparation import Prepared, is_large_and_unsplit, parts_of
@@ -58,7 +58,7 @@ class Distributor:
         self.pushes_count = 0
 
     async def push(
-        self, tenant: str, source: Body | EntryBatch, *, push_format: str = FORMAT
+        self, tenant: str, source: RawBody | EntryBatch, *, push_format: str = FORMAT
     ) -> None:
         """Store the entries of one request; return once all of them are durable.
 
@@ -102,11 +102,13 @@ class Distributor:
             raise
 
     async def _prepared(
-        self, tenant: str, source: Body | EntryBatch, limits: Limits
+        self, tenant: str, source: RawBody | EntryBatch, limits: Limits
     ) -> list[Prepared]:
         """Return the parts of a push; only a large one has several."""
 
-        def in_group(part: Body | EntryBatch, size_bytes: int) -> Awaitable[Outcome]:
+        def in_group(
+            part: RawBody | EntryBatch, size_bytes: int
+        ) -> Awaitable[PushOutcome]:
             push = QueuedPush(tenant, part, limits, self._clock.now_ns())
             if not isinstance(part, EntryBatch):
                 return self._groups.submit(tenant, push, size_bytes, idle_s=part.idle_s)

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from loki_py.base.runtime.tasks import Tasks, settle
-from loki_py.cluster.protocols import Discard, EntrySink, PushAnswer
+from loki_py.cluster.protocols import Discard, EntrySink, PushResult
 from loki_py.distributor.preparation import Prepared
 from loki_py.errors import LokiError
 
 
-class Refused(NamedTuple):
+class IngesterRefusals(NamedTuple):
     """What the ingesters refused of one push."""
 
     errors: list[LokiError]
@@ -23,7 +23,7 @@ class Refused(NamedTuple):
 
 class _Write(NamedTuple):
     push: Prepared
-    done: "asyncio.Future[Refused]"
+    done: "asyncio.Future[IngesterRefusals]"
 
 
 class GroupedWrites:
@@ -34,7 +34,7 @@ class GroupedWrites:
         self._runs: dict[str, list[list[_Write]]] = {}
         self._tasks = Tasks()
 
-    def store(self, tenant: str, push: Prepared) -> "asyncio.Future[Refused]":
+    def store(self, tenant: str, push: Prepared) -> "asyncio.Future[IngesterRefusals]":
         """Store a push that has entries; the result comes once they are durable.
 
         Awaiting it raises what the sink raises.
@@ -71,11 +71,13 @@ class GroupedWrites:
             settle(write.done, refused)
 
 
-def _refused_of(response: PushAnswer, pushes: Sequence[Prepared]) -> list[Refused]:
+def _refused_of(
+    response: PushResult, pushes: Sequence[Prepared]
+) -> list[IngesterRefusals]:
     """Divide a response among the pushes, by the positions of their label sets."""
     edges = pushes[0].joined.stream_edges
     starts = [edges[push.position] - edges[pushes[0].position] for push in pushes]
-    results = [Refused([], []) for _ in pushes]
+    results = [IngesterRefusals([], []) for _ in pushes]
     for stream, error in response.rejected.items():
         results[bisect(starts, stream) - 1].errors.append(error)
     for discard in response.discards:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self, TextIO
 
-from loki_py.importing.pipeline import Item
+from loki_py.importing.pipeline import ImportItem
 
 _ALL = "all"
 
@@ -26,7 +26,7 @@ def default_folder() -> Path:
 
 
 class Checkpoints:
-    """A `pipeline.Progress`, and a context manager that ends the import.
+    """A `pipeline.ImportProgress`, and a context manager that ends the import.
 
     Args:
         command: what tells this import from others: store, tenant and sources.
@@ -47,11 +47,11 @@ class Checkpoints:
             self._file = self._path.open("a" if self._known else "w", buffering=1)
             self._file.write("\n")
 
-    def stored_of(self, item: Item) -> int | None:
+    def stored_of(self, item: ImportItem) -> int | None:
         found = self._known.get(_key_of(item), "")
         return None if found == _ALL else int(found) if found.isdecimal() else 0
 
-    def note(self, item: Item, stored: int | None) -> None:
+    def note(self, item: ImportItem, stored: int | None) -> None:
         if self._file is not None:
             with suppress(OSError):
                 self._file.write(
@@ -69,7 +69,7 @@ class Checkpoints:
                 self._path.unlink()
 
 
-def _key_of(item: Item) -> str:
+def _key_of(item: ImportItem) -> str:
     return _hash_of(f"{item.tenant}\0{item.name}\0{item.version}")
 
 

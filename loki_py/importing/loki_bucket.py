@@ -27,7 +27,7 @@ _KEY = re.compile(
 _ABSENT = {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG}
 
 
-class Objects(Protocol):
+class LokiObjects(Protocol):
     """Keys with slashes, and their bytes; both methods raise OSError."""
 
     def sizes(self, folder: str) -> Iterator[tuple[str, int]]:
@@ -37,7 +37,7 @@ class Objects(Protocol):
     def read(self, key: str) -> bytes: ...
 
 
-class _Directory:
+class _DirectoryObjects:
     def __init__(self, path: str) -> None:
         self._root = Path(path).expanduser()
         self._root.stat()
@@ -89,18 +89,18 @@ def _too_large() -> Unreadable:
     return Unreadable(f"it is larger than {OBJECT_BYTES_MAX >> 20} MiB")
 
 
-def objects_of(source: str, *, s3_endpoint: str = "") -> Objects:
+def objects_of(source: str, *, s3_endpoint: str = "") -> LokiObjects:
     """Return a directory or an `s3://` prefix; raises OSError."""
     if source.startswith(S3_SCHEME):
         return _S3Prefix(source, s3_endpoint)
     chunks = Path(source, "chunks").expanduser()  # below Loki's `path_prefix`
-    return _Directory(str(chunks) if (chunks / "index").is_dir() else source)
+    return _DirectoryObjects(str(chunks) if (chunks / "index").is_dir() else source)
 
 
 class ChunkReader:
     """Finds chunks under any form of key, the one that worked last first."""
 
-    def __init__(self, objects: Objects) -> None:
+    def __init__(self, objects: LokiObjects) -> None:
         self._objects = objects
         self._form = 0
 

@@ -19,7 +19,7 @@ from loki_py.base.encoding.compression import decompress
 from loki_py.config.storage_schema import MS_NS
 from loki_py.config.units import DAY_NS, print_time
 from loki_py.errors import BodyTooLarge, TenantInvalid, ValidationFailed
-from loki_py.importing.loki_bucket import OBJECT_BYTES_MAX, Objects, chunk_of_key
+from loki_py.importing.loki_bucket import OBJECT_BYTES_MAX, LokiObjects, chunk_of_key
 from loki_py.importing.loki_index import ChunkRef, chunks_of_index
 from loki_py.importing.options import Unreadable
 from loki_py.model.tenants import check_tenant
@@ -34,7 +34,7 @@ _DELETES = "delete_requests/"
 
 
 @dataclass(frozen=True, slots=True)
-class Selection:
+class ImportSelection:
     """What to import: all tenants if none is named, and `start_ns <= t < end_ns`."""
 
     tenants: frozenset[str] = frozenset()
@@ -53,7 +53,7 @@ class Selection:
 
 
 @dataclass(frozen=True, slots=True)
-class Day:
+class DayChunks:
     """The chunks that have entries of a tenant's day.
 
     Attributes:
@@ -75,7 +75,7 @@ class Day:
 
 
 @dataclass(slots=True)
-class Catalog:
+class ChunkCatalog:
     """The selected chunks, at 40 bytes each.
 
     Attributes:
@@ -83,25 +83,25 @@ class Catalog:
         warnings: about deleted lines that the import brings back.
     """
 
-    selection: Selection
+    selection: ImportSelection
     problems: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     _chunks: "defaultdict[tuple[str, int], array[int]]" = field(
         default_factory=lambda: defaultdict(partial(array, "Q"))
     )
 
-    def days(self) -> Iterator[Day]:
+    def days(self) -> Iterator[DayChunks]:
         """Yield the days of each tenant, oldest first; this empties the catalog."""
         for tenant, day in sorted(self._chunks):
             rows = np.frombuffer(self._chunks.pop((tenant, day)), np.uint64)
-            yield Day(
+            yield DayChunks(
                 tenant,
                 max(day * DAY_NS, self.selection.start_ns),
                 min((day + 1) * DAY_NS, self.selection.end_ns),
                 np.unique(rows.reshape(-1, len(ChunkRef._fields)), axis=0),
             )
 
-    def read_index(self, objects: Objects, prefix: str) -> None:
+    def read_index(self, objects: LokiObjects, prefix: str) -> None:
         """Add the chunks that the index lists.
 
         Raises: Unreadable if there is no index; OSError.
@@ -123,7 +123,7 @@ class Catalog:
             except (ValidationFailed, BodyTooLarge, TenantInvalid) as error:
                 self.problems[key] = str(error)
 
-    def read_keys(self, objects: Objects) -> None:
+    def read_keys(self, objects: LokiObjects) -> None:
         """Add all chunks that there are; raises OSError."""
         self.warnings.append(
             "without the index, lines that Loki has deleted may come back"
@@ -156,7 +156,7 @@ class Catalog:
                 raise Unreadable("it lists a chunk with impossible times")
             self._chunks[tenant, day].extend(ref)
 
-    def _read_file(self, objects: Objects, key: str, day: int, owner: str) -> None:
+    def _read_file(self, objects: LokiObjects, key: str, day: int, owner: str) -> None:
         wanted = self.selection
         if not wanted.has_day(day) or (owner and not wanted.has_tenant(owner)):
             return
@@ -168,7 +168,7 @@ class Catalog:
         for tenant, ref in chunks_of_index(_unpacked(objects, key)):
             self._add(owner or tenant, day, ref)
 
-    def _read_deletes(self, objects: Objects, key: str) -> None:
+    def _read_deletes(self, objects: LokiObjects, key: str) -> None:
         """Warn of open requests, which a Bolt database has as the word `received`."""
         if "sqlite" in key or b"received" in _unpacked(objects, key):
             self.warnings.append(
@@ -178,7 +178,7 @@ class Catalog:
             )
 
 
-def _unpacked(objects: Objects, key: str) -> bytes:
+def _unpacked(objects: LokiObjects, key: str) -> bytes:
     encoding = "gzip" if key.endswith(".gz") else ""
     data = objects.read(key)
     return decompress(data, encoding=encoding, decoded_bytes_max=OBJECT_BYTES_MAX)

@@ -22,7 +22,7 @@ import pyarrow as pa
 from loki_py.base.encoding.compression import decompress
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.errors import BodyTooLarge, ValidationFailed
-from loki_py.importing.loki_reader import CRC_BYTES, Reader
+from loki_py.importing.loki_reader import CRC_BYTES, BigEndianReader
 from loki_py.importing.options import Unreadable
 from loki_py.model.batch import EntryBatch, value_bytes_of
 from loki_py.model.labels import LabelSet
@@ -40,11 +40,11 @@ _ENCODINGS |= dict.fromkeys([3, 5, 6, 7], "lz4")
 _NO_TEXT = pa.array([""], pa.large_string())
 
 
-class _Head(msgspec.Struct):
+class _ChunkHeader(msgspec.Struct):
     metric: dict[str, str]
 
 
-_decode_head = msgspec.json.Decoder(_Head).decode
+_decode_head = msgspec.json.Decoder(_ChunkHeader).decode
 
 
 @dataclass(slots=True)
@@ -80,16 +80,16 @@ def batch_of_chunk(data: bytes) -> EntryBatch:
 
     Raises: Unreadable.
     """
-    reader = Reader(data)
+    reader = BigEndianReader(data)
     labels = _labels_of(reader)
-    body = Reader(reader.take(reader.fixed(4)))
+    body = BigEndianReader(reader.take(reader.fixed(4)))
     if body.take(len(_MAGIC)) != _MAGIC or not 1 <= (version := body.fixed(1)) <= 4:
         raise Unreadable("it is not a chunk of logs of a known format")
     unpack = _Unpacker(body.fixed(1) if version > 1 else _GZIP, PLAIN_BYTES_MAX)
     symbols, symbols_count = b"", 0
     if version == 4:
-        size = Reader(body.data, len(body.data) - 32).fixed(8)
-        stored = Reader(body.checked(size))
+        size = BigEndianReader(body.data, len(body.data) - 32).fixed(8)
+        stored = BigEndianReader(body.checked(size))
         symbols_count = stored.unsigned()
         symbols = unpack(stored.data[stored.at :])
     # Blocks follow each other; Loki too does so where a stored offset is wrong.
@@ -101,10 +101,10 @@ def batch_of_chunk(data: bytes) -> EntryBatch:
     )
 
 
-def _labels_of(reader: Reader) -> LabelSet:
+def _labels_of(reader: BigEndianReader) -> LabelSet:
     size = reader.fixed(4)
     # Early versions did not count these four bytes. The body's length decides.
-    if Reader(reader.data, size).fixed(4) == len(reader.data) - size - 4:
+    if BigEndianReader(reader.data, size).fixed(4) == len(reader.data) - size - 4:
         size -= 4
     unpack = _Unpacker(_SNAPPY, PLAIN_BYTES_MAX)
     try:
@@ -116,9 +116,9 @@ def _labels_of(reader: Reader) -> LabelSet:
 
 def _block_sizes(body: bytes, version: int) -> Iterator[tuple[int, int]]:
     """Yield the entries and the stored bytes of each block."""
-    offset = Reader(body, len(body) - 8).fixed(8)
+    offset = BigEndianReader(body, len(body) - 8).fixed(8)
     end = len(body) - (32 if version == 4 else 8) - CRC_BYTES
-    table = Reader(Reader(body, offset).checked(max(end - offset, 0)))
+    table = BigEndianReader(BigEndianReader(body, offset).checked(max(end - offset, 0)))
     for _ in range(table.unsigned()):
         numbers = [table.unsigned() for _ in range(6 if version >= 3 else 5)]
         yield numbers[0], numbers[-1]

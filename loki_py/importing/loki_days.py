@@ -13,7 +13,7 @@ import numpy as np
 from loki_py.chunks.sorting import sort_and_deduplicate
 from loki_py.config.storage_schema import MS_NS
 from loki_py.importing.loki_bucket import ChunkReader, keys_of
-from loki_py.importing.loki_catalog import Day
+from loki_py.importing.loki_catalog import DayChunks
 from loki_py.importing.loki_chunks import batch_of_chunk
 from loki_py.importing.loki_index import ChunkRef
 from loki_py.importing.options import Notes, Unreadable
@@ -29,7 +29,9 @@ _LOKIS_OWN = "__aggregated_metric__", "__pattern__"
 """Labels of the streams that Loki derives from others."""
 
 
-def batches_of_day(reader: ChunkReader, day: Day, notes: Notes) -> Iterator[EntryBatch]:
+def batches_of_day(
+    reader: ChunkReader, day: DayChunks, notes: Notes
+) -> Iterator[EntryBatch]:
     """Yield the day's entries; a chunk that cannot be read is noted and left out.
 
     Chunks come by stream and start. So only entries of the next chunk's stream, from
@@ -70,7 +72,7 @@ def _merged(batches: list[EntryBatch]) -> EntryBatch:
 
 
 def _chunks_of(
-    reader: ChunkReader, day: Day, notes: Notes
+    reader: ChunkReader, day: DayChunks, notes: Notes
 ) -> Iterator[tuple[ChunkRef, EntryBatch]]:
     """Yield each chunk's entries of the day, if it has any."""
     for ref, download in _downloads_of(reader, day):
@@ -87,7 +89,7 @@ def _chunks_of(
 
 
 def _downloads_of(
-    reader: ChunkReader, day: Day
+    reader: ChunkReader, day: DayChunks
 ) -> Iterator[tuple[ChunkRef, "Future[bytes]"]]:
     started: deque[tuple[ChunkRef, Future[bytes]]] = deque()
     with ThreadPoolExecutor(DOWNLOADS_MAX, thread_name_prefix="download") as pool:

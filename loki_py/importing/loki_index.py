@@ -15,7 +15,7 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from loki_py.importing.loki_reader import CRC_BYTES, Reader
+from loki_py.importing.loki_reader import CRC_BYTES, BigEndianReader
 from loki_py.importing.options import Unreadable
 
 _MAGIC = bytes.fromhex("baaad700")
@@ -44,22 +44,24 @@ def chunks_of_index(data: bytes) -> Iterator[tuple[str, ChunkRef]]:
 
     Raises: Unreadable.
     """
-    file = Reader(data)
+    file = BigEndianReader(data)
     if file.take(len(_MAGIC)) != _MAGIC or not 2 <= (version := file.fixed(1)) <= 4:
         raise Unreadable("it is not a TSDB index of a known version")
-    toc = Reader(data, len(data) - _TOC.size - CRC_BYTES).checked(_TOC.size)
+    toc = BigEndianReader(data, len(data) - _TOC.size - CRC_BYTES).checked(_TOC.size)
     file.at, start, *later = _TOC.unpack(toc)
-    table = Reader(file.checked(file.fixed(4)))
+    table = BigEndianReader(file.checked(file.fixed(4)))
     symbols = [table.text() for _ in range(table.fixed(4))]
     end = min((offset for offset in later if offset >= start), default=start)
     file.at = start + -start % _ALIGNMENT
     while file.at < end:
-        yield from _chunks_of(Reader(file.checked(file.unsigned())), symbols, version)
+        yield from _chunks_of(
+            BigEndianReader(file.checked(file.unsigned())), symbols, version
+        )
         file.at += -file.at % _ALIGNMENT
 
 
 def _chunks_of(
-    record: Reader, symbols: list[bytes], version: int
+    record: BigEndianReader, symbols: list[bytes], version: int
 ) -> Iterator[tuple[str, ChunkRef]]:
     fingerprint, tenant = record.fixed(8), ""
     for _ in range(record.unsigned()):

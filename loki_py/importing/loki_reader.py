@@ -14,7 +14,7 @@ _VARINT_BITS_MAX = 70
 
 
 @dataclass(slots=True)
-class Reader:
+class BigEndianReader:
     """A position in bytes that moves forward."""
 
     data: bytes

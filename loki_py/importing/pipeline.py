@@ -27,7 +27,7 @@ Sink = Callable[[str, EntryBatch], BackfillResult]
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class ImportItem:
     """One source of an import.
 
     Attributes:
@@ -43,14 +43,14 @@ class Item:
     tenant: str = ""
 
 
-class Progress(Protocol):
+class ImportProgress(Protocol):
     """Remembers how far an interrupted import had come."""
 
-    def stored_of(self, item: Item) -> int | None:
+    def stored_of(self, item: ImportItem) -> int | None:
         """Return how many of its first entries are stored; None if all are."""
         ...
 
-    def note(self, item: Item, stored: int | None) -> None: ...
+    def note(self, item: ImportItem, stored: int | None) -> None: ...
 
 
 @dataclass(slots=True)
@@ -99,12 +99,12 @@ class Import:
     """
 
     sink: Sink
-    progress: Progress
-    report: Callable[[Item, str], None]
+    progress: ImportProgress
+    report: Callable[[ImportItem, str], None]
     on_progress: Callable[[int], None] = lambda _: None
     totals: Totals = field(default_factory=Totals)
 
-    def run(self, items: Iterable[Item]) -> Totals:
+    def run(self, items: Iterable[ImportItem]) -> Totals:
         """Import all; raises what the sink does, since the next batch would too."""
         with ThreadPoolExecutor(REQUESTS_MAX, thread_name_prefix="import") as pool:
             for item in items:
@@ -117,7 +117,7 @@ class Import:
                 self.on_progress(self.totals.done_bytes)
         return self.totals
 
-    def _import(self, item: Item, stored: int, pool: ThreadPoolExecutor) -> None:
+    def _import(self, item: ImportItem, stored: int, pool: ThreadPoolExecutor) -> None:
         """Decode the source from its start, and send all but the first entries."""
         totals, notes, result = self.totals, Notes(), BackfillResult()
         sent: deque[tuple[Future[BackfillResult], int]] = deque()
@@ -153,7 +153,7 @@ class Import:
         else:
             self.progress.note(item, None)
 
-    def _parts(self, item: Item, notes: Notes) -> Iterator[EntryBatch]:
+    def _parts(self, item: ImportItem, notes: Notes) -> Iterator[EntryBatch]:
         try:
             for batch in item.batches(notes):
                 yield from parts_of(batch)

@@ -253,7 +253,7 @@ def frames_of(tables: Iterable[pl.DataFrame], file: LineFile) -> Iterator[pl.Dat
     """
     columns = None
     for table in _with_serials_read(filter(len, tables), file.options.time_field):
-        columns = columns or _Columns.of(table, file)
+        columns = columns or _ColumnRoles.of(table, file)
         times = columns.times_of(table)
         if missing := int(np.count_nonzero(times == NO_TIME)):
             value = table[columns.time[0]][int(np.argmax(times == NO_TIME))]
@@ -284,7 +284,7 @@ def _with_serials_read(
 
 
 @dataclass(frozen=True, slots=True)
-class _Columns:
+class _ColumnRoles:
     """Attributes: time: one column, or that of the date and that of the time of day."""
 
     time: Sequence[str]
@@ -293,7 +293,7 @@ class _Columns:
     level: str | None
 
     @classmethod
-    def of(cls, table: pl.DataFrame, file: LineFile) -> "_Columns":
+    def of(cls, table: pl.DataFrame, file: LineFile) -> "_ColumnRoles":
         options = file.options
         for given in filter(None, (options.message_field, options.level_field)):
             if given not in table.columns:

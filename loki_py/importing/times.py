@@ -44,7 +44,7 @@ _ORDERS = {
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _TimeCandidate:
     """A format, where in the text it is looked for, and the order of its date."""
 
     format: TimeFormat
@@ -61,7 +61,7 @@ class TimeReader:
         used: what was assumed about year and zone, for a dry run.
     """
 
-    readings: Sequence[_Reading]
+    readings: Sequence[_TimeCandidate]
     options: FileOptions
     modified_ns: int
     used: dict[str, str] = field(default_factory=dict)
@@ -86,9 +86,11 @@ class TimeReader:
         if found is None:
             return None
         best, pattern = found
-        readings = [_Reading(best, pattern, _order_of(best, pattern, texts, options))]
+        readings = [
+            _TimeCandidate(best, pattern, _order_of(best, pattern, texts, options))
+        ]
         readings += [
-            _Reading(each, each.at_start)
+            _TimeCandidate(each, each.at_start)
             for each in FORMATS
             if each.has_order and (each.is_distinct or is_field)
             if each.at_start != pattern
@@ -101,7 +103,9 @@ class TimeReader:
     ) -> "TimeReader":
         """Return a reader for the odd lines of text among those of another format."""
         formats = (each for each in FORMATS if each.has_order and each.is_distinct)
-        return cls([_Reading(f, f.at_start) for f in formats], options, modified_ns)
+        return cls(
+            [_TimeCandidate(f, f.at_start) for f in formats], options, modified_ns
+        )
 
     def __str__(self) -> str:
         """Describe the format, and what was assumed."""
@@ -255,7 +259,7 @@ def _parts_of(text: str, found: datetime, *, has_year: bool) -> dict[str, str | 
 
 
 @cache
-def _any_of(readings: tuple[_Reading, ...]) -> str:
+def _any_of(readings: tuple[_TimeCandidate, ...]) -> str:
     return "|".join(re.sub(r"\(\?P<\w+>", "(?:", each.pattern) for each in readings)
 
 

@@ -19,7 +19,7 @@ import numpy.typing as npt
 
 from loki_py.index.files import IndexFile, PackRef
 from loki_py.index.postings import SELECTIONS_MAX
-from loki_py.index.series import SeriesMask, SeriesTable, SomeSeries
+from loki_py.index.series import SeriesMask, SeriesSubset, SeriesTable
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
 from loki_py.model.stream_list import LISTED_MIN
@@ -171,7 +171,7 @@ class ChunkSelection:
         series = self.series.nonzero()[0]
         if len(series) < LISTED_MIN:
             return self._table.labels(series.tolist())
-        return SomeSeries(self._table, series)
+        return SeriesSubset(self._table, series)
 
     def labels(self, name: str | None) -> list[str]:
         """Return the label names of `streams`, or the values of one label; sorted."""

@@ -107,7 +107,7 @@ class LabelIndex:
 
     def __init__(self) -> None:
         self._labels: dict[int, LabelSet] = {}
-        self._columns: defaultdict[str, _Column] = defaultdict(_Column)
+        self._columns: defaultdict[str, _PostingsColumn] = defaultdict(_PostingsColumn)
         self._held = bytearray()  # by ref, 1 where a stream has it
         self._selected: dict[tuple[Matcher, ...], Refs] = {}
 
@@ -201,7 +201,7 @@ class LabelIndex:
         return mask
 
 
-class _Column:
+class _PostingsColumn:
     """One label name: the refs that have it and the code of each one's value.
 
     Attributes:

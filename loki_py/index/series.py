@@ -35,28 +35,28 @@ _NO_CODES = np.zeros(0, np.uint32)
 
 
 @dataclass(frozen=True, slots=True)
-class _Column:
+class _SeriesColumn:
     """One label name: which series have it, ascending, and the code of each value."""
 
     series: _Codes
     codes: _Codes
     values: pa.Array
 
-    def with_pairs(self, series: _Codes, values: pa.Array) -> "_Column":
+    def with_pairs(self, series: _Codes, values: pa.Array) -> "_SeriesColumn":
         """Return the column with pairs of later series."""
         order = np.argsort(series, kind="stable")
         encoded = pc.dictionary_encode(values)
         found = encoded.dictionary.cast(pa.large_string())
         known, codes = _with_texts(self.values, found)
         more = codes[encoded.indices.to_numpy()[order]]
-        return _Column(
+        return _SeriesColumn(
             np.concatenate((self.series, series[order])),
             np.concatenate((self.codes, more)),
             known,
         )
 
 
-_NO_COLUMN = _Column(_NO_CODES, _NO_CODES, _NO_TEXTS)
+_NO_COLUMN = _SeriesColumn(_NO_CODES, _NO_CODES, _NO_TEXTS)
 
 
 def _with_texts(known: pa.Array, texts: pa.Array) -> tuple[pa.Array, _Codes]:
@@ -77,7 +77,7 @@ class SeriesTable:
     def __init__(
         self,
         texts: pa.Array = _NO_TEXTS,
-        columns: Mapping[str, _Column] | None = None,
+        columns: Mapping[str, _SeriesColumn] | None = None,
         labels: dict[int, LabelSet] | None = None,
     ) -> None:
         self._texts = texts
@@ -182,7 +182,7 @@ class SeriesTable:
         return LabelColumn(codes[numbers], column.values)
 
 
-class SomeSeries(StreamList):
+class SeriesSubset(StreamList):
     """Series of a table, for so many that nobody looks at each.
 
     Args:

@@ -16,7 +16,7 @@ from loki_py.cluster.protocols import Discard
 from loki_py.config.limits import Limits
 from loki_py.config.units import NS_PER_S, print_bytes, print_time
 from loki_py.errors import LimitExceeded, LokiError, ValidationFailed
-from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
+from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams
 from loki_py.model.batch import EntryBatch, Rows, Timestamps
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Mask
@@ -73,7 +73,7 @@ class Admission:
 
     ref_of_stream: Refs
 
-    def __init__(self, tenant: str, batch: EntryBatch, table: StreamTable) -> None:
+    def __init__(self, tenant: str, batch: EntryBatch, table: TenantStreams) -> None:
         self.tenant = tenant
         self.batch = batch
         self.table = table
@@ -127,7 +127,7 @@ def _go_time_of(timestamp_ns: int) -> str:
 def admit(
     tenant: str,
     batch: EntryBatch,
-    table: StreamTable,
+    table: TenantStreams,
     rules: AdmissionRules,
     *,
     now_ns: int,

@@ -10,7 +10,7 @@ from loki_py.chunks.block.parts import BlockPart, PartSize
 from loki_py.chunks.block.rows import BlockRows
 from loki_py.errors import CorruptData, DataUnreadable
 from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
-from loki_py.ingester.selection import Wanted
+from loki_py.ingester.selection import SelectedStreams
 from loki_py.model.batch import EntryBatch, Rows, StreamIndex
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
@@ -148,7 +148,7 @@ def fragments_of_files(
     store: BlockStore,
     files: Iterable[tuple[LocalFile, TenantPart]],
     tenant: str,
-    wanted: Wanted,
+    wanted: SelectedStreams,
     size: PartSize,
 ) -> tuple[list[Fragment], int, Skipped]:
     """Return the fragments for a scan, how many chunks they have, and the other chunks.
@@ -194,7 +194,7 @@ def fragments_of_files(
 
 
 def _chunks_in_time(
-    local: LocalFile, part: TenantPart, tenant: str, wanted: Wanted
+    local: LocalFile, part: TenantPart, tenant: str, wanted: SelectedStreams
 ) -> int:
     if wanted.start_ns <= part.min_ns and part.max_ns < wanted.end_ns:
         return part.chunks

@@ -26,8 +26,8 @@ from loki_py.ingester.blockstore import BlockStore, LocalFile, TenantPart
 from loki_py.ingester.generation import SEALED_MAX, Generation, IngesterState
 from loki_py.ingester.head_rows import HeadRows
 from loki_py.ingester.metrics import IngesterMetrics
-from loki_py.ingester.selection import Wanted, all_of
-from loki_py.ingester.stream_table import Refs, StreamTable
+from loki_py.ingester.selection import SelectedStreams, all_of
+from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.ingester.wal.log import Log
 from loki_py.model.batch import EntryBatch, concat
 
@@ -41,7 +41,7 @@ class HeadSnapshot:
     """
 
     tenant: str
-    wanted: Wanted
+    wanted: SelectedStreams
     held: HeadRows
     fingerprints: npt.NDArray[np.uint64]
 
@@ -60,7 +60,7 @@ class CutResult:
 
 
 def snapshots_of(
-    generation: Generation, tables: dict[str, StreamTable]
+    generation: Generation, tables: dict[str, TenantStreams]
 ) -> list[HeadSnapshot]:
     """Return what a cut needs, by tenant in ascending order.
 
@@ -322,7 +322,7 @@ def register(
 
 
 def _refs_of(
-    local: LocalFile, tenant: str, blocks: BlockStore, table: StreamTable
+    local: LocalFile, tenant: str, blocks: BlockStore, table: TenantStreams
 ) -> Refs:
     """Return the refs of a file's streams, and have it share their label sets.
 

@@ -45,7 +45,7 @@ SLICE_BYTES = 8 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Slice:
+class FlushSlice:
     """A portion of a flush: the streams with these numbers, in [start_ns, end_ns)."""
 
     numbers: Rows
@@ -56,10 +56,10 @@ class Slice:
 def slices_of(
     numbers: Rows,
     sizes: Rows,
-    timestamps_of: Callable[[Slice], Timestamps],
+    timestamps_of: Callable[[FlushSlice], Timestamps],
     *,
     slice_bytes: int = SLICE_BYTES,
-) -> Iterator[Slice]:
+) -> Iterator[FlushSlice]:
     """Yield the slices in file order.
 
     Args:
@@ -71,15 +71,17 @@ def slices_of(
     while at < len(numbers):
         end = int(ends.searchsorted(ends[at] - sizes[at] + slice_bytes, "right"))
         if end > at:
-            yield Slice(numbers[at:end])
+            yield FlushSlice(numbers[at:end])
         else:
             end = at + 1
-            times = np.sort(timestamps_of(Slice(numbers[at:end])))
+            times = np.sort(timestamps_of(FlushSlice(numbers[at:end])))
             if len(times):  # else all of its blocks are damaged
                 count = -(-int(sizes[at]) // slice_bytes)
                 cuts = np.linspace(0, len(times), count, endpoint=False, dtype=int)[1:]
                 edges = [FIRST_NS, *np.unique(times[cuts]).tolist(), LAST_NS]
-                yield from (Slice(numbers[at:end], *span) for span in pairwise(edges))
+                yield from (
+                    FlushSlice(numbers[at:end], *span) for span in pairwise(edges)
+                )
         at = end
 
 
@@ -138,7 +140,7 @@ def _numbered(
     return tuple(streams), numbers
 
 
-class _Merge:
+class _BlockMerge:
     """Merges a tenant's rows of block files into packs, reading one slice ahead.
 
     A damaged block is left out: a retry could not read it either, and the files that
@@ -196,7 +198,7 @@ class _Merge:
             writer.append(batch)
         return writer.close()
 
-    def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[Slice]:
+    def _slices_without(self, without: frozenset[LabelSet]) -> Iterator[FlushSlice]:
         streams = self._streams
         sizes = np.zeros(len(streams), np.float64)
         for local, own in zip(self._files, self._numbers, strict=True):
@@ -208,11 +210,11 @@ class _Merge:
             order = order[[streams[number] not in without for number in order.tolist()]]
         return slices_of(order, sizes[order].astype(np.int64), self._timestamps_of)
 
-    def _timestamps_of(self, part: Slice) -> Timestamps:
+    def _timestamps_of(self, part: FlushSlice) -> Timestamps:
         found = (batch.timestamp_ns for batch in self._read(part, TIMES_ONLY))
         return np.concatenate([np.zeros(0, np.int64), *found])
 
-    def _read(self, part: Slice, columns: Columns) -> Iterator[EntryBatch]:
+    def _read(self, part: FlushSlice, columns: Columns) -> Iterator[EntryBatch]:
         """Yield the slice's rows of each block, with the flush's stream numbers."""
         is_in_slice = np.zeros(len(self._streams), np.bool_)
         is_in_slice[part.numbers] = True
@@ -290,7 +292,7 @@ class Flusher:
         """
         now_ns = clock.now_ns()
         newest_ns = max(0, *(local.parts[tenant].max_ns for local in files))
-        merge = _Merge(tenant, files, without)
+        merge = _BlockMerge(tenant, files, without)
         packs: list[PackEntry] = []
         while merge.ahead is not None:
             key = pack_key(
@@ -315,7 +317,7 @@ class Flusher:
         chunks_count = sum(len(pack.chunks) for pack in packs)
         return FlushOutcome(record, key, index, chunks_count, merge.damage)
 
-    def _write_pack(self, merge: _Merge, key: str) -> PackEntry:
+    def _write_pack(self, merge: _BlockMerge, key: str) -> PackEntry:
         """Write and upload the next pack, by way of a local file if there is room."""
         path = self._folder / key.rpartition("/")[2]
         try:
@@ -336,7 +338,7 @@ class Flusher:
             summary.chunks,
         )
 
-    def _on_disk(self, path: Path, merge: _Merge) -> PackSummary | None:
+    def _on_disk(self, path: Path, merge: _BlockMerge) -> PackSummary | None:
         """Write the next pack to a file; rewind and return None if the disk is full."""
         free_bytes = self._free_bytes(self._folder)
         if merge.met_full_disk or free_bytes < ROOM_BYTES_MIN:

@@ -9,8 +9,8 @@ the event loop only. Pure.
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from loki_py.ingester.head import Head, Runs
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.head import Head, PushRuns
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.segment_refs import SegmentRef
 
@@ -44,8 +44,8 @@ class Generation:
         self,
         tenant: str,
         batch: EntryBatch,
-        runs: Runs,
-        table: StreamTable,
+        runs: PushRuns,
+        table: TenantStreams,
         *,
         now_ns: int,
     ) -> None:
@@ -78,16 +78,16 @@ class IngesterState:
         sealed: generations that wait for their cut, oldest first.
     """
 
-    tables: dict[str, StreamTable] = field(default_factory=dict)
+    tables: dict[str, TenantStreams] = field(default_factory=dict)
     appended_ns: dict[str, int] = field(default_factory=dict)
     open: Generation = field(default_factory=lambda: Generation(1))
     sealed: list[Generation] = field(default_factory=list)
 
-    def table_of(self, tenant: str) -> StreamTable:
+    def table_of(self, tenant: str) -> TenantStreams:
         """Return the tenant's streams, an empty table for a new tenant."""
         table = self.tables.get(tenant)
         if table is None:
-            table = self.tables[tenant] = StreamTable()
+            table = self.tables[tenant] = TenantStreams()
         return table
 
     def forget_idle_tenants(self) -> list[str]:

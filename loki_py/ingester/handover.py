@@ -15,7 +15,7 @@ import numpy as np
 
 from loki_py.base.runtime.clock import new_ulid
 from loki_py.base.runtime.logs import logger_of
-from loki_py.cluster.protocols import EntrySink, PushAnswer, ServedIngester
+from loki_py.cluster.protocols import EntrySink, PushResult, ServedIngester
 from loki_py.errors import LokiError
 from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.flush_records import FlushRecord
@@ -51,7 +51,7 @@ class NextOwner:
 
     ingester: ServedIngester
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         return await self.ingester.take_over(tenant, batch)
 
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from loki_py.ingester.head_rows import HeadRows, Section
-from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable, grown
+from loki_py.ingester.head_rows import HeadRows, HeadSection
+from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams, grown
 from loki_py.model.batch import EntryBatch, Timestamps, concat
 from loki_py.model.runs import run_starts
 
@@ -33,7 +33,7 @@ _NO_REFS = np.zeros(0, np.uint32)
 
 
 @dataclass(frozen=True, slots=True)
-class Runs:
+class PushRuns:
     """What a push holds of each of its streams, as columns of equal length.
 
     Attributes:
@@ -49,7 +49,7 @@ class Runs:
     ascending: npt.NDArray[np.bool_]
 
 
-def runs_of(refs: Refs, timestamp_ns: Timestamps) -> Runs:
+def runs_of(refs: Refs, timestamp_ns: Timestamps) -> PushRuns:
     """Return the runs of rows with equal ref; needs one row or more."""
     assert len(refs) > 0
     starts = run_starts(refs)
@@ -62,11 +62,11 @@ def runs_of(refs: Refs, timestamp_ns: Timestamps) -> Runs:
         ref = refs[starts]
     if len(ref) == len(refs):
         ascending = np.ones(len(ref), np.bool_)
-        return Runs(ref, timestamp_ns, timestamp_ns, ascending)
+        return PushRuns(ref, timestamp_ns, timestamp_ns, ascending)
     rising = np.ones(len(refs), np.bool_)
     np.greater(timestamp_ns[1:], timestamp_ns[:-1], out=rising[1:])
     rising[starts] = True
-    return Runs(
+    return PushRuns(
         ref,
         np.minimum.reduceat(timestamp_ns, starts),
         np.maximum.reduceat(timestamp_ns, starts),
@@ -87,12 +87,12 @@ class Head:
     def __init__(self) -> None:
         self.bytes = 0
         self.rows = 0
-        self._closed: tuple[Section, ...] = ()
+        self._closed: tuple[HeadSection, ...] = ()
         self._open = _OpenSection()
         self._oldest_ns = np.zeros(0, np.int64)
         self._newest_ns = np.zeros(0, np.int64)
 
-    def append(self, batch: EntryBatch, runs: Runs, table: StreamTable) -> None:
+    def append(self, batch: EntryBatch, runs: PushRuns, table: TenantStreams) -> None:
         """Add a batch whose `stream` column holds refs of `table`."""
         size_bytes = batch.total_line_bytes() + batch.total_metadata_bytes()
         size_bytes += ROW_OVERHEAD_BYTES * len(batch)
@@ -140,7 +140,7 @@ class Head:
         last = self._open.snapshot(self._closed, is_closed=False)
         return HeadRows((*self._closed, last))
 
-    def _note_bounds(self, runs: Runs, table: StreamTable) -> None:
+    def _note_bounds(self, runs: PushRuns, table: TenantStreams) -> None:
         if table.capacity > len(self._newest_ns):
             size = max(2 * len(self._newest_ns), table.capacity)
             self._newest_ns = grown(self._newest_ns, size, NEVER_NS)
@@ -163,7 +163,7 @@ class _OpenSection:
         self._batches: list[tuple[EntryBatch, int]] = []
         self._unmerged_count = 0
         self._unordered: list[Refs] = []
-        self._snapshot: Section | None = None
+        self._snapshot: HeadSection | None = None
 
     def append(self, batch: EntryBatch, size_bytes: int, unordered: Refs) -> None:
         self.bytes += size_bytes
@@ -175,14 +175,18 @@ class _OpenSection:
         if self._unmerged_count >= UNMERGED_MAX:
             self.merge()
 
-    def snapshot(self, earlier: Sequence[Section], *, is_closed: bool) -> Section:
+    def snapshot(
+        self, earlier: Sequence[HeadSection], *, is_closed: bool
+    ) -> HeadSection:
         """Return the rows so far; the same object until more are appended."""
         if self._snapshot is None:
             if len(self._unordered) > 1:
                 self._unordered = [np.unique(np.concatenate(self._unordered))]
             batches = [batch for batch, _ in self._batches]
             unordered = self._unordered[0] if self._unordered else _NO_REFS
-            self._snapshot = Section(batches, unordered, earlier, is_closed=is_closed)
+            self._snapshot = HeadSection(
+                batches, unordered, earlier, is_closed=is_closed
+            )
         return self._snapshot
 
     def merge(self) -> None:

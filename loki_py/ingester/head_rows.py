@@ -24,7 +24,7 @@ LocalOfRef = npt.NDArray[np.int32]
 _NO_ROWS = np.zeros(0, np.int64)
 
 
-class Section:
+class HeadSection:
     """Consecutive rows of a head, one or more; `stream` holds refs.
 
     Args:
@@ -37,7 +37,7 @@ class Section:
         self,
         batches: Sequence[EntryBatch],
         unordered: Refs,
-        earlier: "Sequence[Section]",
+        earlier: "Sequence[HeadSection]",
         *,
         is_closed: bool,
     ) -> None:
@@ -108,7 +108,7 @@ class Section:
 class HeadRows:
     """The rows of a head as they were at one time."""
 
-    sections: Sequence[Section]
+    sections: Sequence[HeadSection]
 
     def __len__(self) -> int:
         return sum(map(len, self.sections))

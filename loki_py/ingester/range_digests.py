@@ -16,7 +16,7 @@ from loki_py.base.runtime.lru import Lru
 from loki_py.errors import CorruptData
 from loki_py.ingester.blockstore import LocalFile, TenantPart
 from loki_py.ingester.head_rows import HeadRows
-from loki_py.ingester.selection import FIRST_NS, LAST_NS, Wanted
+from loki_py.ingester.selection import FIRST_NS, LAST_NS, SelectedStreams
 from loki_py.ingester.stream_table import Refs
 from loki_py.model.batch import EntryBatch, concat
 from loki_py.scan.range_digests import (
@@ -63,7 +63,7 @@ class Snapshot:
     """
 
     tenant: str
-    wanted: Wanted
+    wanted: SelectedStreams
     heads: Sequence[tuple[int, HeadRows]]
     files: Sequence[tuple[LocalFile, TenantPart]]
 
@@ -178,7 +178,9 @@ def _files_key(snapshot: Snapshot) -> _Key:
     )
 
 
-def _shift_of(found: Sequence[RangeDigests], wanted: Wanted, count_max: int) -> int:
+def _shift_of(
+    found: Sequence[RangeDigests], wanted: SelectedStreams, count_max: int
+) -> int:
     """Return how long slices must be so that the scan has few digests."""
     some = [digests for digests in found if len(digests)]
     if not some:
@@ -192,7 +194,9 @@ def _shift_of(found: Sequence[RangeDigests], wanted: Wanted, count_max: int) -> 
     )
 
 
-def _of_streams(digests: RangeDigests, wanted: Wanted, shift: int) -> RangeDigests:
+def _of_streams(
+    digests: RangeDigests, wanted: SelectedStreams, shift: int
+) -> RangeDigests:
     """Return the digests of wanted streams, by position in `wanted`.
 
     Args:
@@ -211,7 +215,7 @@ def _of_streams(digests: RangeDigests, wanted: Wanted, shift: int) -> RangeDiges
     return digests.coarser(max(shift, digests.shift))
 
 
-def _in_time(digests: RangeDigests, wanted: Wanted) -> RangeDigests:
+def _in_time(digests: RangeDigests, wanted: SelectedStreams) -> RangeDigests:
     first = wanted.start_ns >> digests.shift
     last = (wanted.end_ns - 1) >> digests.shift
     inside = (digests.slice >= first) & (digests.slice <= last)

@@ -14,7 +14,7 @@ import numpy as np
 from loki_py.ingester.blockstore import LocalFile
 from loki_py.ingester.generation import Generation
 from loki_py.ingester.head import runs_of
-from loki_py.ingester.stream_table import Refs, StreamTable, grown
+from loki_py.ingester.stream_table import Refs, TenantStreams, grown
 from loki_py.ingester.wal.records import EntriesRecord, SeriesRecord
 from loki_py.ingester.wal.replay import Replayed
 from loki_py.ingester.wal.segment_file import delete_covered, is_covered
@@ -53,7 +53,7 @@ class Replay:
     """
 
     generation: Generation
-    tables: dict[str, StreamTable]
+    tables: dict[str, TenantStreams]
     head_bytes_max: int
     full: Callable[[Generation], Generation]
     now_ns: int
@@ -82,7 +82,7 @@ class Replay:
 
     def _add_series(self, record: SeriesRecord, refs: dict[str, Refs]) -> None:
         """Record the stream of each ref in the segment."""
-        table = self.tables.setdefault(record.tenant, StreamTable())
+        table = self.tables.setdefault(record.tenant, TenantStreams())
         known = refs.get(record.tenant, np.zeros(0, np.uint32))
         highest = int(record.ref.max(initial=0))
         if highest >= len(known):

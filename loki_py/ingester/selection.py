@@ -9,8 +9,8 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.ingester.head import Head
-from loki_py.ingester.head_rows import Section
-from loki_py.ingester.stream_table import NEVER_NS, Refs, StreamTable
+from loki_py.ingester.head_rows import HeadSection
+from loki_py.ingester.stream_table import NEVER_NS, Refs, TenantStreams
 from loki_py.model.batch import EntryBatch, Rows, concat, joined_arrays
 from loki_py.model.labels import LabelSet
 from loki_py.model.runs import StreamRuns, TimeRuns
@@ -29,7 +29,7 @@ LAST_NS = np.iinfo(np.int64).max
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class SelectedStreams:
     """The streams of one tenant that a scan selects, numbered for the scan.
 
     Attributes:
@@ -46,7 +46,7 @@ class Wanted:
     end_ns: int
 
 
-def wanted_of(table: StreamTable, scan: Scan) -> Wanted:
+def wanted_of(table: TenantStreams, scan: Scan) -> SelectedStreams:
     """Return the streams of `table` that the scan selects."""
     refs = table.select(scan.matchers, start_ns=scan.start_ns, end_ns=scan.end_ns)
     return replace(all_of(refs, table), start_ns=scan.start_ns, end_ns=scan.end_ns)
@@ -63,8 +63,8 @@ class HeadFragment(Fragment):
         span: the time range that it was restricted to, beyond that of the scan.
     """
 
-    wanted: Wanted
-    section: Section
+    wanted: SelectedStreams
+    section: HeadSection
     runs: StreamRuns = field()
     origin: str = field()
     min_ns: int = field()
@@ -139,7 +139,12 @@ class HeadSelection(NamedTuple):
 
 
 def select_head(
-    head: Head, wanted: Wanted, tenant: str, number: int, *, newest_first: bool = False
+    head: Head,
+    wanted: SelectedStreams,
+    tenant: str,
+    number: int,
+    *,
+    newest_first: bool = False,
 ) -> HeadSelection:
     """Return what a tenant's head of one generation has for a scan.
 
@@ -176,8 +181,8 @@ def select_head(
     return HeadSelection(fragments, len(local), skipped)
 
 
-def all_of(refs: Refs, table: StreamTable) -> Wanted:
+def all_of(refs: Refs, table: TenantStreams) -> SelectedStreams:
     """Return the given streams, wanted at any time."""
     local_of_ref = np.full(table.capacity, -1, np.int32)
     local_of_ref[refs.astype(np.intp)] = np.arange(len(refs), dtype=np.int32)
-    return Wanted(table.labels_of(refs), refs, local_of_ref, FIRST_NS, LAST_NS)
+    return SelectedStreams(table.labels_of(refs), refs, local_of_ref, FIRST_NS, LAST_NS)

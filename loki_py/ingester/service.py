@@ -23,12 +23,12 @@ from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task
 from loki_py.cluster.protocols import (
-    Following,
-    HeldPatterns,
     PatternCounter,
-    PushAnswer,
+    PatternsInMemory,
+    PushResult,
     Selection,
-    Warned,
+    Subscription,
+    WithWarnings,
 )
 from loki_py.config.limits import Overrides
 from loki_py.config.schema import IngesterConfig
@@ -53,7 +53,7 @@ from loki_py.ingester.metrics import IngesterMetrics
 from loki_py.ingester.range_digests import DigestCache, Snapshot
 from loki_py.ingester.recovery import Replay, delete_cut_segments
 from loki_py.ingester.selection import select_head, wanted_of
-from loki_py.ingester.stream_table import Refs, StreamTable
+from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.ingester.tails import Tails
 from loki_py.ingester.wal.log import Log, LogSettings
 from loki_py.ingester.wal.records import encode_entries, encode_series
@@ -247,7 +247,7 @@ class Ingester:
             await self._flushes.flush_all()
         await self._wal.stop()
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch; see `cluster.protocols.IngesterClient.push`."""
         response = await self._take(
             tenant, batch, self._rules(tenant), notifies_tails=True
@@ -256,7 +256,7 @@ class Ingester:
             self._patterns.offer(tenant, batch, tuple(response.rejected))
         return response
 
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store imported entries; see `ServedIngester.backfill`."""
         if self._idle_streams_count(tenant) >= BACKFILL_STREAMS_MAX:
             # A flush that outlasts the request continues, so that a retry succeeds.
@@ -291,7 +291,7 @@ class Ingester:
         await self._eviction.drop_replaced(tenant, self._blocks.packs_covered(tenant))
         self._flushes.forget_idle_streams()
 
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store another ingester's chunks; see `ServedIngester.take_over`.
 
         The limit on streams applies.
@@ -311,7 +311,7 @@ class Ingester:
         rules: AdmissionRules,
         *,
         notifies_tails: bool,
-    ) -> PushAnswer:
+    ) -> PushResult:
         if self._disk_trouble:
             raise Overloaded(self._disk_trouble)
         await self._cutter.room()
@@ -333,7 +333,7 @@ class Ingester:
             )
             if notifies_tails:
                 self._tails.publish(tenant, table, admission.accepted, refs)
-        return PushAnswer(admission.rejected, tuple(admission.discards))
+        return PushResult(admission.rejected, tuple(admission.discards))
 
     async def select(self, tenant: str, scan: Scan) -> Selection:
         """Return what is held for a scan; see `IngesterClient.select`."""
@@ -342,13 +342,13 @@ class Ingester:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[Sequence[LabelSet]]:
+    ) -> WithWarnings[Sequence[LabelSet]]:
         """Return matching label sets; see `IngesterClient.series`."""
         table = self._state.tables.get(tenant)
         if table is None:
-            return Warned((), self.missing)
+            return WithWarnings((), self.missing)
         refs = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
-        return Warned(table.labels_of(refs), self.missing)
+        return WithWarnings(table.labels_of(refs), self.missing)
 
     async def labels(
         self,
@@ -358,28 +358,28 @@ class Ingester:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Warned[Collection[str]]:
+    ) -> WithWarnings[Collection[str]]:
         """Return label names, or values of one label; see `LabelledSource.labels`."""
         table = self._state.tables.get(tenant)
         if table is None:
-            return Warned((), self.missing)
+            return WithWarnings((), self.missing)
         some = table.select_held(matchers, start_ns=start_ns, end_ns=end_ns)
         refs = None if len(some) == len(table) else some
         index = table.index
         found = index.names(refs) if name is None else index.values(name, refs)
-        return Warned(found, self.missing)
+        return WithWarnings(found, self.missing)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> HeldPatterns:
+    ) -> PatternsInMemory:
         """Return the patterns that are not stored yet; see `PatternSource`."""
         if self._patterns is None:
-            return HeldPatterns("")
+            return PatternsInMemory("")
         return await self._patterns.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
+    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
         """Follow what becomes durable; see `cluster.protocols.EntryFeed`."""
         return self._tails.follow(tenant, matchers, self._state.tables.get(tenant))
 
@@ -437,7 +437,7 @@ class Ingester:
     async def _store(
         self,
         tenant: str,
-        table: StreamTable,
+        table: TenantStreams,
         batch: EntryBatch,
         *,
         now_ns: int,
@@ -471,7 +471,7 @@ class Ingester:
         return runs.ref
 
     def _refs_known_to(
-        self, tenant: str, table: StreamTable, segment: int
+        self, tenant: str, table: TenantStreams, segment: int
     ) -> npt.NDArray[np.bool_]:
         """Return bool by ref, whether the WAL segment has the stream's labels."""
         if segment != self._known_segment:

@@ -31,7 +31,7 @@ def grown(column: npt.NDArray[Any], size: int, fill: int = 0) -> npt.NDArray[Any
     return longer
 
 
-class StreamTable:
+class TenantStreams:
     """Label sets by ref, the inverted index over them, and per-stream counters.
 
     Attributes:

@@ -14,7 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.cluster.protocols import Arrivals
-from loki_py.ingester.stream_table import Refs, StreamTable
+from loki_py.ingester.stream_table import Refs, TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType, selects
@@ -33,16 +33,16 @@ _UNFOLLOWED, _FOLLOWED, _UNKNOWN = 0, 1, 2
 
 
 @dataclass(slots=True)
-class _Room:
+class _QueueBudget:
     """Bytes in all queues together."""
 
     used_bytes: int = 0
 
 
-class Tail:
+class TailQueue:
     """The queue of new entries for one reader; implements `Following`."""
 
-    def __init__(self, group: "_Group", room: _Room) -> None:
+    def __init__(self, group: "_Group", room: _QueueBudget) -> None:
         self._group = group
         self._room = room
         self._arrived = asyncio.Event()
@@ -107,7 +107,7 @@ class _Group:
 
     def __init__(self, tenant: "_TenantTails", matchers: Sequence[Matcher]) -> None:
         self.matchers = tuple(matchers)
-        self.tails: list[Tail] = []
+        self.tails: list[TailQueue] = []
         self._tenant = tenant
         self.forget_streams()
 
@@ -116,7 +116,7 @@ class _Group:
         self.streams: list[LabelSet] = []
         self.local_of_ref = np.full(0, -1, np.int32)
 
-    def remove(self, tail: Tail) -> None:
+    def remove(self, tail: TailQueue) -> None:
         """Forget a tail, and with the last one the group."""
         self.tails.remove(tail)
         if not self.tails:
@@ -170,12 +170,15 @@ class _TenantTails:
     groups_by_pair: dict[tuple[str, str] | None, list[_Group]] = field(
         default_factory=dict
     )
-    table: StreamTable | None = None
+    table: TenantStreams | None = None
     removals: int = 0
 
     def follow(
-        self, matchers: Sequence[Matcher], table: StreamTable | None, room: _Room
-    ) -> Tail:
+        self,
+        matchers: Sequence[Matcher],
+        table: TenantStreams | None,
+        room: _QueueBudget,
+    ) -> TailQueue:
         group = self.groups.get(tuple(matchers))
         if group is None:
             group = self.groups[tuple(matchers)] = _Group(self, matchers)
@@ -186,7 +189,7 @@ class _TenantTails:
                 known = refs[self.state[refs] != _UNKNOWN]
                 for ref in known.tolist():
                     self._add(group, ref, table)
-        tail = Tail(group, room)
+        tail = TailQueue(group, room)
         group.tails.append(tail)
         return tail
 
@@ -203,7 +206,7 @@ class _TenantTails:
                 del self.groups_of[ref]
                 self.state[ref] = _UNFOLLOWED
 
-    def publish(self, table: StreamTable, entries: EntryBatch, refs: Refs) -> None:
+    def publish(self, table: TenantStreams, entries: EntryBatch, refs: Refs) -> None:
         self._settle(table)
         states = self.state[refs]
         if not states.any():
@@ -220,7 +223,7 @@ class _TenantTails:
         for group in touched:
             group.publish(entries, table.capacity)
 
-    def _settle(self, table: StreamTable) -> None:
+    def _settle(self, table: TenantStreams) -> None:
         if table is not self.table or table.removals != self.removals:
             self.table, self.removals = table, table.removals
             self.state = np.zeros(0, np.uint8)
@@ -229,7 +232,7 @@ class _TenantTails:
                 group.forget_streams()
         self.state = _grown(self.state, table.capacity, _UNKNOWN)
 
-    def _look_at(self, ref: int, table: StreamTable) -> None:
+    def _look_at(self, ref: int, table: TenantStreams) -> None:
         """Find the tails of a stream that has had no entries since the start."""
         labels = table.labels[ref]
         assert labels is not None
@@ -239,7 +242,7 @@ class _TenantTails:
                 if selects(group.matchers, labels):
                     self._add(group, ref, table)
 
-    def _add(self, group: _Group, ref: int, table: StreamTable) -> None:
+    def _add(self, group: _Group, ref: int, table: TenantStreams) -> None:
         labels = table.labels[ref]
         assert labels is not None
         group.follow(ref, labels, table.capacity)
@@ -266,11 +269,11 @@ class Tails:
 
     def __init__(self) -> None:
         self._tenants: dict[str, _TenantTails] = {}
-        self._room = _Room()
+        self._room = _QueueBudget()
 
     def follow(
-        self, tenant: str, matchers: Sequence[Matcher], table: StreamTable | None
-    ) -> Tail:
+        self, tenant: str, matchers: Sequence[Matcher], table: TenantStreams | None
+    ) -> TailQueue:
         """Return a queue that gets the matching entries from now on.
 
         Args:
@@ -281,7 +284,7 @@ class Tails:
         return tails.follow(matchers, table, self._room)
 
     def publish(
-        self, tenant: str, table: StreamTable, entries: EntryBatch, refs: Refs
+        self, tenant: str, table: TenantStreams, entries: EntryBatch, refs: Refs
     ) -> None:
         """Publish a batch that has become durable, `stream` holding refs.
 

@@ -24,7 +24,7 @@ from loki_py.compaction.workspace import Workspace
 from loki_py.errors import Unavailable
 from loki_py.index.files import PackRef
 from loki_py.lake.snapshots import current_state
-from loki_py.lake.table import DataFile, Day, digest_of
+from loki_py.lake.table import DataFile, TableDay, digest_of
 from loki_py.model.batch import EntryBatch, with_names_in_rest
 from loki_py.model.label_maps import MAP_TYPE, map_of_labels
 from loki_py.scan.spec import Columns
@@ -120,11 +120,17 @@ def options_of(dsn: str) -> dict[str, Any]:
     }
 
 
-def _replace(client: Any, space: Workspace, tenant: str, name: str, day: Day) -> None:
+def _replace(
+    client: Any, space: Workspace, tenant: str, name: str, day: TableDay
+) -> None:
     staging = f"{TABLE}_staging_{digest_of([space.writer])[:16]}"
     client.command(f"DROP TABLE IF EXISTS {staging} SYNC")
     client.command(f"CREATE TABLE {staging} AS {TABLE}")
-    same = {"Tenant": tenant, "Day": date.fromisoformat(name), "Digest": _digest(day)}
+    same = {
+        "Tenant": tenant,
+        "Day": date.fromisoformat(name),
+        "Digest": _digest(day),
+    }
     for file in day.files:
         for batch in _batches_of(space.store, file):
             columns = {key: pa.repeat(value, len(batch)) for key, value in same.items()}
@@ -142,7 +148,7 @@ def _replace(client: Any, space: Workspace, tenant: str, name: str, day: Day) ->
     client.command(f"DROP TABLE {staging} SYNC")
 
 
-def _digest(day: Day) -> str:
+def _digest(day: TableDay) -> str:
     return digest_of(file.key for file in day.files)
 
 

@@ -32,7 +32,13 @@ from loki_py.chunks.pack.schema import (
     SERVICE,
     metadata_id_of,
 )
-from loki_py.lake.table import DataFile, Part, State, Table, digest_of
+from loki_py.lake.table import (
+    DataFile,
+    LakeTable,
+    SnapshotPart,
+    SnapshotState,
+    digest_of,
+)
 
 COMPLETE_PROPERTY = "loki_py.complete-before"
 
@@ -57,12 +63,12 @@ class _Output(io.BytesIO):
 
 
 def files_of(
-    state: State, url_of: Callable[[Part], str], *, now_ns: int
-) -> Iterator[tuple[Part, bytes]]:
+    state: SnapshotState, url_of: Callable[[SnapshotPart], str], *, now_ns: int
+) -> Iterator[tuple[SnapshotPart, bytes]]:
     """Yield the manifest, the manifest list and the table's metadata."""
     schema = _schema_of(state.table)
-    snapshot_id = int(digest_of([url_of(Part.METADATA)])[:15], 16)
-    output = _Output(url_of(Part.MANIFEST))
+    snapshot_id = int(digest_of([url_of(SnapshotPart.METADATA)])[:15], 16)
+    output = _Output(url_of(SnapshotPart.MANIFEST))
     manifests = []
     if files := state.table.files:
         with manifest.write_manifest(
@@ -76,18 +82,18 @@ def files_of(
             for file in files:
                 writer.add_entry(_entry_of(file, state, snapshot_id))
         manifests.append(writer.to_manifest_file())
-        yield Part.MANIFEST, output.getvalue()
-    output = _Output(url_of(Part.MANIFEST_LIST))
+        yield SnapshotPart.MANIFEST, output.getvalue()
+    output = _Output(url_of(SnapshotPart.MANIFEST_LIST))
     with manifest.write_manifest_list(
         2, cast("OutputFile", output), snapshot_id, None, state.sequence, "deflate"
     ) as list_writer:
         list_writer.add_manifests(manifests)
-    yield Part.MANIFEST_LIST, output.getvalue()
+    yield SnapshotPart.MANIFEST_LIST, output.getvalue()
     metadata = _metadata_of(state, schema, output.location, snapshot_id, now_ns)
-    yield Part.METADATA, json.dumps(metadata).encode()
+    yield SnapshotPart.METADATA, json.dumps(metadata).encode()
 
 
-def _schema_of(table: Table) -> Schema:
+def _schema_of(table: LakeTable) -> Schema:
     """The field ids are those of `chunks.pack.schema`."""
     text = StringType()
 
@@ -109,7 +115,9 @@ def _schema_of(table: Table) -> Schema:
     )
 
 
-def _entry_of(file: DataFile, state: State, snapshot_id: int) -> manifest.ManifestEntry:
+def _entry_of(
+    file: DataFile, state: SnapshotState, snapshot_id: int
+) -> manifest.ManifestEntry:
     lower, upper = (
         {_TIME_ID: to_bytes(LongType(), at_ns // NANOS_PER_TICK)}
         for at_ns in (file.oldest_ns, file.newest_ns)
@@ -134,7 +142,7 @@ def _entry_of(file: DataFile, state: State, snapshot_id: int) -> manifest.Manife
 
 
 def _metadata_of(
-    state: State, schema: Schema, list_url: str, snapshot_id: int, now_ns: int
+    state: SnapshotState, schema: Schema, list_url: str, snapshot_id: int, now_ns: int
 ) -> dict[str, Any]:
     folder, files = list_url.rsplit("/", 2)[0], state.table.files
     stamp = {"snapshot-id": snapshot_id, "timestamp-ms": now_ns // 1_000_000}

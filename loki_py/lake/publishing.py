@@ -12,7 +12,7 @@ import msgspec
 
 from loki_py.base.runtime.clock import Clock, new_ulid
 from loki_py.compaction.catalog import Catalog
-from loki_py.compaction.policy import Ages
+from loki_py.compaction.policy import AgeClock
 from loki_py.compaction.process import JobRunner
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.units import HOUR_NS
@@ -26,7 +26,7 @@ from loki_py.lake.snapshots import (
     snapshots_of,
     written_ns_of,
 )
-from loki_py.lake.table import Part, State, Table, digest_of
+from loki_py.lake.table import LakeTable, SnapshotPart, SnapshotState, digest_of
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
@@ -55,10 +55,15 @@ def write_snapshot(
     Raises: Unavailable.
     """
     store, now_ns = space.store, space.clock.now_ns()
-    name, before = current_state(store, tenant) or ("", State(Table(), "", 0, 0))
+    name, before = current_state(store, tenant) or (
+        "",
+        SnapshotState(LakeTable(), "", 0, 0),
+    )
     table = table_of(store, catalog, before.table)
     complete_ns = flushed_ns if table.missing_ns is None else table.missing_ns
-    state = State(table, location, before.sequence, min(complete_ns, flushed_ns))
+    state = SnapshotState(
+        table, location, before.sequence, min(complete_ns, flushed_ns)
+    )
     if state != before:
         from loki_py.lake.iceberg import files_of  # noqa: PLC0415  # slow to import
 
@@ -67,8 +72,8 @@ def write_snapshot(
         name = name_of(sequence, new_ulid(now_ns))
         key = partial(key_of, tenant, name)
         files = dict(files_of(state, lambda part: location + key(part), now_ns=now_ns))
-        files[Part.STATE] = msgspec.json.encode(state)
-        for part in filter(files.__contains__, Part):
+        files[SnapshotPart.STATE] = msgspec.json.encode(state)
+        for part in filter(files.__contains__, SnapshotPart):
             store.put(key(part), files[part])
             space.at_step(f"{part.value} written")
     is_final = all(day.is_final for day in table.days.values())
@@ -94,7 +99,7 @@ class Publisher:
     delay_ns: int
     on_current: Callable[[str, str], None] = lambda *_: None
     _published: dict[str, tuple[str, Published]] = field(default_factory=dict)
-    _ages: dict[str, Ages[str]] = field(default_factory=dict)
+    _ages: dict[str, AgeClock[str]] = field(default_factory=dict)
 
     def update(
         self, tenant: str, catalog: Catalog, *, may_remove: bool
@@ -123,15 +128,15 @@ class Publisher:
         return last.outdated
 
     def _remove_replaced(
-        self, tenant: str, snapshots: Mapping[str, Sequence[Part]]
+        self, tenant: str, snapshots: Mapping[str, Sequence[SnapshotPart]]
     ) -> None:
         """Remove the snapshots, whole or not, that were replaced a delay ago."""
-        ages = self._ages.setdefault(tenant, Ages(self.clock))
+        ages = self._ages.setdefault(tenant, AgeClock(self.clock))
         made = {name: written_ns_of(name) for name in committed(snapshots)}
         ripe = (name for name, age in ages.of(made).items() if age >= self.delay_ns)
         first_needed = max(ripe, default="")
         for name, parts in snapshots.items():
             if name < first_needed:
-                for part in filter(parts.__contains__, reversed(Part)):
+                for part in filter(parts.__contains__, reversed(SnapshotPart)):
                     key = key_of(tenant, name, part)
                     remove_object(self.store, key, Reason.REPLACED, quiet=True)

@@ -21,7 +21,14 @@ from loki_py.compaction.catalog import Catalog, FileSummary, folder_of
 from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound
 from loki_py.index.files import PackRef
-from loki_py.lake.table import DataFile, Day, Layout, Table, columns_of, digest_of
+from loki_py.lake.table import (
+    DataFile,
+    LakeTable,
+    PackLayout,
+    TableDay,
+    columns_of,
+    digest_of,
+)
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.packs import open_pack
 
@@ -44,7 +51,7 @@ class _Pack:
 
     key: str
     file: Callable[[int], DataFile] | None
-    layout: Layout
+    layout: PackLayout
     spans: pl.DataFrame | None
 
 
@@ -53,7 +60,7 @@ def inputs_of(files: Sequence[FileSummary]) -> str:
     return digest_of(" ".join(pack.key for pack in file.packs) for file in files)
 
 
-def table_of(store: ObjectStore, catalog: Catalog, before: Table) -> Table:
+def table_of(store: ObjectStore, catalog: Catalog, before: LakeTable) -> LakeTable:
     """Return the table of a tenant; unchanged days are taken from an earlier one.
 
     Raises: Unavailable.
@@ -76,14 +83,14 @@ def table_of(store: ObjectStore, catalog: Catalog, before: Table) -> Table:
     missing += [day.missing_ns for day in days.values() if day.missing_ns is not None]
     columns = columns_of(days.values(), before.columns)
     schema_id = before.schema_id + (columns != before.columns)
-    return Table(days, columns, schema_id, min(missing, default=None))
+    return LakeTable(days, columns, schema_id, min(missing, default=None))
 
 
 def _day_of(
     files: Sequence[FileSummary], read: Callable[[Sequence[PackRef]], Sequence[_Pack]]
-) -> Day:
+) -> TableDay:
     chosen: list[DataFile] = []
-    layouts: list[Layout] = []
+    layouts: list[PackLayout] = []
     missing: list[int] = []
     outdated: list[str] = []
     taken, is_final = pl.DataFrame(schema=_SPANS), True
@@ -106,7 +113,7 @@ def _day_of(
             if pack.layout not in layouts:
                 layouts.append(pack.layout)
             chosen.append(pack.file(layouts.index(pack.layout)))
-    return Day(
+    return TableDay(
         inputs_of(files),
         tuple(chosen),
         tuple(layouts),
@@ -118,7 +125,7 @@ def _day_of(
 
 def _read(store: ObjectStore, ref: PackRef, *, has_spans: bool) -> _Pack:
     footer = open_pack(store, ref).footer
-    layout = Layout(dict(footer.metadata_columns), footer.has_rest)
+    layout = PackLayout(dict(footer.metadata_columns), footer.has_rest)
     spans = footer.chunks.select(*_SPANS) if has_spans else None
     if footer.version < FIELD_IDS_VERSION:
         return _Pack(ref.key, None, layout, spans)

@@ -14,7 +14,7 @@ import msgspec
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.base.encoding.ulid import made_ns_of
 from loki_py.errors import ObjectNotFound
-from loki_py.lake.table import Part, State
+from loki_py.lake.table import SnapshotPart, SnapshotState
 from loki_py.model.object_keys import prefix_of
 from loki_py.storage.abc import ObjectStore
 
@@ -36,15 +36,15 @@ def written_ns_of(name: str) -> int:
     return made_ns_of(name.partition("-")[2])
 
 
-def key_of(tenant: str, name: str, part: Part) -> str:
+def key_of(tenant: str, name: str, part: SnapshotPart) -> str:
     return f"{prefix_of(tenant, 'lake')}metadata/{name}.{part.value}"
 
 
-def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[Part]]:
+def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[SnapshotPart]]:
     """Return the parts that exist of each snapshot, oldest snapshot first."""
     prefix = prefix_of(tenant, "lake") + "metadata/"
-    parts = {part.value: part for part in Part}
-    found: dict[str, list[Part]] = {}
+    parts = {part.value: part for part in SnapshotPart}
+    found: dict[str, list[SnapshotPart]] = {}
     for key in store.list(prefix):
         name, _, suffix = key.removeprefix(prefix).partition(".")
         if suffix in parts and _NAME.fullmatch(name):
@@ -52,12 +52,12 @@ def snapshots_of(store: ObjectStore, tenant: str) -> dict[str, list[Part]]:
     return found
 
 
-def committed(snapshots: Mapping[str, Sequence[Part]]) -> list[str]:
-    return [name for name, parts in snapshots.items() if Part.METADATA in parts]
+def committed(snapshots: Mapping[str, Sequence[SnapshotPart]]) -> list[str]:
+    return [name for name, parts in snapshots.items() if SnapshotPart.METADATA in parts]
 
 
 def read_current(
-    store: ObjectStore, tenant: str, part: Part
+    store: ObjectStore, tenant: str, part: SnapshotPart
 ) -> tuple[str, bytes] | None:
     """Return the name of the current snapshot and one of its parts, if there is one."""
     for _ in range(TRIES_MAX):
@@ -70,10 +70,10 @@ def read_current(
     return None
 
 
-def current_state(store: ObjectStore, tenant: str) -> tuple[str, State] | None:
+def current_state(store: ObjectStore, tenant: str) -> tuple[str, SnapshotState] | None:
     """Return the current snapshot; None if there is none, or it cannot be read."""
-    found = read_current(store, tenant, Part.STATE)
+    found = read_current(store, tenant, SnapshotPart.STATE)
     try:
-        return found and (found[0], decoder_of(State).decode(found[1]))
+        return found and (found[0], decoder_of(SnapshotState).decode(found[1]))
     except msgspec.DecodeError:
         return None

@@ -18,7 +18,7 @@ from loki_py.compaction.index_jobs import summarize
 from loki_py.compaction.workspace import Superseded, Workspace
 from loki_py.lake.selection import table_of
 from loki_py.lake.snapshots import TRIES_MAX, current_state
-from loki_py.lake.table import TABLE, Layout, Table
+from loki_py.lake.table import TABLE, LakeTable, PackLayout
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.inventory import keys_of
 
@@ -46,7 +46,7 @@ class _Packs(AbstractFileSystem):  # type: ignore[misc]
     protocol = _PROTOCOL
     cachable = False
 
-    def __init__(self, store: ObjectStore, table: Table) -> None:
+    def __init__(self, store: ObjectStore, table: LakeTable) -> None:
         super().__init__()
         self.store = store
         self._sizes = {file.key: file.size_bytes for file in table.files}
@@ -64,7 +64,7 @@ class _Packs(AbstractFileSystem):  # type: ignore[misc]
         return _File(self, path, cache_type="none")
 
 
-def live_table(space: Workspace, tenant: str) -> Table:
+def live_table(space: Workspace, tenant: str) -> LakeTable:
     """Return the table of the index as it is now.
 
     Raises: Unavailable, UnknownVersion.
@@ -78,13 +78,13 @@ def live_table(space: Workspace, tenant: str) -> Table:
             catalog.add(files)
             published = current_state(store, tenant)
             return table_of(
-                store, catalog, published[1].table if published else Table()
+                store, catalog, published[1].table if published else LakeTable()
             )
     raise Superseded("the index keeps changing; try again")
 
 
 def connect(
-    store: ObjectStore, table: Table, location: str
+    store: ObjectStore, table: LakeTable, location: str
 ) -> duckdb.DuckDBPyConnection:
     """Return a database in memory with the view `logs`."""
     database = duckdb.connect(config={"autoinstall_known_extensions": False})
@@ -100,7 +100,7 @@ def connect(
         for file in day.files:
             paths.setdefault(selected[file.layout], []).append(folder + file.key)
     nothing = [f"NULL::{kind} AS {_name(name)}" for name, kind in _TYPES.items()]
-    no_rows = _columns_of(table, Layout({}, has_rest=False), nothing)
+    no_rows = _columns_of(table, PackLayout({}, has_rest=False), nothing)
     parts = [
         f"SELECT {columns} FROM read_parquet([{', '.join(map(_text, files))}], "  # noqa: S608
         "hive_partitioning = false)"
@@ -111,7 +111,7 @@ def connect(
     return database
 
 
-def _columns_of(table: Table, layout: Layout, fixed: Sequence[str] = ()) -> str:
+def _columns_of(table: LakeTable, layout: PackLayout, fixed: Sequence[str] = ()) -> str:
     """Return the expressions for the table's columns in packs of this layout."""
     columns = [*(fixed or map(_name, _TYPES))]
     columns.append(REST if layout.has_rest else f"NULL::{_MAP} AS {REST}")

@@ -24,7 +24,7 @@ class DataFile(Struct, frozen=True):
     Attributes:
         oldest_ns, newest_ns: bounds of its entries, both included.
         services: the lowest and the highest service name; None if unknown.
-        layout: its position in `Day.layouts`.
+        layout: its position in `TableDay.layouts`.
     """
 
     key: str
@@ -37,7 +37,7 @@ class DataFile(Struct, frozen=True):
     layout: int
 
 
-class Layout(Struct, frozen=True):
+class PackLayout(Struct, frozen=True):
     """The optional columns of a pack.
 
     Attributes:
@@ -49,7 +49,7 @@ class Layout(Struct, frozen=True):
     has_rest: bool
 
 
-class Day(Struct, frozen=True):
+class TableDay(Struct, frozen=True):
     """What the table has of one day (UTC).
 
     Attributes:
@@ -61,13 +61,13 @@ class Day(Struct, frozen=True):
 
     inputs: str
     files: tuple[DataFile, ...] = ()
-    layouts: tuple[Layout, ...] = ()
+    layouts: tuple[PackLayout, ...] = ()
     missing_ns: int | None = None
     outdated: tuple[str, ...] = ()
     is_final: bool = True
 
 
-class Table(Struct, frozen=True):
+class LakeTable(Struct, frozen=True):
     """One state of the table.
 
     Attributes:
@@ -77,7 +77,7 @@ class Table(Struct, frozen=True):
         missing_ns: the oldest flushed entry that may be missing; None if there is none.
     """
 
-    days: dict[str, Day] = {}
+    days: dict[str, TableDay] = {}
     columns: dict[str, str] = {}
     schema_id: int = 0
     missing_ns: int | None = None
@@ -91,7 +91,7 @@ class Table(Struct, frozen=True):
         return frozenset(key for day in self.days.values() for key in day.outdated)
 
 
-class Part(Enum):
+class SnapshotPart(Enum):
     """The objects of a snapshot, in the order in which they are written."""
 
     MANIFEST = "manifest.avro"
@@ -100,7 +100,7 @@ class Part(Enum):
     METADATA = "metadata.json"
 
 
-class State(Struct, frozen=True):
+class SnapshotState(Struct, frozen=True):
     """Our own record of a snapshot.
 
     Attributes:
@@ -108,7 +108,7 @@ class State(Struct, frozen=True):
         complete_ns: entries before this time are in the table.
     """
 
-    table: Table
+    table: LakeTable
     location: str
     sequence: int
     complete_ns: int
@@ -119,7 +119,7 @@ def digest_of(texts: Iterable[str]) -> str:
     return hashlib.sha256("\n".join(sorted(texts)).encode()).hexdigest()[:32]
 
 
-def columns_of(days: Iterable[Day], before: Mapping[str, str]) -> dict[str, str]:
+def columns_of(days: Iterable[TableDay], before: Mapping[str, str]) -> dict[str, str]:
     """Return the table's column for each metadata name.
 
     A column keeps its name as long as it exists. A new one gets `_` appended while its

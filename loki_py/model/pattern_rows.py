@@ -16,7 +16,7 @@ from loki_py.errors import CorruptData
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Matcher, selects
 from loki_py.model.runs import StreamRuns
-from loki_py.model.tombstones import Removals, StreamRemovals
+from loki_py.model.tombstones import StreamTombstones, Tombstones
 
 SPAN_NS = 10_000_000_000
 """Times are starts of spans of this length, counted from 1970."""
@@ -111,7 +111,7 @@ def selected_rows(
     return rows.filter(chosen)
 
 
-def kept_rows(rows: PatternRows, removals: Removals) -> PatternRows:
+def live_rows(rows: PatternRows, removals: Tombstones) -> PatternRows:
     """Return the rows without those of which every line is deleted or expired.
 
     Lines that a filter deletes still count.
@@ -122,7 +122,7 @@ def kept_rows(rows: PatternRows, removals: Removals) -> PatternRows:
     return rows.filter(pa.array(~over.gone(runs)))
 
 
-def untouched_rows(rows: PatternRows, removals: Removals) -> PatternRows:
+def untouched_rows(rows: PatternRows, removals: Tombstones) -> PatternRows:
     """Return the rows of which no line can be deleted or expired.
 
     Their dictionaries keep no text of the other rows.
@@ -151,8 +151,8 @@ def texts_count(rows: PatternRows) -> int:
 
 
 def _as_runs(
-    rows: PatternRows, removals: Removals
-) -> tuple[StreamRemovals, StreamRuns]:
+    rows: PatternRows, removals: Tombstones
+) -> tuple[StreamTombstones, StreamRuns]:
     texts = rows["stream"].cast(pa.string()).combine_chunks().dictionary_encode()
     streams = [labels_of_canonical(text) for text in texts.dictionary.to_pylist()]
     stream = texts.indices.to_numpy().astype(np.uint32)

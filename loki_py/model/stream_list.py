@@ -65,10 +65,10 @@ class StreamList(Sequence[LabelSet]):
         if isinstance(streams, StreamList):
             return streams
         searched_min = LISTED_MIN if is_reused else SEARCHED_MIN
-        return _Objects(streams[:], is_searched=len(streams) >= searched_min)
+        return _ListOfObjects(streams[:], is_searched=len(streams) >= searched_min)
 
 
-class _Objects(StreamList):
+class _ListOfObjects(StreamList):
     """Label sets that are objects already; a column is made on first use."""
 
     def __init__(self, streams: Sequence[LabelSet], *, is_searched: bool) -> None:

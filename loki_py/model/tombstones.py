@@ -2,7 +2,7 @@
 
 A deletion names streams, a time and perhaps a filter; a retention names an age by
 stream. Queries leave these entries out, and the compactor does not write them again,
-both by `Removals.over(streams)`.
+both by `Tombstones.over(streams)`.
 
 Pure: the caller says what time it is.
 """
@@ -27,7 +27,7 @@ FIRST_NS = int(np.iinfo(np.int64).min)
 
 
 @dataclass(frozen=True, slots=True)
-class Removal:
+class Tombstone:
     """The entries that a delete request covers.
 
     Attributes:
@@ -104,10 +104,10 @@ FOR_EVER = Retention()
 
 
 @dataclass(frozen=True, slots=True)
-class Removals:
+class Tombstones:
     """All that is deleted or expired of one tenant at the time `now_ns`."""
 
-    requests: tuple[Removal, ...] = ()
+    requests: tuple[Tombstone, ...] = ()
     retention: Retention = FOR_EVER
     now_ns: int = 0
 
@@ -118,15 +118,15 @@ class Removals:
         return self.now_ns - shortest_ns if shortest_ns else FIRST_NS
 
     @property
-    def kept_from_ns(self) -> int:
+    def retained_from_ns(self) -> int:
         """Entries of an earlier time are expired, whatever their stream."""
         longest_ns = self.retention.longest_ns
         return self.now_ns - longest_ns if longest_ns else FIRST_NS
 
-    def within(self, *, start_ns: int, end_ns: int) -> "Removals":
+    def within(self, *, start_ns: int, end_ns: int) -> "Tombstones":
         """Return those that can concern entries of the time [start_ns, end_ns)."""
         expires = start_ns < self.expiry_ns
-        return Removals(
+        return Tombstones(
             tuple(
                 r for r in self.requests if r.start_ns < end_ns and start_ns < r.end_ns
             ),
@@ -138,21 +138,21 @@ class Removals:
         """Whether any entry can be removed."""
         return bool(self.requests) or self.expiry_ns != FIRST_NS
 
-    def over(self, streams: Sequence[LabelSet]) -> "StreamRemovals":
+    def over(self, streams: Sequence[LabelSet]) -> "StreamTombstones":
         """Return the removals that apply to these streams."""
-        return StreamRemovals(self, streams)
+        return StreamTombstones(self, streams)
 
 
-NO_REMOVALS = Removals()
+NO_TOMBSTONES = Tombstones()
 
 
-class StreamRemovals:
+class StreamTombstones:
     """Removals for the streams that the `stream` columns of some entries index.
 
     Each stream is matched once, at its first use. For any thread.
     """
 
-    def __init__(self, removals: Removals, streams: Sequence[LabelSet]) -> None:
+    def __init__(self, removals: Tombstones, streams: Sequence[LabelSet]) -> None:
         self.removals = removals
         self._streams = streams
         self._is_known = np.zeros(len(streams), np.bool_)

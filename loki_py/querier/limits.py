@@ -25,12 +25,12 @@ class QueryBlocked(RequestRejected):
     """The query is one of `blocked_queries`."""
 
 
-class LimitBroken(RequestRejected):
+class QueryLimitExceeded(RequestRejected):
     """A query needs more than the tenant's limits allow; 400 as in Loki."""
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class AllowedRange:
     """The time range that a query may read, [start_ns, end_ns]."""
 
     start_ns: int
@@ -51,7 +51,7 @@ def check_query(
     count = sum(map(len, groups))
     most = limits.query_matchers_max
     if most and count > most:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "max streams matchers per query exceeded, matchers-count > limit"
             f" ({count} > {most})"
         )
@@ -61,7 +61,7 @@ def check_query(
     for each in ranges:
         if most_ns and each.range_ns > most_ns:
             requested, limit = map(print_prometheus_duration, (each.range_ns, most_ns))
-            raise LimitBroken(
+            raise QueryLimitExceeded(
                 f"[interval] value exceeds limit: [{requested}] > [{limit}]"
             )
 
@@ -71,13 +71,13 @@ def check_labels(limits: Limits, matchers: Sequence[Matcher]) -> None:
     present = [matcher.name for matcher in matchers]
     missing = [name for name in limits.required_labels if name not in present]
     if missing:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             f"stream selector is missing required matchers [{', '.join(missing)}],"
             f" labels present in the query were [{', '.join(present)}]"
         )
     least = limits.label_matchers_min
     if len(present) < least:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "stream selector has less label matchers than required: (present:"
             f" [{', '.join(present)}], number_present: {len(present)},"
             f" required_number_label_matchers: {least})"
@@ -88,7 +88,7 @@ def check_entries(limits: Limits, limit: int) -> None:
     """Check the `limit` of a log query."""
     most = limits.query_entries_max
     if most and limit > most:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "max entries limit per query exceeded, limit >"
             f" max_entries_limit_per_query ({limit} > {most})"
         )
@@ -96,7 +96,7 @@ def check_entries(limits: Limits, limit: int) -> None:
 
 def clamped_span(
     limits: Limits, *, start_ns: int, end_ns: int, now_ns: int
-) -> Span | None:
+) -> AllowedRange | None:
     """Return the time range that may be queried, None if all of it is too old."""
     lookback_ns = limits.query_lookback_ns_max
     if lookback_ns:
@@ -104,21 +104,23 @@ def clamped_span(
         if end_ns < oldest_ns:
             return None
         start_ns = max(start_ns, oldest_ns)
-    return Span(start_ns, end_ns)
+    return AllowedRange(start_ns, end_ns)
 
 
 def check_length(limits: Limits, length_ns: int) -> None:
     """Check the time range that a query reads, including ranges and offsets."""
     most_ns = limits.query_length_ns_max
     if most_ns and length_ns > most_ns:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "the query time range exceeds the limit (query length:"
             f" {print_go_duration(length_ns)},"
             f" limit: {print_prometheus_duration(most_ns)})"
         )
 
 
-def metadata_span(limits: Limits, *, start_ns: int, end_ns: int, now_ns: int) -> Span:
+def metadata_span(
+    limits: Limits, *, start_ns: int, end_ns: int, now_ns: int
+) -> AllowedRange:
     """Return the time range that a request for labels may read.
 
     It ends before it starts if all of it is too old. Checks its length too.
@@ -126,13 +128,13 @@ def metadata_span(limits: Limits, *, start_ns: int, end_ns: int, now_ns: int) ->
     lookback_ns = limits.query_lookback_ns_max
     if end_ns < start_ns:
         # Loki has no text of its own for this.
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "this data is no longer available, it is past now - max_query_lookback"
             f" ({print_prometheus_duration(lookback_ns)})"
         )
     span = clamped_span(limits, start_ns=start_ns, end_ns=end_ns, now_ns=now_ns)
     if span is None:
-        return Span(end_ns, end_ns - 1)
+        return AllowedRange(end_ns, end_ns - 1)
     check_length(limits, span.end_ns - span.start_ns)
     return span
 
@@ -141,14 +143,14 @@ def check_bytes(limits: Limits, size_bytes: int) -> None:
     """Check the bytes of lines that a query reads, or would read."""
     most = limits.query_bytes_read_max
     if most and size_bytes > most:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             f"the query would read too many bytes (query: {size_text(size_bytes)},"
             f" limit: {size_text(most)}); consider adding more specific stream"
             " selectors or reduce the time range of the query"
         )
     most = limits.querier_bytes_read_max
     if most and size_bytes > most:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             "query too large to execute on a single querier: (query:"
             f" {size_text(size_bytes)}, limit: {size_text(most)}); consider adding"
             " more specific stream selectors, reduce the time range of the query, or"
@@ -160,7 +162,7 @@ def check_chunks(limits: Limits, count: int) -> None:
     """Check how many chunks a query would read."""
     most = limits.query_chunks_max
     if most and count > most:
-        raise LimitBroken(
+        raise QueryLimitExceeded(
             f"the query hit the max number of chunks limit (limit: {most} chunks,"
             f" matched: {count})"
         )

@@ -28,7 +28,7 @@ from loki_py.logql.ast import LogQuery, MetricExpr
 from loki_py.logql.exec.grid import Windows, range_grid
 from loki_py.logql.exec.range_leaf import RangePartial, joined
 from loki_py.logql.exec.range_plan import ranges_of, windows_of, with_pushed_groupings
-from loki_py.logql.exec.summaries import Block, SampleSummary, summary_of
+from loki_py.logql.exec.summaries import SampleBlock, SampleSummary, summary_of
 from loki_py.logql.query_spec import QuerySpec
 from loki_py.querier.plan.tasks import ScanTask
 from loki_py.scan.fragments import Fragment
@@ -196,7 +196,7 @@ class LeafResults:
             labels = list(compress(labels, is_used))
         fields = tuple(field[inside] for field in block.fields)
         return replace(
-            partial, labels=labels, block=Block(series, when[inside], fields)
+            partial, labels=labels, block=SampleBlock(series, when[inside], fields)
         )
 
 

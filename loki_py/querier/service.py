@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import Warned, warnings_of
+from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Overrides
 from loki_py.errors import DataUnreadable, QueryTimeout
 from loki_py.logql import ast
@@ -172,7 +172,7 @@ class Querier:
 
     async def labels(
         self, tenant: str, request: MetadataRequest
-    ) -> Warned[Sequence[str]]:
+    ) -> WithWarnings[Sequence[str]]:
         """Return the names of labels on streams with entries, sorted.
 
         Raises: RequestRejected, Unavailable.
@@ -181,7 +181,7 @@ class Querier:
 
     async def label_values(
         self, tenant: str, name: str | None, request: MetadataRequest
-    ) -> Warned[Sequence[str]]:
+    ) -> WithWarnings[Sequence[str]]:
         """Return the values of a label on streams with entries, sorted.
 
         Raises: RequestRejected, Unavailable.
@@ -193,11 +193,11 @@ class Querier:
             for matchers in matcher_groups(request.selectors)
         ]
         values = sorted(chain(*(each.value for each in found)))  # merges sorted runs
-        return Warned(list(dict.fromkeys(values)), warnings_of(found))
+        return WithWarnings(list(dict.fromkeys(values)), warnings_of(found))
 
     async def series(
         self, tenant: str, request: MetadataRequest
-    ) -> Warned[Sequence[LabelSet]]:
+    ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets of streams with entries, sorted by their text.
 
         Raises: RequestRejected, Unavailable.
@@ -211,9 +211,11 @@ class Querier:
             found = await self._sources.series(tenant, matchers, **times)
             series |= found.value
             warnings += (text for text in found.warnings if text not in warnings)
-        return Warned(sorted(series, key=lambda labels: labels.text), warnings)
+        return WithWarnings(sorted(series, key=lambda labels: labels.text), warnings)
 
-    def _metadata_span(self, tenant: str, request: MetadataRequest) -> rules.Span:
+    def _metadata_span(
+        self, tenant: str, request: MetadataRequest
+    ) -> rules.AllowedRange:
         return rules.metadata_span(
             self._overrides.limits_of(tenant),
             start_ns=request.start_ns,

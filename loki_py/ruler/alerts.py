@@ -37,7 +37,7 @@ class AlertState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class AlertSeries:
     """A series of a rule's result, with the labels and annotations of its alert."""
 
     labels: Labels
@@ -109,7 +109,7 @@ def labels_with(series: Labels, added: Iterable[tuple[str, str]]) -> Labels:
 
 
 def after(
-    before: Alerts, found: Sequence[Found], policy: AlertPolicy, *, at_ns: int
+    before: Alerts, found: Sequence[AlertSeries], policy: AlertPolicy, *, at_ns: int
 ) -> dict[Labels, Alert]:
     """Return the alerts after an evaluation.
 

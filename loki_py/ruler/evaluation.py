@@ -13,7 +13,7 @@ from loki_py.model.results import Data, Labels, Scalar, Vector
 from loki_py.ruler.alerts import (
     AlertPolicy,
     Alerts,
-    Found,
+    AlertSeries,
     RuleFailed,
     after,
     alert_labels,
@@ -34,7 +34,7 @@ Sample: TypeAlias = tuple[Labels, float]
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class RuleOutcome:
     """The result of evaluating a rule: samples of distinct series, and its alerts."""
 
     samples: Sequence[Sample]
@@ -56,7 +56,7 @@ def samples_of(data: Data) -> list[Sample]:
 
 def recorded(
     record: str, labels: Mapping[str, str], found: Sequence[Sample], *, limit: int
-) -> Outcome:
+) -> RuleOutcome:
     """Return the series that a rule records.
 
     Raises: RuleFailed.
@@ -68,7 +68,7 @@ def recorded(
             "vector contains metrics with the same labelset after applying rule labels"
         )
     check_limit(len(samples), limit, "series")
-    return Outcome(tuple(samples.items()), {})
+    return RuleOutcome(tuple(samples.items()), {})
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,18 +93,18 @@ class AlertRule:
 
     def evaluated(
         self, before: Alerts, samples: Sequence[Sample], expander: TemplateExpander
-    ) -> Outcome:
+    ) -> RuleOutcome:
         """Return samples and alerts after an evaluation at `expander.at_ns`.
 
         Raises: RuleFailed.
         """
         found = list(self._found(samples, expander))
         alerts = after(before, found, self.policy, at_ns=expander.at_ns)
-        return Outcome(tuple(alert_samples(alerts)), alerts)
+        return RuleOutcome(tuple(alert_samples(alerts)), alerts)
 
     def _found(
         self, samples: Sequence[Sample], expander: TemplateExpander
-    ) -> Iterator[Found]:
+    ) -> Iterator[AlertSeries]:
         size = 0
         for series, value in samples:
             added = expander.expanded(self.labels, series, value)
@@ -115,7 +115,7 @@ class AlertRule:
                     f"expanded templates have {size} or more characters; limit is "
                     f"{EXPANDED_CHARS_MAX}"
                 )
-            yield Found(
+            yield AlertSeries(
                 alert_labels(series, added.items(), self.name),
                 tuple(sorted(annotations.items())),
                 value,

@@ -29,7 +29,7 @@ from loki_py.ruler.alerts import (
 from loki_py.ruler.evaluation import (
     NOT_A_VECTOR,
     AlertRule,
-    Outcome,
+    RuleOutcome,
     Sample,
     recorded,
     samples_of,
@@ -37,7 +37,7 @@ from loki_py.ruler.evaluation import (
 from loki_py.ruler.groups import NamedGroup, Rule, RuleId
 from loki_py.ruler.notifier import Notifier, link_to, notice_of
 from loki_py.ruler.remote_write import RemoteWriter
-from loki_py.ruler.templates import Surroundings, TemplateExpander
+from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
 INTERVAL_NS_MIN = 1_000_000_000
 """Groups of tenants are not evaluated more often, whatever their interval."""
@@ -52,7 +52,7 @@ RunQuery: TypeAlias = Callable[[str, str, int], Awaitable[Data]]
 
 
 @dataclass(frozen=True, slots=True)
-class Evaluator:
+class RuleContext:
     """What all groups of a ruler need for an evaluation."""
 
     config: RulerConfig
@@ -100,7 +100,7 @@ class GroupRun:
         evaluated_ns, duration_ns, samples_count: of the last evaluation.
     """
 
-    def __init__(self, tenant: str, named: NamedGroup, evaluator: Evaluator) -> None:
+    def __init__(self, tenant: str, named: NamedGroup, evaluator: RuleContext) -> None:
         self.tenant, self.named, self.group = tenant, named, named.group
         self.rules = [RuleState(rule) for rule in named.group.rules]
         self.evaluated_ns = self.duration_ns = self.samples_count = 0
@@ -207,7 +207,7 @@ class GroupRun:
         state.duration_ns = self.clock.monotonic_ns() - started_ns
         return samples
 
-    async def _outcome(self, state: RuleState, at_ns: int) -> Outcome:
+    async def _outcome(self, state: RuleState, at_ns: int) -> RuleOutcome:
         rule, group = state.rule, self.group
         if isinstance(parse(rule.expr), ast.LogQuery):
             raise RuleFailed(NOT_A_VECTOR)
@@ -225,7 +225,7 @@ class GroupRun:
     async def _query(self, query: str, at_ns: int) -> Sequence[Sample]:
         return samples_of(await self._evaluator.run_query(self.tenant, query, at_ns))
 
-    def _surroundings(self, at_ns: int) -> Surroundings:
+    def _surroundings(self, at_ns: int) -> TemplateContext:
         loop, config = asyncio.get_running_loop(), self._config
         until_ns = self.clock.monotonic_ns() + TEMPLATES_NS_MAX
 
@@ -237,7 +237,7 @@ class GroupRun:
             found = asyncio.run_coroutine_threadsafe(self._query(query, at_ns), loop)
             return found.result()
 
-        return Surroundings(config.external_labels, config.external_url, run_query)
+        return TemplateContext(config.external_labels, config.external_url, run_query)
 
     async def _notify(self, state: RuleState, at_ns: int) -> None:
         """Send those alerts of a rule to Alertmanager that are due."""

@@ -38,7 +38,7 @@ _HTML = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
 
 
 @dataclass(frozen=True, slots=True)
-class Notice:
+class Notification:
     """An alert as it is sent to `POST /api/v2/alerts`.
 
     Attributes:
@@ -62,7 +62,7 @@ class Notice:
         }
 
 
-def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notice:
+def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notification:
     """Return the notice of an alert that fires or is resolved.
 
     Args:
@@ -70,7 +70,7 @@ def notice_of(alert: Alert, link: str, *, at_ns: int, repeated_ns: int) -> Notic
         repeated_ns: how soon it is sent again at the earliest.
     """
     ends_ns = alert.resolved_ns or at_ns + _ENDS_AFTER * repeated_ns
-    return Notice(alert.labels, alert.annotations, alert.fired_ns, ends_ns, link)
+    return Notification(alert.labels, alert.annotations, alert.fired_ns, ends_ns, link)
 
 
 def link_to(query: str, *, external_url: str, datasource_uid: str) -> str:
@@ -82,7 +82,7 @@ def link_to(query: str, *, external_url: str, datasource_uid: str) -> str:
     return f"{external_url}/explore?left={quote_plus(left.translate(_HTML))}"
 
 
-def encode_notices(notices: Iterable[Notice]) -> bytes:
+def encode_notices(notices: Iterable[Notification]) -> bytes:
     return msgspec.json.encode([each.as_json() for each in notices])
 
 
@@ -91,29 +91,29 @@ def _time_of(time_ns: int) -> str:
     return f"{when:%Y-%m-%dT%H:%M:%S}.{time_ns // 1_000_000 % 1000:03d}Z"
 
 
-class NoticeQueue:
+class NotificationQueue:
     """The newest unsent notice of each alert; beyond `count_max` the oldest go."""
 
     def __init__(self, count_max: int) -> None:
         self._count_max = count_max
-        self._waiting: dict[Labels, Notice] = {}
+        self._waiting: dict[Labels, Notification] = {}
 
     def __len__(self) -> int:
         return len(self._waiting)
 
-    def add(self, notices: Iterable[Notice]) -> int:
+    def add(self, notices: Iterable[Notification]) -> int:
         """Queue notices, replacing older ones; return how many were dropped."""
         for notice in notices:
             self._waiting.pop(notice.labels, None)
             self._waiting[notice.labels] = notice
         return self._drop()
 
-    def take(self) -> Sequence[Notice]:
+    def take(self) -> Sequence[Notification]:
         """Return the oldest notices, as many as fit a request."""
         labels = list(self._waiting)[:BATCH_MAX]
         return [self._waiting.pop(each) for each in labels]
 
-    def give_back(self, notices: Iterable[Notice]) -> int:
+    def give_back(self, notices: Iterable[Notification]) -> int:
         """Queue unsent notices again unless there are newer ones; return as `add`."""
         self._waiting = {each.labels: each for each in notices} | self._waiting
         return self._drop()
@@ -172,7 +172,7 @@ class Notifier:
         queues = [queue for own in self._queues.values() for queue in own.values()]
         await asyncio.gather(*(queue.stop() for queue in queues))
 
-    async def send(self, tenant: str, notices: Iterable[Notice]) -> None:
+    async def send(self, tenant: str, notices: Iterable[Notification]) -> None:
         """Queue notices for each Alertmanager of the tenant."""
         config = self._config_of(tenant)
         try:
@@ -199,8 +199,8 @@ class Notifier:
                 self._metrics.forget(*queue.label)
 
     def _changed(
-        self, notices: Iterable[Notice], config: AlertmanagerConfig
-    ) -> Iterable[Notice]:
+        self, notices: Iterable[Notification], config: AlertmanagerConfig
+    ) -> Iterable[Notification]:
         """Yield the notices with the labels that Alertmanager gets."""
         for notice in notices:
             own = labels_with(tuple(self._external.items()), notice.labels)
@@ -221,7 +221,7 @@ class _Queue:
         metrics: NotifierMetrics,
     ) -> None:
         self.config = config
-        self._waiting = NoticeQueue(config.queue_max)
+        self._waiting = NotificationQueue(config.queue_max)
         self._receiver = Receiver(
             lambda: alertmanager_target(
                 url,
@@ -241,7 +241,7 @@ class _Queue:
         self._added = asyncio.Event()
         self._task = asyncio.create_task(self._run(), name="notifier")
 
-    def add(self, notices: Iterable[Notice]) -> None:
+    def add(self, notices: Iterable[Notification]) -> None:
         self._dropped.inc(self._waiting.add(notices))
         self._added.set()
 
@@ -276,7 +276,9 @@ class _Queue:
                 pause_s = backoff_s(failures, min_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX)
                 await asyncio.sleep(max(pause_s, min(retry_after_s, RETRY_AFTER_S_MAX)))
 
-    async def _send(self, notices: Sequence[Notice], *, is_first: bool) -> float | None:
+    async def _send(
+        self, notices: Sequence[Notification], *, is_first: bool
+    ) -> float | None:
         """Send a request; if it has to be repeated, return the least pause before."""
         try:
             await self._receiver.post(encode_notices(notices), _HEADERS)

@@ -29,7 +29,7 @@ from loki_py.model.results import Labels
 from loki_py.ruler.metrics import WriterMetrics
 from loki_py.ruler.receivers import Receiver, RemoteWriteTargets
 from loki_py.ruler.relabel import relabelled
-from loki_py.ruler.sample_files import Closed, Part, SampleFiles, read_parts
+from loki_py.ruler.sample_files import Closed, SampleBatch, SampleFiles, read_parts
 from loki_py.wire.remote_write import compressed, decompressed, encode_samples
 
 REFRESH_NS = 10 * NS_PER_S
@@ -125,7 +125,7 @@ class RemoteWriter:
                 for first in range(0, len(retained), count_max):
                     some = retained[first : first + count_max]
                     request = compressed(encode_samples(some, at_ms=at_ms))
-                    await queue.add(Part(at_ms, len(some), request))
+                    await queue.add(SampleBatch(at_ms, len(some), request))
             except (OSError, ConfigInvalid) as error:
                 self.metrics.ready.labels(tenant).set(0)
                 _log.error("samples are lost", tenant=tenant, error=str(error))
@@ -209,7 +209,7 @@ class _Queue:
         await end_task(self._task)
         self._receiver.close()
 
-    async def add(self, part: Part) -> None:
+    async def add(self, part: SampleBatch) -> None:
         async with self._one_at_a_time:
             self._dropped.inc(await asyncio.to_thread(self._files.add, part))
         self._added.set()
@@ -266,7 +266,7 @@ class _Queue:
                 # A receiver that was away for hours may refuse all that is so old.
                 self._splits = SPLITS_MIN
 
-    async def _send(self, parts: Sequence[Part]) -> bool:
+    async def _send(self, parts: Sequence[SampleBatch]) -> bool:
         """Send with retries; return whether the receiver took any of the samples."""
         count = sum(part.count for part in parts)
         request = b"".join(decompressed(part.request) for part in parts)
@@ -290,7 +290,9 @@ class _Queue:
         self._dropped.inc(count)
         return False
 
-    async def _send_apart(self, parts: Sequence[Part], error: RequestFailed) -> bool:
+    async def _send_apart(
+        self, parts: Sequence[SampleBatch], error: RequestFailed
+    ) -> bool:
         """Send the halves of a request that was refused; return whether any arrived."""
         if len(parts) == 1 or not self._splits:
             count = sum(part.count for part in parts)
@@ -308,7 +310,7 @@ class _Queue:
             return self.config.queue_config.retry_on_http_429
         return not 300 <= error.status < 500
 
-    def _is_too_old(self, parts: Sequence[Part]) -> bool:
+    def _is_too_old(self, parts: Sequence[SampleBatch]) -> bool:
         newest_ms = max(part.at_ms for part in parts)
         return self._clock.now_ns() // _MS - newest_ms > self._age_ms_max
 
@@ -321,7 +323,9 @@ class _Queue:
         )
 
 
-def _requests_of(parts: Sequence[Part], samples_max: int) -> Iterator[Sequence[Part]]:
+def _requests_of(
+    parts: Sequence[SampleBatch], samples_max: int
+) -> Iterator[Sequence[SampleBatch]]:
     """Yield runs of parts with at most this many samples, or with one part."""
     first = count = 0
     for at, part in enumerate(parts):

@@ -26,7 +26,11 @@ from errno import ENOSPC
 from pathlib import Path
 from typing import BinaryIO
 
-from loki_py.base.encoding.framing import Frame, encode_frame, iter_frames_or_damage
+from loki_py.base.encoding.framing import (
+    ValidFrame,
+    encode_frame,
+    iter_frames_or_damage,
+)
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import UnknownVersion
 
@@ -44,7 +48,7 @@ _log = logger_of("ruler")
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class SampleBatch:
     """Samples of one evaluation, as a compressed request."""
 
     at_ms: int
@@ -110,7 +114,7 @@ class SampleFiles:
         numbers = [*(each[0] for each in found), *(int(path.stem) for path in opened)]
         self._number = max(numbers, default=0)
 
-    def add(self, part: Part) -> int:
+    def add(self, part: SampleBatch) -> int:
         """Keep samples; return how many old ones are dropped for them."""
         if self._open is None:
             self._number += 1
@@ -166,7 +170,7 @@ class SampleFiles:
         return self._folder / f"{number}-{count}-{newest_ms}.samples"
 
 
-def read_parts(path: Path) -> Sequence[Part]:
+def read_parts(path: Path) -> Sequence[SampleBatch]:
     """Return the samples of a file; what is damaged is logged and left out.
 
     A torn end is not logged: the process was killed before that write returned.
@@ -175,12 +179,12 @@ def read_parts(path: Path) -> Sequence[Part]:
     """
     parts = []
     for item in iter_frames_or_damage(path.read_bytes(), seed=0):
-        if isinstance(item, Frame):
+        if isinstance(item, ValidFrame):
             if item.kind != _KIND:
                 raise UnknownVersion(f"{path} has frames of kind {item.kind}")
             payload = item.payload.to_pybytes()
             at_ms, count = _HEAD.unpack_from(payload)
-            parts.append(Part(at_ms, count, payload[_HEAD.size :]))
+            parts.append(SampleBatch(at_ms, count, payload[_HEAD.size :]))
         elif not item.torn:
             _log.warning("samples are damaged", file=str(path), at_byte=item.offset)
     return parts

@@ -15,7 +15,7 @@ from loki_py.base.runtime.scheduler import FairSemaphore
 from loki_py.base.runtime.tasks import end_task
 from loki_py.errors import LokiError
 from loki_py.ruler.alert_store import AlertStore, alerts_prefix
-from loki_py.ruler.group_run import Evaluator, GroupRun
+from loki_py.ruler.group_run import GroupRun, RuleContext
 from loki_py.ruler.group_task import GroupTask
 from loki_py.ruler.groups import NamedGroup
 from loki_py.ruler.metrics import GroupMetrics
@@ -42,7 +42,7 @@ Place: TypeAlias = tuple[str, str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class _Looked:
+class _Polled:
     """The groups of a poll, and the tenants whose groups could not be read."""
 
     groups: Mapping[Place, NamedGroup]
@@ -67,7 +67,7 @@ class Ruler:
         self,
         groups: RuleStore,
         store: ObjectStore,
-        evaluator: Evaluator,
+        evaluator: RuleContext,
         metrics: GroupMetrics,
         owns: Callable[[Place], bool | None] | None = None,
     ) -> None:
@@ -107,7 +107,7 @@ class Ruler:
         return [task.run for place, task in self._tasks.items() if place[0] == tenant]
 
     async def _follow(self) -> None:
-        looked = _Looked({}, frozenset())
+        looked = _Polled({}, frozenset())
         poll_ns = self._clock.monotonic_ns()
         while True:
             self._changed.clear()
@@ -154,7 +154,7 @@ class Ruler:
 
     def _look(
         self, tenants: Collection[str], before: Mapping[Place, NamedGroup]
-    ) -> _Looked:
+    ) -> _Polled:
         """Return the groups of these tenants, and others from `before`. Blocking."""
         found = {at: group for at, group in before.items() if at[0] not in tenants}
         unread = set()
@@ -166,9 +166,9 @@ class Ruler:
                 _log.warning("rules cannot be read", tenant=tenant, error=str(error))
             else:
                 found |= {(tenant, *g.place): g for g in groups}
-        return _Looked(found, frozenset(unread))
+        return _Polled(found, frozenset(unread))
 
-    def _take(self, looked: _Looked) -> None:
+    def _take(self, looked: _Polled) -> None:
         """Start, replace and end tasks, so that each group of ours has one."""
         for place, named in looked.groups.items():
             known = self._tasks.get(place)
@@ -186,7 +186,7 @@ class Ruler:
                 self._in_background(self._tasks.pop(place).forget())
         self._forget_tenants(looked)
 
-    def _forget_tenants(self, looked: _Looked) -> None:
+    def _forget_tenants(self, looked: _Polled) -> None:
         """Keep nothing of tenants whose groups are gone, or elsewhere."""
         served = frozenset(place[0] for place in self._tasks)
         for tenant in self._served - served:

@@ -12,7 +12,7 @@ from loki_py.logql.template.gotime import NS, GoTime
 from loki_py.logql.template.replacing import regexp_count, regexp_replaced
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.strings import lowered, title, uppered, url_escaped
-from loki_py.logql.template.values import Duration, Record, Value, type_name
+from loki_py.logql.template.values import Duration, GoStruct, Value, type_name
 
 _SMALL = "munpfazy"
 _LARGE = "kMGTPEZY"
@@ -122,7 +122,7 @@ def _first(found: Value) -> Value:
 
 
 def _of_sample(sample: Value, name: str) -> Value:
-    if not isinstance(sample, Record):
+    if not isinstance(sample, GoStruct):
         raise CallFailed(f"wrong type for value; got {type_name(sample)}")
     return sample.fields[name]
 

@@ -15,7 +15,7 @@ from loki_py.logql.template.nodes import Tree
 from loki_py.logql.template.parser import parse_template
 from loki_py.logql.template.signatures import Signature
 from loki_py.logql.template.template import Execution
-from loki_py.logql.template.values import Record, TextMap, Value
+from loki_py.logql.template.values import GoStruct, TextMap, Value
 from loki_py.model.results import Labels
 from loki_py.ruler.template_functions import ALERT_FUNCTIONS, SAMPLE
 
@@ -48,7 +48,7 @@ def _no_query(text: str) -> Sequence[tuple[Labels, float]]:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class TemplateContext:
     """What templates know besides their alert."""
 
     external_labels: Mapping[str, str] = field(default_factory=dict)
@@ -66,9 +66,9 @@ class TemplateExpander:
     """
 
     rule: str
-    surroundings: Surroundings
+    surroundings: TemplateContext
     at_ns: int
-    results: dict[str, list[Record] | str] = field(default_factory=dict)
+    results: dict[str, list[GoStruct] | str] = field(default_factory=dict)
 
     def expanded(
         self, templates: Mapping[str, str], labels: Labels, value: float
@@ -77,7 +77,7 @@ class TemplateExpander:
         if not any("{{" in text for text in templates.values()):
             return dict(templates)
         around = self.surroundings
-        data = Record(
+        data = GoStruct(
             _DATA,
             {
                 "Labels": TextMap(labels),
@@ -108,7 +108,7 @@ class TemplateExpander:
             raise CallFailed(found)
         return found
 
-    def _run(self, query: str) -> list[Record] | str:
+    def _run(self, query: str) -> list[GoStruct] | str:
         """Return what a query finds, or why it fails."""
         try:
             found = self.surroundings.run_query(query)
@@ -118,12 +118,12 @@ class TemplateExpander:
         if len(found) + sum(map(len, known)) > SERIES_MAX:
             return f"queries find more than {SERIES_MAX} series"
         return [
-            Record(SAMPLE, {"Labels": TextMap(labels), "Value": value})
+            GoStruct(SAMPLE, {"Labels": TextMap(labels), "Value": value})
             for labels, value in found
         ]
 
     def _expanded(
-        self, text: str, data: Record, functions: Mapping[str, Signature]
+        self, text: str, data: GoStruct, functions: Mapping[str, Signature]
     ) -> str:
         name = _NAME_PREFIX + self.rule
         try:

@@ -25,7 +25,7 @@ from loki_py.ruler.evaluation import (
     recorded,
 )
 from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.templates import Surroundings, TemplateExpander
+from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
 EVALUATIONS_MAX = 11_000
 """The most evaluations of a rule."""
@@ -100,7 +100,7 @@ class RuleTrials:
 
     querier: RuleQuerier
     interval_ns: int
-    surroundings: Surroundings
+    surroundings: TemplateContext
 
     async def run(
         self, tenant: str, group: RuleGroup, *, start_ns: int, end_ns: int
@@ -199,7 +199,7 @@ def _samples_in(data: Matrix) -> Iterator[tuple[int, Sequence[Sample]]]:
 
 
 def _replayed(
-    group: RuleGroup, rule: Rule, found: Found, surroundings: Surroundings
+    group: RuleGroup, rule: Rule, found: Found, surroundings: TemplateContext
 ) -> TriedRule:
     """Return what a rule would have made of what its query finds."""
     tried = TriedRule(rule, len(found))

@@ -84,10 +84,10 @@ class Bucket(ObjectStore, Protocol):
     """An object store behind a network.
 
     Attributes:
-        answered_at_start: whether `start` reached it.
+        was_reachable: whether `start` reached it.
     """
 
-    answered_at_start: bool
+    was_reachable: bool
 
     @property
     def is_silent(self) -> bool:

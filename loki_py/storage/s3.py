@@ -145,7 +145,7 @@ class S3Store:
         )
         self._checksum: str = config.put_checksum
         self._client: Any = None
-        self.answered_at_start = False
+        self.was_reachable = False
 
     def start(self) -> None:
         """Make the client; check once whether the bucket is there.
@@ -164,7 +164,7 @@ class S3Store:
                 self._client.list_objects_v2(
                     Bucket=self._config.bucket, Prefix=self._prefix, MaxKeys=1
                 )
-            self.answered_at_start = True
+            self.was_reachable = True
         except StoreRefused:
             raise
         except Unavailable as error:

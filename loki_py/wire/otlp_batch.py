@@ -35,7 +35,7 @@ _TEXT = pa.large_string()
 
 
 @dataclass(frozen=True, slots=True)
-class Resource:
+class OtlpResource:
     """The labels and structured metadata that all records of a resource get."""
 
     labels: LabelSet
@@ -80,7 +80,7 @@ class Attributes:
 
 
 @dataclass(frozen=True, slots=True)
-class Scope:
+class OtlpScope:
     """The log records of one scope, as the decoder has them.
 
     Attributes:
@@ -103,8 +103,8 @@ class Records:
         row_edges, resource_edges: where each request begins, and the last one ends.
     """
 
-    resources: Sequence[Resource]
-    scopes: Sequence[Scope]
+    resources: Sequence[OtlpResource]
+    scopes: Sequence[OtlpScope]
     time_ns: Timestamps
     observed_ns: Timestamps
     body: Texts
@@ -115,7 +115,9 @@ class Records:
     resource_edges: Sequence[int]
 
 
-def resource_of(attributes: Iterable[tuple[str, Any]], rules: OtlpRules) -> Resource:
+def resource_of(
+    attributes: Iterable[tuple[str, Any]], rules: OtlpRules
+) -> OtlpResource:
     labels: dict[str, str] = {}
     metadata: list[tuple[str, str]] = []
     for name, value in attributes:
@@ -127,7 +129,7 @@ def resource_of(attributes: Iterable[tuple[str, Any]], rules: OtlpRules) -> Reso
             case OtlpAction.METADATA:
                 metadata += flattened(name, value)
 
-    return Resource(LabelSet.of(labels), tuple(metadata))
+    return OtlpResource(LabelSet.of(labels), tuple(metadata))
 
 
 def scope_metadata_of(
@@ -165,7 +167,7 @@ def pushes_of(
     if len(now_ns) > 1:
         check_distinct_names(labels)
         # Before one request's names become columns over the rows of all.
-        groups: list[Resource | Scope] = [*records.resources, *scopes]
+        groups: list[OtlpResource | OtlpScope] = [*records.resources, *scopes]
         check_distinct_names({name for each in groups for name, _ in each.metadata})
     scope = np.repeat(np.arange(len(scopes)), [len(each.records) for each in scopes])
     resource = np.array([each.resource for each in scopes])[scope]
@@ -205,7 +207,7 @@ def _decimal(numbers: Rows) -> Texts | None:
 
 
 def _shared_columns(
-    groups: Sequence[Resource | Scope], index: Rows
+    groups: Sequence[OtlpResource | OtlpScope], index: Rows
 ) -> Iterator[tuple[str, Texts]]:
     """Yield a column per metadata name, in which row i is from `groups[index[i]]`."""
     given = [dict(each.metadata) for each in groups]

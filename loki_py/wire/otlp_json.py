@@ -21,15 +21,15 @@ from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
     SEVERITY_TEXT,
     Attributes,
+    OtlpScope,
     Pairs,
     Records,
-    Scope,
     resource_of,
     scope_metadata_of,
 )
 from loki_py.wire.otlp_json_forms import (
     Attribute,
-    Record,
+    LogRecord,
     Request,
     Value,
     read_request,
@@ -81,8 +81,8 @@ def _records_of(request: Request, rules: OtlpRules) -> Records:
             if scope := logs.scope:
                 fields = scope.name, scope.version, scope.dropped_attributes_count
                 metadata = scope_metadata_of(_pairs_of(scope.attributes), fields, rules)
-            scopes.append(Scope(position, metadata, logs.log_records or ()))
-    records: list[Record] = [record for each in scopes for record in each.records]
+            scopes.append(OtlpScope(position, metadata, logs.log_records or ()))
+    records: list[LogRecord] = [record for each in scopes for record in each.records]
     bodies = [
         (record.body and record.body.string_value) or text_of(_python_of(record.body))
         for record in records
@@ -112,7 +112,7 @@ def _records_of(request: Request, rules: OtlpRules) -> Records:
     )
 
 
-def _attributes_of(records: Sequence[Record]) -> Attributes:
+def _attributes_of(records: Sequence[LogRecord]) -> Attributes:
     lists = [record.attributes or () for record in records]
     attributes = [attribute for each in lists for attribute in each]
     values = ["" if a.value is None else a.value.string_value for a in attributes]

@@ -172,7 +172,7 @@ class _Body(Value):
     pass
 
 
-class Record(_Message):
+class LogRecord(_Message):
     time_unix_nano: _Time | None = None
     observed_time_unix_nano: _Time | None = None
     severity_number: _Severity | None = None
@@ -195,7 +195,7 @@ class _Scope(_Message):
 
 class _ScopeLogs(_Message):
     scope: _Scope | None = None
-    log_records: list[Record] | None = None
+    log_records: list[LogRecord] | None = None
     schema_url: str | None = None
 
 
@@ -215,7 +215,7 @@ class Request(_Message):
     resource_logs: list[_ResourceLogs] | None = None
 
 
-_HOLDING_LINES = (Request, _ResourceLogs, _ScopeLogs, Record, _Body)
+_HOLDING_LINES = (Request, _ResourceLogs, _ScopeLogs, LogRecord, _Body)
 _DECODER = msgspec.json.Decoder(float_hook=_decimal)
 _USUAL_NAMES = {
     name.encode(): f'"{usual}":'.encode()

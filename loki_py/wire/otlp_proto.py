@@ -25,10 +25,10 @@ from loki_py.wire.label_text import check_count
 from loki_py.wire.otlp_batch import (
     SEVERITY_TEXT,
     Attributes,
+    OtlpResource,
+    OtlpScope,
     Pairs,
     Records,
-    Resource,
-    Scope,
     Texts,
     resource_of,
     scope_metadata_of,
@@ -92,7 +92,7 @@ class OtlpProtoDecoder:
 
     def __init__(self) -> None:
         self._rules = OtlpRules()
-        self._resources: dict[bytes, Resource] = {}
+        self._resources: dict[bytes, OtlpResource] = {}
 
     def decode_all(self, bodies: Sequence[bytes], rules: OtlpRules) -> Records:
         """Return the records of uncompressed bodies, which may have none.
@@ -109,14 +109,16 @@ class OtlpProtoDecoder:
         except DecodeError as error:
             raise ValidationFailed(f"proto: {error}") from None
 
-    def _records(self, body: bytes, columns: "_Columns", rules: OtlpRules) -> Records:
+    def _records(
+        self, body: bytes, columns: "_RecordColumns", rules: OtlpRules
+    ) -> Records:
         if rules != self._rules or len(self._resources) >= RESOURCES_CACHED_MAX:
             self._rules, self._resources = rules, {}
         resources = [self._resource(body[a:b], rules) for a, b in columns.resources]
         messages = [body[start:end] for start, end, _, _ in columns.scopes]
         metadata = {each: _scope_metadata(each, rules) for each in set(messages)}
         scopes = [
-            Scope(resource, metadata[message], range(rows))
+            OtlpScope(resource, metadata[message], range(rows))
             for message, (_, _, resource, rows) in zip(
                 messages, columns.scopes, strict=True
             )
@@ -133,7 +135,7 @@ class OtlpProtoDecoder:
             *(columns.row_edges, columns.resource_edges),
         )
 
-    def _resource(self, message: bytes, rules: OtlpRules) -> Resource:
+    def _resource(self, message: bytes, rules: OtlpRules) -> OtlpResource:
         known = self._resources.get(message)
         if known is None:
             pairs = _pairs_of(_ResourceMessage.FromString(message).attributes)
@@ -175,7 +177,7 @@ def _value_of(message: Any) -> Any:
             return getattr(message, kind)
 
 
-class _Columns(NamedTuple):
+class _RecordColumns(NamedTuple):
     """What the kernel found in n records; see `struct otlp`."""
 
     resources: list[list[int]]
@@ -194,7 +196,7 @@ class _Columns(NamedTuple):
 
 def _columns_of(
     body: bytes, bodies: Sequence[bytes], room: Sequence[int] = ()
-) -> _Columns:
+) -> _RecordColumns:
     """Decode the joined bodies; `room` has the numbers of COUNTS_MAX if known."""
     size = len(body)
     limits = zip(_ITEM_BYTES, COUNTS_MAX.values(), strict=True)
@@ -221,7 +223,7 @@ def _columns_of(
         return _columns_of(body, bodies, counts)
     resources, scopes, rows, pairs = counts
     lengths = rows, len(_STRINGS) * rows, pairs, pairs
-    return _Columns(
+    return _RecordColumns(
         found[0].reshape(-1, 2)[:resources].tolist(),
         found[1].reshape(-1, 4)[:scopes].tolist(),
         found[2].reshape(-1, 5)[:rows].T.copy(),

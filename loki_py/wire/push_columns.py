@@ -32,7 +32,7 @@ _MALFORMED, _TIME_OUT_OF_RANGE = 1, 2
 _NO_TEXTS = pa.array([], pa.large_string())
 
 
-class Columns(NamedTuple):
+class PushColumns(NamedTuple):
     """The entries of some bodies, and the bytes of each stream's labels.
 
     Attributes:
@@ -63,7 +63,7 @@ def ends_of(bodies: Sequence[bytes]) -> bytes:
 
 def columns_of(
     bodies: Sequence[bytes], form: Literal["json", "proto"], room: Sequence[int] = ()
-) -> Columns | None:
+) -> PushColumns | None:
     """Return the entries of all bodies; None if one is malformed, or unusual JSON.
 
     Args:
@@ -96,7 +96,7 @@ def columns_of(
         return columns_of(bodies, form, found)
     start, end, stream_rows = stream[: 3 * streams].reshape(-1, 3).T
     line, name, value = map(copied_texts, texts[::2], texts[1::2], (rows, pairs, pairs))
-    return Columns(
+    return PushColumns(
         [body[a:b] for a, b in zip(start.tolist(), end.tolist(), strict=True)],
         np.arange(streams, dtype=np.uint32).repeat(stream_rows),
         time[:rows].copy(),

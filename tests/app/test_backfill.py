@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry
 from test_permanent_deletion import API, HOUR, Store
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import PushAnswer
+from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import backfill
 from loki_py.distributor.metrics import DistributorMetrics
@@ -95,7 +95,7 @@ async def test_backfill_pauses_only_while_live_pushes_arrive(monkeypatch):
     class Sink:
         async def push(self, tenant, batch):
             clock.advance(100_000_000)
-            return PushAnswer()
+            return PushResult()
 
     async def sleep(seconds):
         pauses.append(seconds)

@@ -29,7 +29,7 @@ class TrialStorage(StorageConfig):
 
 
 class TrialBucket(MemoryStore):
-    answered_at_start, is_silent = True, False
+    was_reachable, is_silent = True, False
 
     def start(self):
         pass

@@ -7,7 +7,7 @@ import uvicorn
 from uvicorn.server import ServerState
 
 from loki_py.api.push.handler import IDLE_KEY
-from loki_py.app.http_protocol import HttpProtocol, Patience
+from loki_py.app.http_protocol import ClientTimeouts, HttpProtocol
 
 REQUEST = b"GET /ready HTTP/1.1\r\nHost: x\r\n\r\n"
 UPGRADE = (
@@ -113,7 +113,7 @@ def protocol(loop, transport):
     )
     config.load()
     protocol = HttpProtocol(
-        Patience(READ_S, WRITE_S),
+        ClientTimeouts(READ_S, WRITE_S),
         config=config,
         server_state=ServerState(),
         app_state={},

@@ -228,7 +228,7 @@ async def test_holder_that_leaves_for_good_need_not_sign(world):
     await a.ring.forget("b")
     await a.repair()
 
-    await c.member.leave(for_good=True)
+    await c.member.leave(permanently=True)
     await a.repair()
 
     assert set((await a.look()).keys) == {"a"}
@@ -379,7 +379,7 @@ async def test_process_that_was_replaced_does_not_take_its_key_back(world):
 async def test_restored_store_learns_of_holders_and_markers_again(world):
     a, b, _ = await world.start("abc")
     snapshot = world.kv.snapshot()
-    await b.member.leave(for_good=True)
+    await b.member.leave(permanently=True)
     await world.start("d")
     [c] = await world.start("c", disk="new")
     for each in (a, c):
@@ -408,11 +408,11 @@ async def test_flush_that_fails_gives_nothing_up_and_may_be_tried_again(world):
     [a] = await world.start("a")
     a.ingester.error = Unavailable("no bucket")
     with pytest.raises(Unavailable):
-        await a.member.leave(for_good=True)
+        await a.member.leave(permanently=True)
     assert set((await a.look()).holders) == {"a"}
     a.ingester.error = None
 
-    await a.member.leave(for_good=True)
+    await a.member.leave(permanently=True)
 
     assert not (await a.look()).holders
 
@@ -426,7 +426,7 @@ async def test_release_outlasts_a_short_outage_of_the_store(world, monkeypatch):
         return 0
 
     monkeypatch.setattr(own_holder, "backoff_s", pause)
-    await a.member.leave(for_good=True)
+    await a.member.leave(permanently=True)
 
     assert not (await a.look()).holders
 
@@ -439,7 +439,7 @@ async def test_old_copy_that_leaves_before_it_has_joined_still_starts_a_repair(w
     copy = Process(world, "b", disk="backup")
     await copy.lifecycler.beat()
 
-    await copy.member.leave(for_good=True)
+    await copy.member.leave(permanently=True)
 
     assert await a.running() == [("b", "old_copy", ("a",))]
 
@@ -517,7 +517,7 @@ async def test_process_that_hears_of_a_restore_late_brings_nobody_back(world):
     world.clock.advance(1)
     world.kv.restore()
     await a.update()
-    await b.member.leave(for_good=True)
+    await b.member.leave(permanently=True)
     world.clock.advance(CORRECTING_NS + 1)
 
     await late.look()

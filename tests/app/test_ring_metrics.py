@@ -7,7 +7,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.api.admin.ring_pages import Rings
 from loki_py.app.ring_metrics import register_ring_metrics
-from loki_py.app.wiring import AloneView
+from loki_py.app.wiring import SingleProcessRing
 from loki_py.ring.desc import InstanceDesc, InstanceState, RingDesc
 from loki_py.ring.status import ClusterStatus, PossibleLoss, Release, RunningRepair
 
@@ -20,7 +20,7 @@ def instance(name, state, *, seen_ns):
 
 def test_members_are_counted_by_state_and_the_silent_as_unhealthy():
     registry = CollectorRegistry()
-    view = AloneView(instance("x", InstanceState.ACTIVE, seen_ns=0))
+    view = SingleProcessRing(instance("x", InstanceState.ACTIVE, seen_ns=0))
     view.shown = RingDesc()
     register_ring_metrics(registry, Rings({"ingester": view}, HEARTBEAT_NS))
 

@@ -43,7 +43,7 @@ def lines_of(app):
     ]
 
 
-async def answer_to(client, path, **asked):
+async def response_to(client, path, **asked):
     answer = await client.get(f"/loki/api/v1/{path}", params=asked)
     return answer.json()["data"]["result"]
 
@@ -55,7 +55,7 @@ def labels_of(series):
 @pytest.mark.parametrize("query", QUERIES)
 async def test_ranges_and_instants_agree(client, query):
     span = {"start": TIMES[0], "end": TIMES[-1], "step": "60s"}
-    matrix = await answer_to(client, "query_range", query=query, **span)
+    matrix = await response_to(client, "query_range", query=query, **span)
     found = {time_ns: {} for time_ns in TIMES}
     for series in matrix:
         for seconds, value in series["values"]:
@@ -63,5 +63,5 @@ async def test_ranges_and_instants_agree(client, query):
 
     assert any(found.values())
     for time_ns in TIMES:
-        vector = await answer_to(client, "query", query=query, time=time_ns)
+        vector = await response_to(client, "query", query=query, time=time_ns)
         assert found[time_ns] == {labels_of(each): each["value"][1] for each in vector}

@@ -43,7 +43,7 @@ def answering(monkeypatch) -> FakeStore:
     return store
 
 
-def streams_answer(*streams):
+def streams_response(*streams):
     """Return an answer of [(labels, [(ns, line, extra), …]), …]."""
     return {
         "status": "success",
@@ -59,5 +59,5 @@ def streams_answer(*streams):
     }
 
 
-def samples_answer(kind, result):
+def samples_response(kind, result):
     return {"status": "success", "data": {"resultType": kind, "result": result}}

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import polars as pl
 import pyarrow as pa
 import pytest
-from client.fake_store import answering, samples_answer, streams_answer
+from client.fake_store import answering, samples_response, streams_response
 
 from loki_py.client import Client, Entry, RequestFailed
 from loki_py.client.answers import WrongKind
@@ -173,7 +173,7 @@ def test_pauses_grow_up_to_a_bound_and_heed_the_server():
 
 def test_entries_come_newest_first_with_their_metadata(store, client):
     store.answers = [
-        streams_answer(
+        streams_response(
             ({"app": "a"}, [(T, "one", {}), (T + 2, "three", {})]),
             (
                 {"app": "b"},
@@ -202,8 +202,8 @@ def test_pages_share_a_moment_without_repeating_or_losing_entries(store, client)
     one = [(T, "a", {}), (T + 1, "b", {}), (T + 1, "c", {})]
     two = [(T + 1, "b", {}), (T + 1, "c", {}), (T + 1, "d", {}), (T + 2, "e", {})]
     store.answers = [
-        streams_answer(({"app": "a"}, one)),
-        streams_answer(({"app": "a"}, two)),
+        streams_response(({"app": "a"}, one)),
+        streams_response(({"app": "a"}, two)),
     ]
 
     found = client.query(
@@ -217,8 +217,8 @@ def test_pages_share_a_moment_without_repeating_or_losing_entries(store, client)
 
 def test_limit_ends_the_pages(store, client):
     store.answers = [
-        streams_answer(({"app": "a"}, [(T + 5, "e", {}), (T + 4, "d", {})])),
-        streams_answer(({"app": "a"}, [(T + 4, "d", {}), (T + 3, "c", {})])),
+        streams_response(({"app": "a"}, [(T + 5, "e", {}), (T + 4, "d", {})])),
+        streams_response(({"app": "a"}, [(T + 4, "d", {}), (T + 3, "c", {})])),
     ]
 
     found = client.query('{app="a"}', start=T, end=T + 9, limit=3, page_entries=2)
@@ -229,7 +229,7 @@ def test_limit_ends_the_pages(store, client):
 
 def test_entries_become_a_table_of_labels(store, client):
     store.answers = [
-        streams_answer(
+        streams_response(
             (
                 {"app": "a", "line": "7"},
                 [
@@ -255,7 +255,7 @@ def test_entries_become_a_table_of_labels(store, client):
 def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
     extra = {"structuredMetadata": {"pod": "p"}}
     store.answers = [
-        streams_answer(
+        streams_response(
             ({"pod": "label"}, [(T, "one", {})]), ({"app": "b"}, [(T, "two", extra)])
         )
     ]
@@ -266,7 +266,7 @@ def test_a_name_that_is_label_and_metadata_is_one_column(store, client):
 
 
 def test_no_entries_are_a_table_too(store, client):
-    store.answers = [streams_answer()]
+    store.answers = [streams_response()]
 
     table = client.query("{}", start=T, end=T + 9).to_arrow()
 
@@ -276,7 +276,7 @@ def test_no_entries_are_a_table_too(store, client):
 
 def test_entries_become_a_pandas_frame(store, client):
     pytest.importorskip("pandas")
-    store.answers = [streams_answer(({"app": "a"}, [(T, "one", {})]))]
+    store.answers = [streams_response(({"app": "a"}, [(T, "one", {})]))]
 
     frame = client.query("{}", start=T, end=T + 9).to_pandas()
 
@@ -294,7 +294,7 @@ def test_entries_become_a_pandas_frame(store, client):
     ],
 )
 def test_samples_are_read_whatever_their_kind(store, client, kind, result, expected):
-    store.answers = [samples_answer(kind, result)]
+    store.answers = [samples_response(kind, result)]
 
     found = client.query_instant("1 + 1")
 
@@ -304,14 +304,14 @@ def test_samples_are_read_whatever_their_kind(store, client, kind, result, expec
 
 
 def test_a_metric_query_in_the_place_of_a_log_query_is_said(store, client):
-    store.answers = [samples_answer("matrix", [])]
+    store.answers = [samples_response("matrix", [])]
 
     with pytest.raises(WrongKind, match="query_samples"):
         client.query("rate({}[1m])")
 
 
 def test_step_and_time_are_sent_exactly(store, client):
-    store.answers = [samples_answer("matrix", []), samples_answer("vector", [])]
+    store.answers = [samples_response("matrix", []), samples_response("vector", [])]
 
     client.query_samples("q", start=T, end=T + 9, step=timedelta(milliseconds=1500))
     client.query_instant("q", at=datetime(2026, 1, 1, 0, 0, 0, 1, tzinfo=UTC))

@@ -7,7 +7,7 @@ import json
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from client.fake_store import streams_answer
+from client.fake_store import streams_response
 from websockets.asyncio.server import serve
 
 from loki_py.client import Client, Entry, RequestFailed
@@ -19,7 +19,7 @@ T = 1_767_225_600_000_000_000
 
 
 def frame(*streams, dropped=0):
-    told = streams_answer(*streams)["data"]
+    told = streams_response(*streams)["data"]
     entry = {"timestamp": str(T), "labels": {"app": "a"}}
     return json.dumps(
         {
@@ -73,7 +73,7 @@ def stored(monkeypatch):
         asked = parse_qs(urlsplit(path).query)
         start_ns, limit = int(asked["start"][0]), int(asked["limit"][0])
         found = [(ns, line, {}) for ns, line in entries if ns >= start_ns][:limit]
-        return json.dumps(streams_answer(({"app": "a"}, found))).encode()
+        return json.dumps(streams_response(({"app": "a"}, found))).encode()
 
     monkeypatch.setattr(Connections, "_request_once", answer)
     return entries

@@ -9,7 +9,7 @@ from fakes.memory_kv import MemoryKv
 
 from loki_py.app.installation import id_in_directory
 from loki_py.compaction import installations
-from loki_py.compaction.retention_rules import RulesInForce
+from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.ring.identity import id_in_cluster
 
@@ -288,7 +288,7 @@ async def test_installation_that_is_gone_stops_holding(world, end):
 )
 def test_rules_are_shorter_if_any_stream_may_lose_entries(ours, theirs, is_shorter):
     own, other = (
-        RulesInForce(StaticOverrides(Limits.from_mapping(each)))()
+        ActiveRetentionRules(StaticOverrides(Limits.from_mapping(each)))()
         for each in (ours, theirs)
     )
 
@@ -297,7 +297,7 @@ def test_rules_are_shorter_if_any_stream_may_lose_entries(ours, theirs, is_short
 
 def test_a_lower_share_of_the_disk_is_shorter():
     limited, unlimited = (
-        RulesInForce(StaticOverrides(), share)() for share in (0.5, 0)
+        ActiveRetentionRules(StaticOverrides(), share)() for share in (0.5, 0)
     )
 
     assert limited.is_shorter_than(unlimited, "t")

@@ -45,7 +45,7 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
 
 
 async def count_of(reader):
-    reader.index.look_again()
+    reader.index.refresh_listing()
     return (await reader.select("t", ALL)).chunks_matched
 
 

@@ -18,7 +18,7 @@ from loki_py.compaction.rewrite import Rewriter
 from loki_py.config.units import DAY_NS
 from loki_py.index.files import PackEntry, decode_index_file, encode_index_file
 from loki_py.model.batch import METADATA_COLUMNS_MAX
-from loki_py.model.tombstones import NO_REMOVALS
+from loki_py.model.tombstones import NO_TOMBSTONES
 from loki_py.scan.spec import Columns
 
 HOUR = DAY_NS // 24
@@ -34,7 +34,7 @@ def merged(store, folder, *, pack_bytes=1 << 30):
         packs.append(Pack.open(pa.py_buffer(path.read_bytes())))
         return str(len(packs))
 
-    removals = NO_REMOVALS.over(stored.streams)
+    removals = NO_TOMBSTONES.over(stored.streams)
     rewriter = Rewriter(
         store, "t", "c", folder, upload, stored.streams, removals, pack_bytes
     )

@@ -146,7 +146,7 @@ def batch(folder=HERE):
     )
 
 
-def units_of(whole, scan, *, rows_max=1000):
+def fragment_source_of(whole, scan, *, rows_max=1000):
     """Return what a reader would find for the scan, in units of some rows."""
     rows = np.flatnonzero(selected(whole, scan))
     units = [

@@ -30,7 +30,7 @@ async def served(folder, overrides, *assignments):
     await wired.lifecycle.stop()
 
 
-async def answer_to(client, step, scenario):
+async def response_to(client, step, scenario):
     """Return what came back, with marks for what differs from run to run."""
     answer = await client.request(
         step["method"],

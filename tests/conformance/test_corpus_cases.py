@@ -2,7 +2,7 @@
 
 import functools
 
-import answers
+import comparison
 import corpus
 import pytest
 from replay import error_text, same
@@ -33,7 +33,9 @@ def whole(folder=corpus.HERE):
 )
 def test_answer_is_the_recorded_one(case):
     """Status, labels, lines and numbers are those of the reference."""
-    got = answers.answer(whole(), corpus.units_of, case["path"], case["params"])
+    got = comparison.answer(
+        whole(), corpus.fragment_source_of, case["path"], case["params"]
+    )
 
     expected = (case["status"], case["body"])
     assert same(expected, got, case["params"].get("query", ""), case["path"]) is None
@@ -45,7 +47,9 @@ def test_answer_is_the_recorded_one(case):
 def test_answer_to_odd_data_is_the_recorded_one(case):
     """Of the second corpus, whose data has escapes, empty values, NaN, equal times."""
     data = whole(corpus.MORE)
-    got = answers.answer(data, corpus.units_of, case["path"], case["params"])
+    got = comparison.answer(
+        data, corpus.fragment_source_of, case["path"], case["params"]
+    )
 
     expected = (case["status"], case["body"])
     assert same(expected, got, case["params"].get("query", ""), case["path"]) is None
@@ -56,7 +60,9 @@ def test_error_texts_are_the_recorded_ones():
     wrong = []
     errors = [case for case in CASES if case["status"] >= 400]
     for case in errors:
-        got = answers.answer(whole(), corpus.units_of, case["path"], case["params"])
+        got = comparison.answer(
+            whole(), corpus.fragment_source_of, case["path"], case["params"]
+        )
         if error_text(case["body"]) != error_text(got[1]):
             wrong.append((case["params"]["query"], error_text(got[1])))
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from conformance import replay_steps
-from conformance.served_steps import answer_to, served, steps_in
+from conformance.served_steps import response_to, served, steps_in
 
 STEPS = Path(__file__).parent / "steps"
 OVERRIDES = """\
@@ -46,7 +46,7 @@ async def test_answers_are_those_of_loki(client, name):
     """Where ours is another on purpose, the step has it as `also`."""
     scenario, steps = steps_in(STEPS / f"{name}.jsonl")
     for number, step in enumerate(steps, 1):
-        got = await answer_to(client, step, scenario)
+        got = await response_to(client, step, scenario)
 
         wanted = [step, *step.get("also", [])]
         assert unordered(got) in [

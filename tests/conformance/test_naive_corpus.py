@@ -1,9 +1,9 @@
 """The naive evaluator, which random tests trust, against the recorded corpus."""
 
-import answers
+import comparison
 import corpus
 import pytest
-from naive.evaluate import QueryFailed, Question, answer
+from naive.evaluate import QueryCase, QueryFailed, answer
 from naive.rows import Entry
 from replay import same
 from test_corpus_cases import CASES
@@ -27,24 +27,24 @@ REFUSED_BEFORE = (
 def leaf_spec_of(path, params):
     expr = parse(params["query"])
     if path.endswith("/query"):
-        return Question(expr, 0, int(params["time"]), instant=True)
+        return QueryCase(expr, 0, int(params["time"]), instant=True)
     start_ns, end_ns = int(params["start"]), int(params["end"])
-    step_ns = answers.seconds_ns(params.get("step", "0"))
-    return Question(
+    step_ns = comparison.seconds_ns(params.get("step", "0"))
+    return QueryCase(
         expr,
         start_ns,
         end_ns,
-        step_ns or max((end_ns - start_ns) // answers.SECOND_NS // 250, 1) * 10**9,
+        step_ns or max((end_ns - start_ns) // comparison.SECOND_NS // 250, 1) * 10**9,
         int(params.get("limit", 100)),
         forward=params.get("direction", "backward").lower() == "forward",
-        interval_ns=answers.seconds_ns(params.get("interval", "0")),
+        interval_ns=comparison.seconds_ns(params.get("interval", "0")),
     )
 
 
 def body_of(question, found):
     """Return the JSON that a client would see."""
     if isinstance(found, float):
-        value = [question.end_ns / 1e9, answers.number(found)]
+        value = [question.end_ns / 1e9, comparison.number(found)]
         return {"resultType": "scalar", "result": value}
     result = []
     for labels, value in found.items():
@@ -53,10 +53,10 @@ def body_of(question, found):
             values = [[str(when), line] for when, line in value]
             result.append({"stream": dict(labels), "values": values})
         elif question.instant:
-            point = [question.end_ns / 1e9, answers.number(value)]
+            point = [question.end_ns / 1e9, comparison.number(value)]
             result.append({**name, "value": point})
         else:
-            points = [[t / 1e9, answers.number(v)] for t, v in value.items()]
+            points = [[t / 1e9, comparison.number(v)] for t, v in value.items()]
             result.append({**name, "values": points})
     kind = "vector" if question.instant else "matrix"
     kind = "streams" if isinstance(question.expr, ast.LogQuery) else kind

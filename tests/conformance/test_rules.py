@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from conformance import replay_steps
-from conformance.served_steps import answer_to, served, steps_in
+from conformance.served_steps import response_to, served, steps_in
 
 STEPS = Path(__file__).parent / "rules"
 EVALUATED = ["templates", "evaluation-errors", "edits", "alert-states"]
@@ -33,7 +33,7 @@ async def differences(client, name):
     for number, step in enumerate(steps, 1):
         # What takes effect with an evaluation is asked until it has.
         for _ in range(1 + int(step.get("within_s", 0) / 0.2)):
-            got = await answer_to(client, step, scenario)
+            got = await response_to(client, step, scenario)
             wrong = replay_steps.differences(step, got, exact=False)
             if not wrong:
                 break

@@ -10,7 +10,7 @@ from fakes.push_bodies import push_body_of
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import Discard, PushAnswer
+from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.metrics import DistributorMetrics
 from loki_py.distributor.preparation import PART_ROWS_MAX
@@ -41,7 +41,7 @@ class FakeIngester:
 
     async def push(self, tenant, batch):
         self.batches.append((tenant, batch))
-        return PushAnswer(self.rejected, self.discards)
+        return PushResult(self.rejected, self.discards)
 
     def rows(self):
         """Return (labels, ns, line, metadata without the level) of what is kept."""

@@ -10,7 +10,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import Discard, PushAnswer
+from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor import groups, preparation
 from loki_py.distributor.groups import (
@@ -194,7 +194,7 @@ class Store:
     """A distributor whose ingester records its batches and responds as it is told."""
 
     def __init__(self, response=None, **limits):
-        self.batches, self.response = [], response or PushAnswer()
+        self.batches, self.response = [], response or PushResult()
         self.registry = CollectorRegistry()
         self.distributor = Distributor(
             self,
@@ -287,7 +287,7 @@ async def test_push_over_the_rate_is_refused_alone():
 
 
 async def test_refusals_of_the_ingester_reach_the_push_they_concern():
-    store = Store(PushAnswer({1: LimitExceeded("too fast")}, [Discard("r", 1, 1, 1)]))
+    store = Store(PushResult({1: LimitExceeded("too fast")}, [Discard("r", 1, 1, 1)]))
 
     good, error = await store.together(push_of((A, "x")), push_of((B, "y"), (A, "z")))
 

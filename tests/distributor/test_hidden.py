@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.config.units import DAY_NS, HOUR_NS
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.store import DeleteStore
 from loki_py.distributor import hidden
 from loki_py.distributor.hidden import HiddenEntries
@@ -30,7 +30,7 @@ async def store(monkeypatch):
     )
     clock.advance(HOUR_NS)
     overrides = StaticOverrides(Limits.from_mapping({"retention_period": "7d"}))
-    removals = RemovalsInForce(requests, overrides, clock)
+    removals = ActiveTombstones(requests, overrides, clock)
     sink = HiddenEntries(FakeIngester(), removals, DistributorMetrics(registry), clock)
     logged = []
     log = SimpleNamespace(warning=lambda _, **fields: logged.append(fields))

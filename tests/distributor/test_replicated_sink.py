@@ -7,7 +7,7 @@ from fakes.ingesters import FakeIngester, batch_of
 from fakes.rings import joined
 from prometheus_client import CollectorRegistry
 
-from loki_py.cluster.protocols import Discard, PushAnswer
+from loki_py.cluster.protocols import Discard, PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.busy_streams import BusyStreams
 from loki_py.distributor.replicated import (
@@ -69,7 +69,7 @@ async def test_push_is_answered_without_the_slowest():
     cluster.ingesters[1].hangs = True
 
     async with asyncio.timeout(1):
-        assert await cluster.push() == PushAnswer()
+        assert await cluster.push() == PushResult()
 
 
 async def test_push_fails_when_two_of_three_fail():
@@ -89,7 +89,7 @@ async def test_what_a_majority_refuses_is_refused():
     """Rules of the ingesters reach the client as they do from one."""
     cluster = Cluster()
     for ingester in cluster.ingesters[:2]:
-        ingester.answer = PushAnswer({3: LimitExceeded("too fast")})
+        ingester.answer = PushResult({3: LimitExceeded("too fast")})
     answer = await cluster.push()
 
     assert list(answer.rejected) == [3]
@@ -114,7 +114,7 @@ async def test_break_in_a_client_is_a_failure_of_that_instance():
     cluster = Cluster()
     cluster.ingesters[0].error = ZeroDivisionError()
 
-    assert await cluster.push() == PushAnswer()
+    assert await cluster.push() == PushResult()
 
 
 def test_tokens_are_those_of_the_streams():
@@ -129,7 +129,7 @@ def test_tokens_are_those_of_the_streams():
 
 def limited(*discards):
     """Return an answer that refuses the streams of some discards."""
-    return PushAnswer({d.stream: LimitExceeded("too many") for d in discards}, discards)
+    return PushResult({d.stream: LimitExceeded("too many") for d in discards}, discards)
 
 
 async def test_what_replicas_discard_is_told_once():
@@ -151,7 +151,7 @@ async def test_what_one_replica_alone_discards_is_not_discarded():
 
     answer = await cluster.push()
 
-    assert answer == PushAnswer()
+    assert answer == PushResult()
 
 
 @pytest.mark.parametrize("enabled", [True, False])

@@ -9,7 +9,7 @@ from fakes.rings import instance, joined
 
 from loki_py.cluster.protocols import InstanceLost
 from loki_py.distributor.replication import (
-    Outcome,
+    QuorumOutcome,
     QuorumTracker,
     check_enough_replicas,
     route,
@@ -93,25 +93,25 @@ def test_every_row_goes_to_as_many_instances_as_the_factor_says():
 def test_one_failure_of_three_still_reaches_quorum():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
-    assert tracker.fail(a, DOWN) is Outcome.PENDING
-    assert tracker.ack(b, {}) is Outcome.PENDING
-    assert tracker.ack(c, {}) is Outcome.REACHED
+    assert tracker.fail(a, DOWN) is QuorumOutcome.PENDING
+    assert tracker.ack(b, {}) is QuorumOutcome.PENDING
+    assert tracker.ack(c, {}) is QuorumOutcome.REACHED
 
 
 def test_quorum_does_not_wait_for_the_slowest():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {})
-    assert tracker.ack(b, {}) is Outcome.REACHED
-    assert tracker.fail(c, DOWN) is Outcome.REACHED
+    assert tracker.ack(b, {}) is QuorumOutcome.REACHED
+    assert tracker.fail(c, DOWN) is QuorumOutcome.REACHED
 
 
 def test_two_failures_of_three_lose_the_push():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.fail(a, DOWN)
-    assert tracker.fail(b, DOWN) is Outcome.LOST
-    assert tracker.ack(c, {}) is Outcome.LOST
+    assert tracker.fail(b, DOWN) is QuorumOutcome.LOST
+    assert tracker.ack(c, {}) is QuorumOutcome.LOST
     assert "i0: down, i1: down" in str(tracker.error())
 
 
@@ -119,7 +119,7 @@ def test_error_names_each_instance_once_and_says_who_is_not_there():
     """Of three replicas the ring has two; one of these was lost."""
     tracker, (a, _) = tracked(routed([0, 50], [0, 1], count=2))
 
-    assert tracker.fail(a, InstanceLost("i0", "timed out")) is Outcome.LOST
+    assert tracker.fail(a, InstanceLost("i0", "timed out")) is QuorumOutcome.LOST
     assert str(tracker.error()) == (
         "2 of 2 streams were not stored by a quorum of 3 replicas, 1 of which the "
         "ring does not have: i0: timed out"
@@ -130,8 +130,8 @@ def test_majority_that_refuses_makes_a_rejection():
     tracker, (a, b, c) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: REFUSED})
-    assert tracker.fail(b, DOWN) is Outcome.PENDING
-    assert tracker.ack(c, {0: REFUSED}) is Outcome.REJECTED
+    assert tracker.fail(b, DOWN) is QuorumOutcome.PENDING
+    assert tracker.ack(c, {0: REFUSED}) is QuorumOutcome.REJECTED
     assert tracker.refusals == {0: REFUSED}
 
 
@@ -140,12 +140,12 @@ def test_refusal_by_a_minority_is_no_rejection():
 
     tracker.ack(a, {0: REFUSED})
     tracker.ack(b, {})
-    assert tracker.ack(c, {}) is Outcome.REACHED
+    assert tracker.ack(c, {}) is QuorumOutcome.REACHED
     assert not tracker.refusals
 
 
 @pytest.mark.parametrize(
-    ("other", "outcome"), [({}, Outcome.REJECTED), (None, Outcome.LOST)]
+    ("other", "outcome"), [({}, QuorumOutcome.REJECTED), (None, QuorumOutcome.LOST)]
 )
 def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
     other, outcome
@@ -153,7 +153,7 @@ def test_one_refusal_of_two_is_a_rejection_if_both_have_the_other_entries(
     """A retry would be refused again, so the client must not get a 5xx."""
     tracker, (a, b) = tracked(routed([0], [0], rf=2), rf=2)
 
-    assert tracker.ack(a, {0: REFUSED}) is Outcome.PENDING
+    assert tracker.ack(a, {0: REFUSED}) is QuorumOutcome.PENDING
     found = tracker.fail(b, DOWN) if other is None else tracker.ack(b, other)
 
     assert found is outcome
@@ -165,7 +165,7 @@ def test_neither_majority_is_ours_to_answer_for():
 
     tracker.ack(a, {})
     tracker.ack(b, {0: REFUSED})
-    assert tracker.fail(c, DOWN) is Outcome.LOST
+    assert tracker.fail(c, DOWN) is QuorumOutcome.LOST
     assert isinstance(tracker.error(), QuorumNotReached)
 
 
@@ -174,7 +174,7 @@ def test_instance_that_refuses_the_whole_push_refuses_its_streams():
     limited = LimitExceeded("rate")
 
     tracker.fail(a, limited)
-    assert tracker.fail(b, limited) is Outcome.REJECTED
+    assert tracker.fail(b, limited) is QuorumOutcome.REJECTED
     assert set(tracker.refusals) == {0, 1}
 
 
@@ -182,7 +182,7 @@ def test_trouble_of_ours_in_an_answer_is_a_failure():
     tracker, (a, b, _) = tracked(routed([0], [0]))
 
     tracker.ack(a, {0: DOWN})
-    assert tracker.ack(b, {0: DOWN}) is Outcome.LOST
+    assert tracker.ack(b, {0: DOWN}) is QuorumOutcome.LOST
 
 
 def test_each_stream_needs_its_own_quorum():
@@ -193,16 +193,16 @@ def test_each_stream_needs_its_own_quorum():
     assert set(by_id) == {"i0", "i1", "i2", "i3", "i4", "i5"}
 
     for name in ("i0", "i1", "i2", "i3"):
-        assert tracker.ack(by_id[name], {}) is Outcome.PENDING
-    assert tracker.ack(by_id["i4"], {}) is Outcome.REACHED
+        assert tracker.ack(by_id[name], {}) is QuorumOutcome.PENDING
+    assert tracker.ack(by_id["i4"], {}) is QuorumOutcome.REACHED
 
 
 def test_rejection_waits_until_the_other_streams_are_decided():
     tracker, (a, b, c) = tracked(routed([0, 0], [0, 1]))
 
     tracker.ack(a, {0: REFUSED})
-    assert tracker.ack(b, {0: REFUSED, 1: DOWN}) is Outcome.PENDING
-    assert tracker.ack(c, {}) is Outcome.REJECTED
+    assert tracker.ack(b, {0: REFUSED, 1: DOWN}) is QuorumOutcome.PENDING
+    assert tracker.ack(c, {}) is QuorumOutcome.REJECTED
     assert tracker.refusals == {0: REFUSED}
 
 
@@ -211,16 +211,16 @@ def test_streams_without_rows_need_no_answer():
     tracker, parts = tracked(routes, rf=1)
 
     assert len(parts) == 1
-    assert tracker.ack(parts[0], {}) is Outcome.REACHED
+    assert tracker.ack(parts[0], {}) is QuorumOutcome.REACHED
 
 
 def test_missing_replicas_count_in_the_quorum():
     tracker, (a, b) = tracked(routed([0], [0], count=2))
 
-    assert tracker.ack(a, {}) is Outcome.PENDING
-    assert tracker.ack(b, {}) is Outcome.REACHED
+    assert tracker.ack(a, {}) is QuorumOutcome.PENDING
+    assert tracker.ack(b, {}) is QuorumOutcome.REACHED
     tracker, (a, _) = tracked(routed([0], [0], count=2))
-    assert tracker.fail(a, DOWN) is Outcome.LOST
+    assert tracker.fail(a, DOWN) is QuorumOutcome.LOST
 
 
 def test_single_live_replica_of_three_is_refused_before_sending():
@@ -260,8 +260,8 @@ def test_outcome_is_what_the_majority_did(answers):
             tracker.fail(part, DOWN)
 
     if answers.count("a") >= 2:
-        assert tracker.outcome is Outcome.REACHED
+        assert tracker.outcome is QuorumOutcome.REACHED
     elif answers.count("r") >= 2:
-        assert tracker.outcome is Outcome.REJECTED
+        assert tracker.outcome is QuorumOutcome.REJECTED
     else:
-        assert tracker.outcome is Outcome.LOST
+        assert tracker.outcome is QuorumOutcome.LOST

@@ -15,17 +15,17 @@ from dataclasses import dataclass, field
 
 from bench.server import Server
 
-__all__ = ["Answer", "Api", "Ledger", "Server", "Writers", "until"]
+__all__ = ["Api", "Ledger", "Response", "Server", "Writers", "until"]
 
 PUSH = "/loki/api/v1/push"
 NS_PER_S = 1_000_000_000
-ANSWER_S_MAX = 60
+RESPONSE_S_MAX = 60
 LINES_MAX = 5_000_000
 WRITERS = 4
 
 
 @dataclass(frozen=True)
-class Answer:
+class Response:
     """What came back."""
 
     status: int
@@ -47,7 +47,7 @@ class Api:
 
     def __init__(self, port: int, tenant: str | None = None) -> None:
         self._connection = http.client.HTTPConnection(
-            "127.0.0.1", port, timeout=ANSWER_S_MAX
+            "127.0.0.1", port, timeout=RESPONSE_S_MAX
         )
         self._tenant = tenant
 
@@ -57,7 +57,9 @@ class Api:
     def __exit__(self, *_: object) -> None:
         self._connection.close()
 
-    def request(self, method, path, *, body=None, headers=None, params=None) -> Answer:
+    def request(
+        self, method, path, *, body=None, headers=None, params=None
+    ) -> Response:
         """Send one request.
 
         Raises: OSError, HTTPException where the server goes away; the next
@@ -71,15 +73,15 @@ class Api:
         try:
             self._connection.request(method, target, body=body, headers=sent)
             answer = self._connection.getresponse()
-            return Answer(answer.status, answer.read(), dict(answer.getheaders()))
+            return Response(answer.status, answer.read(), dict(answer.getheaders()))
         except (OSError, http.client.HTTPException):
             self._connection.close()
             raise
 
-    def get(self, path, **params) -> Answer:
+    def get(self, path, **params) -> Response:
         return self.request("GET", path, params=params)
 
-    def push(self, streams) -> Answer:
+    def push(self, streams) -> Response:
         """Push [(labels, [(timestamp ns, line), …]), …] as JSON."""
         return self.request(
             "POST",
@@ -92,7 +94,7 @@ class Api:
         answer = self.request("POST", "/flush")
         assert answer.status in {200, 204}, answer
 
-    def query_range(self, query, **params) -> Answer:
+    def query_range(self, query, **params) -> Response:
         return self.get("/loki/api/v1/query_range", query=query, **params)
 
     def lines(self, query, *, start_ns, end_ns, limit=LINES_MAX):
@@ -191,7 +193,7 @@ class Writers:
         """Stop, and wait for the answers that are still to come."""
         self._stopping.set()
         for thread in self._threads:
-            thread.join(ANSWER_S_MAX)
+            thread.join(RESPONSE_S_MAX)
             assert not thread.is_alive()
         return self
 

@@ -82,7 +82,7 @@ def questions():
     ]
 
 
-def answers_of(server):
+def responses_of(server):
     """Return what the server says to all questions, without its statistics."""
     found = {}
     for tenant in TENANTS:
@@ -108,7 +108,7 @@ def write(name):
         server.start()
         push(server, 2)
         answers = server.directory / "answers.json"
-        answers.write_text(json.dumps(answers_of(server)), encoding="utf-8")
+        answers.write_text(json.dumps(responses_of(server)), encoding="utf-8")
         server.kill()
         with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
             archive.add(server.data, arcname="data")

@@ -26,7 +26,7 @@ def server():
         yield server
 
 
-def answer_to(server, line, headers, body=b"", *, host="localhost"):
+def response_to(server, line, headers, body=b"", *, host="localhost"):
     """Return the status and text of an answer."""
     request = (
         f"{line} HTTP/1.1\r\nHost: {host}:{server.port}\r\n{headers}{AGENT}{END}\r\n"
@@ -51,15 +51,15 @@ def handshake(server, origin):
         "Sec-WebSocket-Extensions: permessage-deflate; client_max_window_bits\r\n"
     )
     path = "/loki/api/v1/tail?query=%7Bapp%3D%22page%22%7D"
-    return answer_to(server, f"GET {path}", headers)
+    return response_to(server, f"GET {path}", headers)
 
 
 def test_a_frame_does_not_stop_the_store(server):
     for path in ("/ingester/shutdown", "//ingester/shutdown", "/flush"):
         frame = fetched("cross-site", "navigate", "iframe")
         link = fetched("cross-site", "navigate", "document")
-        assert answer_to(server, f"GET {path}", frame)[0] == 403
-        assert answer_to(server, f"GET {path}", link)[0] in {301, 403}
+        assert response_to(server, f"GET {path}", frame)[0] == 403
+        assert response_to(server, f"GET {path}", link)[0] in {301, 403}
 
     with Api(server.port) as api:
         assert api.get("/ready").status == 200
@@ -76,7 +76,7 @@ def test_a_push_without_a_preflight_is_not_stored(server):
         "same-origin", "cors", "empty"
     )
 
-    status, text = answer_to(server, f"POST {PUSH}", foreign, body)
+    status, text = response_to(server, f"POST {PUSH}", foreign, body)
     with Api(server.port) as api:
         found = api.query_range('{app="page"}').data()["result"]
 
@@ -84,7 +84,7 @@ def test_a_push_without_a_preflight_is_not_stored(server):
     assert EVIL in text
     assert f"localhost:{server.port}" in text
     assert found == []
-    assert answer_to(server, f"POST {PUSH}", own, body)[0] == 204
+    assert response_to(server, f"POST {PUSH}", own, body)[0] == 204
 
 
 def test_a_tail_is_shown_to_our_own_pages_alone(server):
@@ -101,11 +101,11 @@ def test_a_page_that_gives_its_name_our_address_reads_nothing(server):
     accept = "Accept: */*\r\n"
     labels = "GET /loki/api/v1/labels"
 
-    status, text = answer_to(server, labels, accept, host="evil.example")
+    status, text = response_to(server, labels, accept, host="evil.example")
 
     assert status == 403
     assert f"'evil.example:{server.port}'" in text
-    assert answer_to(server, labels, accept, host="host.docker.internal")[0] == 200
+    assert response_to(server, labels, accept, host="host.docker.internal")[0] == 200
 
 
 def test_programs_go_on_working(server):

@@ -40,7 +40,7 @@ def api(server):
         yield api
 
 
-def answer_to(server, sent):
+def response_to(server, sent):
     """Return all that comes until the server ends the connection."""
     answer = b""
     with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
@@ -93,7 +93,7 @@ def in_chunks(*, extension=b"", trailers=b"", tenant=TENANT):
 )
 def test_too_large_a_head_is_refused_at_once(server, api, sent):
     """The answer arrives, though the client is still sending; others are answered."""
-    answer = answer_to(server, sent)
+    answer = response_to(server, sent)
 
     assert answer.startswith(TOO_LARGE)
     assert b"connection: close\r\n" in answer
@@ -111,7 +111,7 @@ def test_too_large_a_head_is_refused_at_once(server, api, sent):
     ],
 )
 def test_a_head_below_the_bounds_is_taken(server, sent):
-    assert answer_to(server, sent).startswith(b"HTTP/1.1 20")
+    assert response_to(server, sent).startswith(b"HTTP/1.1 20")
 
 
 def test_a_query_as_long_as_queries_may_be_is_taken_by_get(api):
@@ -124,7 +124,7 @@ def test_trailers_are_no_headers(server):
     """A proxy that checks headers has not seen them."""
     sent = in_chunks(trailers=TENANT, tenant=b"")
 
-    assert answer_to(server, sent).startswith(b"HTTP/1.1 401 ")
+    assert response_to(server, sent).startswith(b"HTTP/1.1 401 ")
 
 
 @pytest.mark.parametrize("is_chunked", [False, True])
@@ -142,7 +142,7 @@ def test_an_offer_of_another_protocol_is_ignored(server, api, offer, is_chunked)
     """The body is read all the same."""
     line = str(time.time_ns())
 
-    answer = answer_to(server, pushed(line, offer, is_chunked=is_chunked))
+    answer = response_to(server, pushed(line, offer, is_chunked=is_chunked))
 
     assert answer.startswith(b"HTTP/1.1 204 ")
     assert line in str(api.query_range('{app="wire"}', limit=1_000).data())
@@ -153,7 +153,7 @@ def test_a_connection_goes_on_after_an_offer(server):
     first = pushed("one", H2C.replace(b", close", b""))
     second = pushed("two", CLOSE)
 
-    answer = answer_to(server, first + second)
+    answer = response_to(server, first + second)
 
     assert answer.count(b"HTTP/1.1 204 ") == 2
 
@@ -178,7 +178,7 @@ def test_a_body_is_asked_for_where_the_client_waits_for_that(server):
     ],
 )
 def test_what_is_no_request_is_answered_and_ended(server, sent):
-    assert answer_to(server, sent).startswith(b"HTTP/1.1 400 ")
+    assert response_to(server, sent).startswith(b"HTTP/1.1 400 ")
 
 
 def test_a_reader_of_a_tail_may_not_talk_without_end(server, api):

@@ -5,7 +5,7 @@ import tarfile
 
 import pytest
 from harness import Api, Server
-from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, answers_of, push
+from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, push, responses_of
 
 
 @pytest.mark.parametrize("release", ["6e3e39f"])
@@ -19,12 +19,12 @@ def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
     wanted = json.loads((tmp_path / "answers.json").read_text(encoding="utf-8"))
     with Server(SETTINGS, directory=tmp_path) as server:
         server.start()
-        assert answers_of(server) == wanted
+        assert responses_of(server) == wanted
         with Api(server.port, "shop") as api:
             api.flush()
-        assert answers_of(server) == wanted
+        assert responses_of(server) == wanted
         server.restart()
-        assert answers_of(server) == wanted
+        assert responses_of(server) == wanted
         push(server, 2)
         with Api(server.port, "shop") as api:
             api.flush()
@@ -35,7 +35,7 @@ def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
         assert {day["duplicates"] for day in done["days"]} == {2 * len(APPS) * LINES}
         assert {day["problem"] for day in done["days"]} == {""}
         assert done["set_aside"] == []
-        assert without_patterns(answers_of(server)) == without_patterns(wanted)
+        assert without_patterns(responses_of(server)) == without_patterns(wanted)
 
 
 def without_patterns(answers):

@@ -9,7 +9,7 @@ import time
 from harness import Api, Server
 
 from loki_py.app.local_checks import local_findings
-from loki_py.ingester.wal.records import Record, RecordKind
+from loki_py.ingester.wal.records import RecordKind, WalRecord
 from loki_py.ingester.wal.segment import SegmentHeader, encode_header, encode_record
 
 DAY_NS = 86_400 * 10**9
@@ -96,7 +96,7 @@ def test_damage_in_wal_and_blocks_is_found(tmp_path):
 
 def test_intact_record_that_cannot_be_decoded_is_not_called_damaged(tmp_path):
     header = SegmentHeader(1, 7, "ingester-0")
-    record = encode_record(Record(RecordKind.ENTRIES, [b"no entries"]), header)
+    record = encode_record(WalRecord(RecordKind.ENTRIES, [b"no entries"]), header)
     (tmp_path / "00000001.wal").write_bytes(b"".join([encode_header(header), *record]))
 
     [finding] = local_findings(tmp_path, tmp_path)

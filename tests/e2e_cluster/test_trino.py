@@ -26,7 +26,7 @@ from fakes.lakes import (
 from fakes.minio_server import ACCESS_KEY, SECRET_KEY, MinioServer
 from fakes.trino_servers import TrinoError, trino
 
-from loki_py.lake.table import Part
+from loki_py.lake.table import SnapshotPart
 
 PAGE = (Path(__file__).parents[2] / "docs" / "lake.md").read_text()
 COUNTS = """
@@ -133,13 +133,13 @@ def test_trino_counts_each_line_once(tmp_path, monkeypatch):
 
                 assert clickhouse_counts(reader, minio, bucket) == wanted
 
-                for part in Part:
+                for part in SnapshotPart:
                     step = f"{part.value} written", f"s3://{bucket}/staging/"
                     script = [sys.executable, "-c", KILLED_PUBLISHER]
                     killed = subprocess.run([*script, *step, *assignments])
                     assert killed.returncode == -signal.SIGKILL
                     is_unchanged = counts_of(rows_of(COUNTS)) == wanted
-                    assert is_unchanged == (part is not Part.METADATA)
+                    assert is_unchanged == (part is not SnapshotPart.METADATA)
                 compact(nodes)
                 assert counts_of(rows_of(COUNTS)) == wanted
 

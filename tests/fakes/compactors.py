@@ -11,12 +11,12 @@ from prometheus_client import CollectorRegistry
 from loki_py.analysis.patterns.scrub import PatternScrubber
 from loki_py.compaction.holds import Holds
 from loki_py.compaction.installations import Installations
-from loki_py.compaction.policy import Policy
+from loki_py.compaction.policy import CompactionPolicy
 from loki_py.compaction.reports import CompactorMetrics
-from loki_py.compaction.retention_rules import RulesInForce
+from loki_py.compaction.retention_rules import ActiveRetentionRules
 from loki_py.compaction.service import Compactor
-from loki_py.compaction.tenant import Tools
-from loki_py.compaction.verify import Listing
+from loki_py.compaction.tenant import CompactorContext
+from loki_py.compaction.verify import CheckedCatalog
 from loki_py.compaction.workspace import Workspace
 from loki_py.config.limits import Limits
 from loki_py.deletion.requests import RequestState
@@ -109,15 +109,15 @@ class World:
     def restart(self, *, is_enabled=True, **options):
         installations = Installations(
             self.store,
-            RulesInForce(self, is_enabled=is_enabled),
+            ActiveRetentionRules(self, is_enabled=is_enabled),
             "c-0",
             self.installation,
         )
         holds = Holds(self.store, self.clock, lambda: self.has_overrides, installations)
-        tools = Tools(
+        tools = CompactorContext(
             self.store,
             InProcess(self.space),
-            Policy(
+            CompactionPolicy(
                 DeleteStore(self.store), self, holds, self.clock, CANCEL, is_enabled
             ),
             self.ingesters,
@@ -185,7 +185,7 @@ class World:
         return list(self.store.list(f"{tenant}/{kind}"))
 
     def live(self, tenant="t"):
-        return Listing.of(self.store, tenant).catalog.live()
+        return CheckedCatalog.of(self.store, tenant).catalog.live()
 
     def lines_on_disk(self, tenant="t"):
         """The lines of all packs, hidden ones too."""

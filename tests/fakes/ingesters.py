@@ -5,7 +5,7 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
-from loki_py.cluster.protocols import Arrivals, PushAnswer, Selection, Warned
+from loki_py.cluster.protocols import Arrivals, PushResult, Selection, WithWarnings
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import selects
@@ -50,7 +50,7 @@ class FakeIngester:
         self.taken_over = []
         self.error = None
         self.hangs = False
-        self.answer = PushAnswer()
+        self.answer = PushResult()
         self.packs_covered = frozenset()
         self.missing = ()
         self.skipped = NOTHING_SKIPPED
@@ -99,7 +99,7 @@ class FakeIngester:
             for labels in batch.streams
             if owner == tenant and selects(matchers, labels)
         ]
-        return Warned(found, self.missing)
+        return WithWarnings(found, self.missing)
 
     async def flush(self):
         await self._trouble()

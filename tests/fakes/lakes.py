@@ -15,7 +15,7 @@ from fakes.compactors import DAY, DELAY, HOUR, S, World
 from loki_py.client import Client, Entry
 from loki_py.lake.publishing import Publisher
 from loki_py.lake.snapshots import committed, key_of, snapshots_of
-from loki_py.lake.table import Part
+from loki_py.lake.table import SnapshotPart
 from loki_py.storage.filesystem import FilesystemStore
 
 MIDNIGHT = time.time_ns() // DAY * DAY - DAY
@@ -45,7 +45,9 @@ class LakeWorld(World):
         """The current snapshot, as pyiceberg opens it."""
         from pyiceberg.table import StaticTable
 
-        key = key_of(tenant, committed(self.snapshots(tenant))[-1], Part.METADATA)
+        key = key_of(
+            tenant, committed(self.snapshots(tenant))[-1], SnapshotPart.METADATA
+        )
         return StaticTable.from_metadata(f"file://{self.root}/{key}")
 
 

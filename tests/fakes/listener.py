@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 from loki_py.api.auth.sites import Sites
 from loki_py.api.front import Front
-from loki_py.api.server import Server
+from loki_py.api.server import ApiServer
 
 
 def new_server(routers, pushes, context, *, version, querier=(), **backends):
     """Return a listener; `querier` and `backends` have the fields that it needs."""
     backends = SimpleNamespace(querier=SimpleNamespace(**dict(querier)), **backends)
-    server = Server(routers, backends, pushes, context, version=version)
+    server = ApiServer(routers, backends, pushes, context, version=version)
     return Front(lambda: server, pushes, context, early={}, sites=Sites())

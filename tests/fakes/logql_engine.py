@@ -10,7 +10,7 @@ from loki_py.model.results import Matrix, Scalar, Streams
 from loki_py.scan.fragments import BatchFragment
 
 
-def units_of(batches):
+def fragment_source_of(batches):
     """Return the function that finds the units of a scan in the batches."""
 
     def find(scan):
@@ -29,7 +29,7 @@ def units_of(batches):
     return find
 
 
-def engine_answer(question, batches):
+def engine_result(question, batches):
     """Return the engine's answer in the shape of the naive one."""
     plan = plan_of(
         question.expr,
@@ -41,7 +41,7 @@ def engine_answer(question, batches):
         interval_ns=question.interval_ns,
         instant=question.instant,
     )
-    data = run(plan, units_of(batches)).data
+    data = run(plan, fragment_source_of(batches)).data
     match data:
         case Streams():
             lines = data.line.to_pylist()

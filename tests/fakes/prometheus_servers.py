@@ -12,7 +12,7 @@ from fakes.required import require
 
 from bench.ports import free_port
 
-ANSWER_S_MAX = 10
+RESPONSE_S_MAX = 10
 
 
 class WebProgram(Program):
@@ -38,7 +38,7 @@ class WebProgram(Program):
     def get(self, path: str, **parameters: str):
         """Return the answer; None while it can not answer."""
         connection = http.client.HTTPConnection(
-            "127.0.0.1", self.port, timeout=ANSWER_S_MAX
+            "127.0.0.1", self.port, timeout=RESPONSE_S_MAX
         )
         try:
             connection.request("GET", f"{path}?{urllib.parse.urlencode(parameters)}")

@@ -5,7 +5,7 @@ import asyncio
 import numpy as np
 import pyarrow as pa
 
-from loki_py.cluster.protocols import Warned
+from loki_py.cluster.protocols import WithWarnings
 from loki_py.model.labels import LabelSet
 from loki_py.model.results import Result, Streams
 from loki_py.querier.requests import QueryCost, QueryResponse
@@ -44,12 +44,12 @@ class FakeQueries:
 
     async def labels(self, tenant, request):
         self.asked.append((tenant, request))
-        return Warned(["a"])
+        return WithWarnings(["a"])
 
     async def label_values(self, tenant, name, request):
         self.asked.append((tenant, request))
-        return Warned([name])
+        return WithWarnings([name])
 
     async def series(self, tenant, request):
         self.asked.append((tenant, request))
-        return Warned([LabelSet.of({"a": "b"})])
+        return WithWarnings([LabelSet.of({"a": "b"})])

@@ -2,7 +2,7 @@
 
 from concurrent.futures import Executor, Future
 
-from loki_py.model.tombstones import NO_REMOVALS
+from loki_py.model.tombstones import NO_TOMBSTONES
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.leaf_run import LeafRun, Threads
 from loki_py.querier.plan.pack_fragments import PackFragment
@@ -54,7 +54,7 @@ def run_leaf(
     scan,
     evaluator,
     *,
-    tombstones=NO_REMOVALS,
+    tombstones=NO_TOMBSTONES,
     threads=None,
     context=None,
     stops_early=False,

@@ -3,7 +3,7 @@
 import contextlib
 
 from loki_py.base.runtime.clock import SystemClock
-from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_server import GrpcServer
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.cluster.transport.network import TcpNetwork
@@ -35,7 +35,7 @@ async def served(
         config,
         network=TcpNetwork(),
         clock=SystemClock(),
-        caller=Caller(Placement(3), lambda: stamp),
+        caller=CallerIdentity(Placement(3), lambda: stamp),
     )
     await pool.start()
     address = f"127.0.0.1:{server.port}"

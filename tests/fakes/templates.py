@@ -3,7 +3,11 @@
 import time
 
 from loki_py.logql.template.errors import TemplateError
-from loki_py.logql.template.template import Entries, compile_template, outcomes_of
+from loki_py.logql.template.template import (
+    TemplateInputs,
+    compile_template,
+    outcomes_of,
+)
 from loki_py.logql.template.utf8 import valid
 
 
@@ -11,7 +15,7 @@ def made_by(source, labels, line, timestamp_ns, *, name="line", now_ns=None):
     """Return what a template makes of an entry, or raise its error."""
     tree = compile_template(source, name=name)
     columns = {name: [value] for name, value in labels.items()}
-    entry = Entries(columns, [line], [timestamp_ns], now_ns or time.time_ns())
+    entry = TemplateInputs(columns, [line], [timestamp_ns], now_ns or time.time_ns())
     ((_, made),) = outcomes_of(tree, tree.body, entry)
     if isinstance(made, TemplateError):
         raise made

@@ -11,14 +11,17 @@ from loki_py.cli.ingest import loki_import
 from loki_py.config.units import HOUR_NS
 from loki_py.importing import loki_chunks, loki_days
 from loki_py.importing.loki_bucket import chunk_of_key
-from loki_py.importing.loki_catalog import Selection
+from loki_py.importing.loki_catalog import ImportSelection
 from loki_py.importing.loki_index import chunks_of_index
 from loki_py.importing.options import Notes, Unreadable
 
 
 def find(root, *, index_prefix="index", **selection):
     return loki_import.find(
-        str(root), Selection(**selection), index_prefix=index_prefix, s3_endpoint=""
+        str(root),
+        ImportSelection(**selection),
+        index_prefix=index_prefix,
+        s3_endpoint="",
     )
 
 

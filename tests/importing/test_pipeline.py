@@ -8,7 +8,7 @@ from hypothesis import given, settings
 
 from loki_py.importing.checkpoints import Checkpoints
 from loki_py.importing.options import NotALog, Unreadable
-from loki_py.importing.pipeline import Import, Item
+from loki_py.importing.pipeline import Import, ImportItem
 from loki_py.importing.sources import sources_of
 from loki_py.model.backfill import BackfillResult
 from loki_py.wire.push import PushDecoder
@@ -22,7 +22,7 @@ def item_of(name, batches_count, error=None, version=""):
         if error is not None:
             raise error
 
-    return Item(name, version, 10, batches)
+    return ImportItem(name, version, 10, batches)
 
 
 class Store:

@@ -9,7 +9,7 @@ from loki_py.config.limits import Limits
 from loki_py.errors import LimitExceeded, ValidationFailed
 from loki_py.ingester.admission import AdmissionRules, admit
 from loki_py.ingester.head import runs_of
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet, token_of
 from loki_py.ring.lookup import build_table
@@ -51,7 +51,7 @@ def push(table, batch, **changes):
 
 def test_accepted_rows_carry_refs_and_new_streams_are_named():
     """A first push creates its streams; a second one finds them."""
-    table = StreamTable()
+    table = TenantStreams()
 
     first = push(table, batch_of((0, 0, "x"), (1, 0, "y"), (0, 1, "z")))
     second = push(table, batch_of((0, 2, "w"), streams=(B,)))
@@ -64,7 +64,7 @@ def test_accepted_rows_carry_refs_and_new_streams_are_named():
 
 def test_stream_over_the_limit_is_refused_alone():
     """The stream that is one too many gets the error; the other is stored."""
-    table = StreamTable()
+    table = TenantStreams()
 
     result = push(table, batch_of((0, 0, "x"), (1, 0, "yy")), streams_max=1)
 
@@ -84,7 +84,7 @@ def test_stream_over_the_limit_is_refused_alone():
 
 def test_idle_streams_do_not_count_as_active():
     """A stream without appends for the idle time makes room for another."""
-    table = StreamTable()
+    table = TenantStreams()
     table.add_all([A], now_ns=NOW - 7200 * SECOND)
 
     result = push(table, batch_of((0, 0, "x"), streams=(B,)), streams_max=1)
@@ -94,7 +94,7 @@ def test_idle_streams_do_not_count_as_active():
 
 def test_entry_behind_the_window_is_refused_with_both_times():
     """The window is measured from the newest entry the stream ever had."""
-    table = StreamTable()
+    table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
 
     late = batch_of((0, -3601, "old"), (0, -3600, "edge"), (1, -9999, "b"))
@@ -112,7 +112,7 @@ def test_entry_behind_the_window_is_refused_with_both_times():
 
 def test_newer_entry_of_the_same_push_moves_the_window():
     """Entries are judged in order: what came before counts, what follows not."""
-    table = StreamTable()
+    table = TenantStreams()
     rows = ((0, -4000, "first"), (0, 0, "newest"), (0, -3999, "late"))
 
     result = push(table, batch_of(*rows), window_ns=3600 * SECOND)
@@ -122,7 +122,7 @@ def test_newer_entry_of_the_same_push_moves_the_window():
 
 def test_no_window_takes_every_order():
     """With a window of 0 an entry may be of any age."""
-    table = StreamTable()
+    table = TenantStreams()
     push(table, batch_of((0, 0, "new")))
 
     result = push(table, batch_of((0, -(10**6), "ancient")))
@@ -134,11 +134,11 @@ def test_time_sharding_takes_every_order():
     limits = Limits.from_mapping({"shard_streams": {"time_sharding_enabled": True}})
     batch = batch_of((0, 0, "new"), (0, -9_000, "old"))
 
-    assert push(StreamTable(), batch, window_ns=SECOND, limits=limits).rejected == {}
+    assert push(TenantStreams(), batch, window_ns=SECOND, limits=limits).rejected == {}
 
 
 def test_idle_stream_takes_an_older_file_and_has_a_window_again():
-    table = StreamTable()
+    table = TenantStreams()
     push(table, batch_of((0, 0, "today")), window_ns=SECOND)
     refused = []
 
@@ -164,14 +164,14 @@ def test_stream_that_loki_would_shard_has_no_rate_limit(sharding, is_refused):
     rates = {"per_stream_rate_limit": "100B", "per_stream_rate_limit_burst": "100B"}
     limits = Limits.from_mapping({**rates, "shard_streams": sharding})
 
-    result = push(StreamTable(), batch_of((0, 0, "x" * 200)), limits=limits)
+    result = push(TenantStreams(), batch_of((0, 0, "x" * 200)), limits=limits)
 
     assert bool(result.rejected) == is_refused
 
 
 def test_stream_over_its_rate_is_refused_whole_with_429():
     """All entries of the stream are refused, other streams are not touched."""
-    table = StreamTable()
+    table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": "100B", "per_stream_rate_limit_burst": "100B"}
     )
@@ -190,7 +190,7 @@ def test_stream_over_its_rate_is_refused_whole_with_429():
 
 def test_rate_bucket_refills_with_time():
     """A second later the stream may send its rate again."""
-    table = StreamTable()
+    table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": "100B", "per_stream_rate_limit_burst": "100B"}
     )
@@ -207,7 +207,7 @@ def test_rate_bucket_refills_with_time():
 @pytest.mark.parametrize("size", [1, 65, 1000])
 def test_table_grows_without_losing_streams(size):
     """Arrays grow past their first capacity; every stream keeps its ref."""
-    table = StreamTable()
+    table = TenantStreams()
     labels = [LabelSet.of({"n": str(i)}) for i in range(size)]
 
     refs = [table.add_all([item], now_ns=NOW)[0] for item in labels]
@@ -218,7 +218,7 @@ def test_table_grows_without_losing_streams(size):
 
 def test_refs_of_removed_streams_are_used_again():
     """A stream that nothing holds is forgotten after its idle time."""
-    table = StreamTable()
+    table = TenantStreams()
     table.add_all([A], now_ns=NOW - 100)
     table.add_all([B], now_ns=NOW)
 
@@ -229,7 +229,7 @@ def test_refs_of_removed_streams_are_used_again():
 
 def test_held_streams_are_never_removed():
     """A stream with entries in a head or block file stays, however idle."""
-    table = StreamTable()
+    table = TenantStreams()
     ref = table.add_all([A], now_ns=NOW - 100)[0]
     table.holders[ref] = 1
 
@@ -239,7 +239,7 @@ def test_held_streams_are_never_removed():
 
 def test_label_set_that_stands_twice_is_one_stream():
     """It is created once, and entries of both places follow one another."""
-    table = StreamTable()
+    table = TenantStreams()
     rows = ((0, -4000, "first"), (1, 0, "newest"), (2, -3999, "late"))
 
     result = push(table, batch_of(*rows, streams=(A, A, A)), window_ns=3600 * SECOND)
@@ -252,7 +252,7 @@ def test_label_set_that_stands_twice_is_one_stream():
 
 def test_places_of_one_stream_share_its_rate():
     """Each place is granted or refused what the ones before it left."""
-    table = StreamTable()
+    table = TenantStreams()
     limits = Limits.from_mapping(
         {"per_stream_rate_limit": 10, "per_stream_rate_limit_burst": 10}
     )
@@ -267,7 +267,7 @@ def test_places_of_one_stream_share_its_rate():
 
 def test_refused_stream_moves_no_window_of_another():
     """What was over the limit of streams is nobody's newest entry."""
-    table = StreamTable()
+    table = TenantStreams()
     rows = ((1, 0, "over"), (0, -4000, "old"))
 
     result = push(
@@ -282,7 +282,7 @@ def test_refused_stream_moves_no_window_of_another():
 
 def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
     """No stream is left whose rate could be checked."""
-    table = StreamTable()
+    table = TenantStreams()
     push(table, batch_of((0, 0, "x"), streams=(A,)))
 
     over = batch_of((0, 0, "y"), (0, -9, "z"), streams=(B,))
@@ -293,7 +293,7 @@ def test_push_with_only_streams_over_the_limit_gets_the_limit_error():
 
 
 def test_push_of_only_empty_lines_is_accepted():
-    result = push(StreamTable(), batch_of((0, 0, "")))
+    result = push(TenantStreams(), batch_of((0, 0, "")))
 
     assert result.accepted.line.to_pylist() == [""]
 
@@ -301,7 +301,7 @@ def test_push_of_only_empty_lines_is_accepted():
 def test_global_limit_counts_only_the_streams_that_the_ring_gives_us_now():
     """Three ingesters have become six, and the tenant has 700 of its 1,000 streams."""
     streams = [LabelSet.of_text(f'{{n="{n}"}}') for n in range(1_200)]
-    table = StreamTable()
+    table = TenantStreams()
     table.add_all(streams[:700], now_ns=NOW)
     ring = build_table(joined(6), replication_factor=3, zone_aware=False)
     ownership = ring.ownership_of("ingester-0")

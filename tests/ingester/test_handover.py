@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from test_failing_flushes import AwayStore
 from test_ingester_service import THREE, A, B, Cell, expected, rows_of
 
-from loki_py.cluster.protocols import PushAnswer
+from loki_py.cluster.protocols import PushResult
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.distributor.replicated import ReplicatedSink, ReplicationMetrics
 from loki_py.errors import LimitExceeded, QuorumNotReached, Unavailable
@@ -40,7 +40,7 @@ class FakeSuccessors:
         positions = [n for n, s in enumerate(batch.streams) if s in refused]
         self.offered.append({batch.streams[n].text for n in batch.stream.tolist()})
         self.batches.append((tenant, batch.filter(~np.isin(batch.stream, positions))))
-        return PushAnswer(dict.fromkeys(positions, LimitExceeded("too many")))
+        return PushResult(dict.fromkeys(positions, LimitExceeded("too many")))
 
     def rows(self):
         return sorted(
@@ -203,7 +203,7 @@ async def test_next_owners_take_chunks_like_pushes():
     answer = await sink.push("t", batch_of(rows))
     await sink.stop()
 
-    assert answer == PushAnswer()
+    assert answer == PushResult()
     assert [len(i.taken_over) for i in ingesters.values()] == [1, 0, 1]
     assert {len(batch) for i in ingesters.values() for _, batch in i.taken_over} == {9}
 

@@ -4,14 +4,14 @@ import numpy as np
 import pyarrow as pa
 
 from loki_py.ingester.head import LONG_BYTES, SECTION_BYTES, UNMERGED_MAX, Head, runs_of
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 
 
 def head_of(*lines_of_pushes):
     """Return a head after these pushes, each a list of lines, a second apart."""
-    table, head = StreamTable(), Head()
+    table, head = TenantStreams(), Head()
     table.add_all([LabelSet((("app", "a"),))], now_ns=0)
     for second, lines in enumerate(lines_of_pushes):
         refs = np.zeros(len(lines), np.uint32)

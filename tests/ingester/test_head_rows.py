@@ -9,7 +9,7 @@ import pytest
 from loki_py.ingester import head as heads
 from loki_py.ingester.head import Head, runs_of
 from loki_py.ingester.selection import select_head, wanted_of
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -29,7 +29,7 @@ class Filled:
     """A head, and the (app, timestamp, line, user) of its rows in order of arrival."""
 
     def __init__(self):
-        self.table, self.head, self.rows = StreamTable(), Head(), []
+        self.table, self.head, self.rows = TenantStreams(), Head(), []
         labels = [LabelSet.of({"app": str(n)}) for n in range(APPS)]
         self.table.add_all(labels, now_ns=0)
 

@@ -1,6 +1,6 @@
 """Streams that come and go leave nothing behind."""
 
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 
@@ -18,7 +18,7 @@ def labels_of(minute):
 
 def test_tables_do_not_grow_with_streams_that_are_gone():
     """Refs and the places of label values are used again."""
-    table = StreamTable()
+    table = TenantStreams()
     for minute in range(MINUTES):
         table.add_all(labels_of(minute), now_ns=minute)
         table.remove_unused(appended_before_ns=minute - IDLE_MINUTES)

@@ -15,7 +15,7 @@ from loki_py.chunks.block.writer import encode_block_file
 from loki_py.errors import DataUnreadable
 from loki_py.ingester.block_fragments import SIZE_FOR_LINES, fragments_of_files
 from loki_py.ingester.blockstore import BlockStore, TenantPart
-from loki_py.ingester.selection import Wanted
+from loki_py.ingester.selection import SelectedStreams
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.scan.scopes import ALWAYS, Scope
@@ -69,7 +69,7 @@ def units(
     refs = np.arange(len(STREAMS), dtype=np.uint32)
     local_of_ref = np.full(len(STREAMS), -1, np.int32)
     local_of_ref[list(streams)] = np.arange(len(streams))
-    wanted = Wanted(
+    wanted = SelectedStreams(
         tuple(STREAMS[s] for s in streams),
         np.array(streams, np.uint32),
         local_of_ref,

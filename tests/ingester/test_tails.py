@@ -9,7 +9,7 @@ from fakes.disks import FakeDisk
 
 from loki_py.errors import DurabilityFailed
 from loki_py.ingester import tails as module
-from loki_py.ingester.stream_table import StreamTable
+from loki_py.ingester.stream_table import TenantStreams
 from loki_py.ingester.tails import Tails
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
@@ -25,7 +25,7 @@ class Cell:
 
     def __init__(self):
         self.tails = Tails()
-        self.table = StreamTable()
+        self.table = TenantStreams()
 
     def follow(self, matchers, tenant="t"):
         return self.tails.follow(tenant, matchers, self.table)

@@ -18,7 +18,7 @@ from loki_py.lake.extra import require_extra
 from loki_py.lake.iceberg import COMPLETE_PROPERTY
 from loki_py.lake.snapshots import committed, current_state
 from loki_py.lake.sql import connect, live_table
-from loki_py.lake.table import Part
+from loki_py.lake.table import SnapshotPart
 
 ARCHIVES = sorted(Path(__file__).parents[1].glob("stored/*.tar.gz"))
 
@@ -87,7 +87,7 @@ async def test_running_scan_survives_and_old_snapshots_go_after_the_delay(world)
     assert len(world.snapshots()) == 2
 
     await world.run(after=1)
-    assert [set(parts) for parts in world.snapshots().values()] == [set(Part)]
+    assert [set(parts) for parts in world.snapshots().values()] == [set(SnapshotPart)]
     assert len(lines_of(world.table())) == 30
     assert world.store.get(foreign)
 
@@ -146,7 +146,7 @@ async def test_crash_at_each_step_leaves_a_whole_table(tmp_path):
         assert committed(world.snapshots())[0] == next(iter(world.snapshots()))
         if not has_crashed:
             break
-    assert last > len(Part)
+    assert last > len(SnapshotPart)
 
 
 async def test_failure_to_publish_is_reported_and_deletion_goes_on(world, monkeypatch):
@@ -205,9 +205,9 @@ async def test_columns_keep_their_names_and_meaning(world):
 
 def test_names_with_one_field_id_get_no_column(monkeypatch):
     monkeypatch.setattr(tables, "metadata_id_of", lambda n: metadata_id_of(n.upper()))
-    layouts = tuple(tables.Layout({n: n}, has_rest=False) for n in ("a", "A", "b"))
+    layouts = tuple(tables.PackLayout({n: n}, has_rest=False) for n in ("a", "A", "b"))
 
-    columns = tables.columns_of([tables.Day("", layouts=layouts)], {"a": "a"})
+    columns = tables.columns_of([tables.TableDay("", layouts=layouts)], {"a": "a"})
 
     assert [*columns] == ["b", "detected_level", "level"]
 

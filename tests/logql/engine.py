@@ -2,7 +2,7 @@
 
 import numpy as np
 import pyarrow as pa
-from fakes.logql_engine import units_of
+from fakes.logql_engine import fragment_source_of
 
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of, run
@@ -38,7 +38,7 @@ def ask(text, *batches, start=0, end=100, step=1, **options):
         step_ns=int(step * SECOND_NS),
         **options,
     )
-    return run(plan, units_of(batches)).data
+    return run(plan, fragment_source_of(batches)).data
 
 
 def points(matrix):

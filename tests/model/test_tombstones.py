@@ -9,11 +9,11 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.runs import StreamRuns
 from loki_py.model.tombstones import (
-    NO_REMOVALS,
-    Removal,
-    Removals,
+    NO_TOMBSTONES,
     Retention,
     StreamRetention,
+    Tombstone,
+    Tombstones,
 )
 
 API, DEV, DEV_X = (
@@ -48,7 +48,7 @@ def runs_of(stream, oldest, newest):
 
 def test_a_deletion_takes_its_streams_and_its_time():
     """Entries of other streams, and from the end on, stay."""
-    removals = Removals((Removal(equal("app", "api"), 10, 20),))
+    removals = Tombstones((Tombstone(equal("app", "api"), 10, 20),))
     batch = batch_of((0, 9, ""), (0, 10, ""), (0, 19, ""), (0, 20, ""), (1, 15, ""))
 
     kept = removals.over(STREAMS).live(batch)
@@ -58,10 +58,10 @@ def test_a_deletion_takes_its_streams_and_its_time():
 
 def test_a_filter_decides_by_line():
     """Only entries that pass the filter go, and only such are tested."""
-    removal = Removal(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
+    removal = Tombstone(equal("app", "api"), 10, 20, '|= "secret"', has_secret)
     batch = batch_of((0, 12, "my secret"), (0, 13, "open"), (1, 12, "a secret"))
 
-    kept = Removals((removal,)).over(STREAMS).live(batch)
+    kept = Tombstones((removal,)).over(STREAMS).live(batch)
 
     assert kept.tolist() == [False, True, True]
 
@@ -86,17 +86,17 @@ def test_an_entry_expires_when_it_is_older_than_its_period():
     retention = Retention(0, (StreamRetention(equal("env", "dev"), 30),))
     batch = batch_of((0, 1, ""), (1, 69, ""), (1, 70, ""), (2, 69, ""))
 
-    kept = Removals((), retention, now_ns=100).over(STREAMS).live(batch)
+    kept = Tombstones((), retention, now_ns=100).over(STREAMS).live(batch)
 
     assert kept.tolist() == [True, False, True, False]
 
 
 def test_runs_tell_what_is_touched_and_what_is_gone():
     """A run with a filtered deletion is touched, and never known to be gone."""
-    removals = Removals(
+    removals = Tombstones(
         (
-            Removal(equal("app", "api"), 10, 20),
-            Removal(equal("team", "x"), 10, 20, "f", has_secret),
+            Tombstone(equal("app", "api"), 10, 20),
+            Tombstone(equal("team", "x"), 10, 20, "f", has_secret),
         ),
         Retention(50),
         now_ns=55,
@@ -112,22 +112,22 @@ def test_runs_tell_what_is_touched_and_what_is_gone():
 def test_deletions_that_meet_cover_a_run_together():
     """In whatever order they were made; a gap leaves something."""
     later, earlier = (
-        Removal(equal("app", "api"), 15, 20),
-        Removal(equal("app", "api"), 10, 15),
+        Tombstone(equal("app", "api"), 15, 20),
+        Tombstone(equal("app", "api"), 10, 15),
     )
-    apart = Removal(equal("app", "api"), 16, 20)
+    apart = Tombstone(equal("app", "api"), 16, 20)
     runs = runs_of([0], [10], [19])
 
-    assert Removals((later, earlier)).over(STREAMS).gone(runs).all()
-    assert not Removals((apart, earlier)).over(STREAMS).gone(runs).any()
+    assert Tombstones((later, earlier)).over(STREAMS).gone(runs).all()
+    assert not Tombstones((apart, earlier)).over(STREAMS).gone(runs).any()
 
 
 def test_removals_outside_the_time_are_left_out():
     """What a query cannot meet costs it nothing, and equal ones are equal."""
-    removal = Removal(equal("app", "api"), 10, 20)
-    removals = Removals((removal,), Retention(50), now_ns=55)
+    removal = Tombstone(equal("app", "api"), 10, 20)
+    removals = Tombstones((removal,), Retention(50), now_ns=55)
 
-    assert removals.within(start_ns=20, end_ns=30) == NO_REMOVALS
-    assert removals.within(start_ns=19, end_ns=30) == Removals((removal,))
-    assert not NO_REMOVALS
+    assert removals.within(start_ns=20, end_ns=30) == NO_TOMBSTONES
+    assert removals.within(start_ns=19, end_ns=30) == Tombstones((removal,))
+    assert not NO_TOMBSTONES
     assert removals.within(start_ns=4, end_ns=5)

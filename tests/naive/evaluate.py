@@ -10,11 +10,11 @@ from naive.stream_hash import stream_hash
 from loki_py.logql import ast
 from loki_py.model.labels import LabelSet
 
-__all__ = ["QueryFailed", "Question", "answer"]
+__all__ = ["QueryCase", "QueryFailed", "answer"]
 
 
 @dataclass(frozen=True)
-class Question:
+class QueryCase:
     """A parsed query and the request's parameters, times in nanoseconds."""
 
     expr: object

@@ -17,7 +17,7 @@ from loki_py.errors import DataUnreadable
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import LogPlan, plan_of
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.tombstones import Removal, Removals
+from loki_py.model.tombstones import Tombstone, Tombstones
 from loki_py.querier.exec.executor import QueryExecutor
 from loki_py.querier.plan import planner as planner_module
 from loki_py.querier.plan.pack_fragments import PackFragment
@@ -125,7 +125,7 @@ async def test_only_whole_packs_without_overlap_or_tombstone_go_to_other_querier
         flush(store, ROWS[start:end], now_ns=START)
     packs: list[PackFragment] = sorted(await packs_of(store), key=lambda p: p.min_ns)
     one = (Matcher("app", MatchType.EQUAL, "a1"),)
-    tombstones = Removals((Removal(one, ROWS[2_500][1], ROWS[2_600][1]),))
+    tombstones = Tombstones((Tombstone(one, ROWS[2_500][1], ROWS[2_600][1]),))
 
     found = TenantFragments(packs=packs, tombstones=tombstones)
     planner = Planner(LeafScan(DAY, Batches()), found, ReadStats())

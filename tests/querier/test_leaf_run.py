@@ -25,7 +25,7 @@ from loki_py.querier.exec.leaf_run import (
     INLINE_ROWS_MAX,
     PEER_ROW_BYTES,
 )
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.memory import QueryMemory, Reservation
 from loki_py.querier.plan.coalesce import LOCAL_ROWS
 from loki_py.scan.evaluators import Shortcuts
@@ -284,7 +284,7 @@ def test_a_query_ends_when_it_has_read_too_much(run):
     fragments = [at(n * 10) for n in range(500)]
     context = QueryContext("t", Limits.from_mapping({"max_query_bytes_read": "400B"}))
 
-    with pytest.raises(LimitBroken, match="too many bytes"):
+    with pytest.raises(QueryLimitExceeded, match="too many bytes"):
         run(fragments, Newest(), LINES, context=context, stops_early=True)
 
     assert sum(len(each.reads) for each in fragments) < 20

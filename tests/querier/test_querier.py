@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import Selection, Warned
+from loki_py.cluster.protocols import Selection, WithWarnings
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import DataUnreadable, QueryInvalid, QueryTimeout, RequestRejected
 from loki_py.model.batch import EntryBatch
@@ -59,11 +59,11 @@ class FakeIngester:
         return Selection(units if mask.any() else [], self.covered, 1, self.missing)
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
-        return Warned([s for s in self.batch.streams if selects(matchers, s)])
+        return WithWarnings([s for s in self.batch.streams if selects(matchers, s)])
 
     async def labels(self, tenant, matchers, *, name, **times):
         found, _ = await self.series(tenant, matchers, **times)
-        return Warned(labels_in(found, name))
+        return WithWarnings(labels_in(found, name))
 
 
 @dataclass

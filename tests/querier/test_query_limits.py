@@ -140,7 +140,7 @@ def test_time_before_the_lookback_is_cut_off():
 
     span = rules.clamped_span(limits, start_ns=0, end_ns=now, now_ns=now)
 
-    assert span == rules.Span(now - 3_600 * S, now)
+    assert span == rules.AllowedRange(now - 3_600 * S, now)
     assert rules.clamped_span(limits, start_ns=0, end_ns=S, now_ns=now) is None
 
 

@@ -8,7 +8,7 @@ from querier.test_querier import API, NOW, WEB, FakeIngester, FakeStore, entries
 
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.limits import Limits, StaticOverrides
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.deletion.requests import RequestState
 from loki_py.deletion.store import DeleteStore
 from loki_py.model.labels import LabelSet
@@ -36,7 +36,7 @@ class Setup:
     def __init__(self, batch=BATCH, **limits):
         self.clock = ManualClock(NOW)
         self.requests = DeleteStore(MemoryStore())
-        self.in_force = RemovalsInForce(
+        self.in_force = ActiveTombstones(
             self.requests, StaticOverrides(Limits.from_mapping(limits)), self.clock
         )
         self.sources = Sources(

@@ -32,7 +32,7 @@ class Cluster:
 
 @pytest.fixture
 async def cluster(monkeypatch):
-    monkeypatch.setattr(replicated_feed, "LOOK_S", 0.001)
+    monkeypatch.setattr(replicated_feed, "POLL_S", 0.001)
     return Cluster()
 
 

@@ -16,7 +16,7 @@ from loki_py.logql.plan import plan_of
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.tombstones import NO_REMOVALS, Removal, Removals
+from loki_py.model.tombstones import NO_TOMBSTONES, Tombstone, Tombstones
 from loki_py.querier.metadata.volume import VolumeCounter
 from loki_py.querier.sources.packs import StoreReader
 from loki_py.scan.spec import Scan
@@ -75,7 +75,7 @@ def reader(request):
 
 
 async def answered(
-    reader, query, *, sums, start=0, end=3 * 3600, step=3600, removals=NO_REMOVALS
+    reader, query, *, sums, start=0, end=3 * 3600, step=3600, removals=NO_TOMBSTONES
 ):
     """Return the points of a metric query, and how many entries rollups counted."""
     plan = plan_of(
@@ -128,7 +128,7 @@ async def test_deleted_entries_are_not_counted(reader):
     """Only of streams that no deletion touches the sums are taken."""
     query = 'sum by (app) (count_over_time({app=~".+"}[1h]))'
     one = (Matcher("app", MatchType.EQUAL, "a1"),)
-    removals = Removals((Removal(one, START + 1800 * S, START + 5000 * S),))
+    removals = Tombstones((Tombstone(one, START + 1800 * S, START + 5000 * S),))
 
     everything, _ = await answered(reader, query, sums=True)
     expected, _ = await answered(reader, query, sums=False, removals=removals)
@@ -190,7 +190,7 @@ async def test_a_delete_predicate_runs_on_lines_although_the_query_needs_none(re
     def has_get(batch):
         return np.array(["GET" in line for line in batch.line.to_pylist()])
 
-    removals = Removals((Removal(every, *span, '|= "GET"', has_get),))
+    removals = Tombstones((Tombstone(every, *span, '|= "GET"', has_get),))
     query = 'sum by (app) (count_over_time({app=~".+"}[1m]))'
 
     everything, _ = await answered(reader, query, sums=True, step=60)

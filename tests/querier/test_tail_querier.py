@@ -19,7 +19,7 @@ from loki_py.querier.tail.service import (
     TailEnded,
     TailMetrics,
     TailQuerier,
-    TailRequest,
+    TailQuery,
 )
 
 
@@ -77,7 +77,7 @@ class Cell:
 
     @contextlib.asynccontextmanager
     async def frames(self, query, *, limit=100, delay_ns=0, categorized=False):
-        request = TailRequest(query, NOW - 3_600 * S, limit, delay_ns, categorized)
+        request = TailQuery(query, NOW - 3_600 * S, limit, delay_ns, categorized)
         with self.tails.opened("t", request) as tail:
             async with contextlib.aclosing(tail.frames()) as frames:
                 yield frames
@@ -267,14 +267,14 @@ def test_request_is_refused_before_it_opens(executor):
     cell = Cell(executor, BACKLOG, query_entries_max=10)
 
     with pytest.raises(QueryInvalid):
-        cell.tails.check("t", TailRequest("{", NOW, 1))
+        cell.tails.check("t", TailQuery("{", NOW, 1))
     with pytest.raises(RequestRejected, match="11 > 10"):
-        cell.tails.check("t", TailRequest(ALL, NOW, 11))
+        cell.tails.check("t", TailQuery(ALL, NOW, 11))
 
 
 def test_tails_of_a_tenant_are_counted(executor):
     cell = Cell(executor, BACKLOG, tail_requests_max=1)
-    request = TailRequest(ALL, NOW, 1)
+    request = TailQuery(ALL, NOW, 1)
 
     with cell.tails.opened("t", request):
         assert cell.registry.get_sample_value("loki_querier_tail_active") == 1

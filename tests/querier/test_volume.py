@@ -7,12 +7,12 @@ from fakes.entry_batches import batch_of, selected
 from test_store_reader import NOW, Bucket, S
 
 from loki_py.base.runtime.clock import ManualClock
-from loki_py.cluster.protocols import InstanceLost, Selection, Warned
+from loki_py.cluster.protocols import InstanceLost, Selection, WithWarnings
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.model.matchers import selects
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.metadata import volume as volume_module
 from loki_py.querier.metadata.service import (
     FieldsRequest,
@@ -71,7 +71,7 @@ class Head:
         return Selection([BatchFragment(batch.filter(mask))] if mask.any() else [])
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
-        return Warned([s for s in self.batch.streams if selects(matchers, s)])
+        return WithWarnings([s for s in self.batch.streams if selects(matchers, s)])
 
 
 @pytest.fixture(params=["memory", "packs", "both"])
@@ -172,7 +172,9 @@ def test_range_without_entries_is_an_empty_vector(ask):
 
 
 def test_limits_of_volumes_are_enforced(ask):
-    with pytest.raises(LimitBroken, match=r"max number of series limit \(limit: 1 s"):
+    with pytest.raises(
+        QueryLimitExceeded, match=r"max number of series limit \(limit: 1 s"
+    ):
         volume(ask, "{}", limits={"volume_max_series": 1})
     with pytest.raises(RequestRejected, match="not found") as caught:
         volume(ask, "{}", limits={"volume_enabled": False})

@@ -8,7 +8,7 @@ import yaml
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.template.errors import TemplateInvalid
-from loki_py.ruler.templates import Surroundings, TemplateExpander, check_template
+from loki_py.ruler.templates import TemplateContext, TemplateExpander, check_template
 
 RECORDED = Path(__file__).parents[1] / "conformance" / "steps" / "rules"
 SERIES = (("app", "shop"), ("path", "/a b?c=<d>"))
@@ -25,7 +25,7 @@ def ask(query):
 
 def expanded(text, *, value=1.0, labels=SERIES, around=None):
     texts = TemplateExpander(
-        "T", around or Surroundings(run_query=ask), 1_700_000_000_000_000_000
+        "T", around or TemplateContext(run_query=ask), 1_700_000_000_000_000_000
     )
     return texts.expanded({"text": text}, labels, value)["text"]
 
@@ -100,7 +100,7 @@ def test_query_is_asked_once_for_all_alerts_of_a_rule():
         asked.append(query)
         return [((), 1.0)]
 
-    texts = TemplateExpander("T", Surroundings(run_query=note), 0)
+    texts = TemplateExpander("T", TemplateContext(run_query=note), 0)
     for number in range(3):
         text = '{{ query "x" | len }}{{ query "x" | len }}'
         assert texts.expanded({"a": text}, (), number) == {"a": "11"}
@@ -108,7 +108,7 @@ def test_query_is_asked_once_for_all_alerts_of_a_rule():
 
 
 def test_template_knows_its_surroundings():
-    around = Surroundings({"cluster": "lab"}, "https://grafana.example/sub")
+    around = TemplateContext({"cluster": "lab"}, "https://grafana.example/sub")
 
     text = "{{ $externalLabels.cluster }} {{ $externalURL }} {{ pathPrefix }}"
     assert expanded(text, around=around) == "lab https://grafana.example/sub /sub"

@@ -7,8 +7,8 @@ import pytest
 from loki_py.ruler.alerts import (
     RESOLVED_NS,
     AlertPolicy,
+    AlertSeries,
     AlertState,
-    Found,
     RuleFailed,
     after,
     alert_labels,
@@ -24,7 +24,7 @@ FOR_10_S = AlertPolicy(for_ns=10 * S)
 
 
 def found(*labels, value=1.0):
-    return [Found(each, (("value", str(value)),), value) for each in labels]
+    return [AlertSeries(each, (("value", str(value)),), value) for each in labels]
 
 
 def run(policy, steps, before=None):

@@ -11,7 +11,7 @@ from loki_py.errors import LimitExceeded
 from loki_py.model.results import Vector
 from loki_py.ruler.alert_store import decode_alerts, encode_alerts
 from loki_py.ruler.alerts import AlertState
-from loki_py.ruler.group_run import Evaluator, GroupRun
+from loki_py.ruler.group_run import GroupRun, RuleContext
 from loki_py.ruler.groups import NamedGroup, Rule, RuleGroup
 
 S = 1_000_000_000
@@ -61,7 +61,7 @@ class World:
         return GroupRun(
             "t",
             NamedGroup("ns", group),
-            Evaluator(CONFIG, self.ask, self, self, ManualClock()),
+            RuleContext(CONFIG, self.ask, self, self, ManualClock()),
         )
 
 

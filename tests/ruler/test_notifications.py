@@ -6,8 +6,8 @@ from pathlib import Path
 from loki_py.ruler.alerts import Alert
 from loki_py.ruler.notifier import (
     BATCH_MAX,
-    Notice,
-    NoticeQueue,
+    Notification,
+    NotificationQueue,
     encode_notices,
     link_to,
     notice_of,
@@ -62,11 +62,11 @@ def test_link_without_data_source_names_none():
 
 
 def notice(number, ends_ns=0):
-    return Notice((("n", str(number)),), (), 0, ends_ns, "")
+    return Notification((("n", str(number)),), (), 0, ends_ns, "")
 
 
 def test_queue_has_the_newest_notice_of_each_alert():
-    queue = NoticeQueue(10)
+    queue = NotificationQueue(10)
     queue.add([notice(1, 1), notice(2, 1)])
     queue.add([notice(1, 2)])
 
@@ -75,7 +75,7 @@ def test_queue_has_the_newest_notice_of_each_alert():
 
 
 def test_notice_that_could_not_be_sent_stays_unless_there_is_a_newer_one():
-    queue = NoticeQueue(10)
+    queue = NotificationQueue(10)
     queue.add([notice(1, 1), notice(2, 1)])
     failed = queue.take()
     queue.add([notice(2, 2)])
@@ -85,7 +85,7 @@ def test_notice_that_could_not_be_sent_stays_unless_there_is_a_newer_one():
 
 
 def test_queue_drops_the_oldest():
-    queue = NoticeQueue(2)
+    queue = NotificationQueue(2)
 
     assert queue.add(map(notice, range(5))) == 3
     taken = queue.take()
@@ -96,7 +96,7 @@ def test_queue_drops_the_oldest():
 
 
 def test_request_has_a_bound():
-    queue = NoticeQueue(1000)
+    queue = NotificationQueue(1000)
     queue.add(map(notice, range(BATCH_MAX + 1)))
 
     assert [len(queue.take()), len(queue.take())] == [BATCH_MAX, 1]

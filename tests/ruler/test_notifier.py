@@ -12,7 +12,7 @@ from loki_py.base.runtime.clock import ManualClock
 from loki_py.config.ruler_schema import AlertmanagerConfig
 from loki_py.ruler import notifier as notifiers
 from loki_py.ruler.metrics import NotifierMetrics
-from loki_py.ruler.notifier import Notice, Notifier
+from loki_py.ruler.notifier import Notification, Notifier
 from loki_py.ruler.receivers import Alertmanagers
 
 
@@ -50,7 +50,8 @@ class Notifying:
 
     async def send(self, *numbers, ends_ns=0):
         notices = [
-            Notice((("n", str(each)),), (), 0, ends_ns, "/explore") for each in numbers
+            Notification((("n", str(each)),), (), 0, ends_ns, "/explore")
+            for each in numbers
         ]
         await self.notifier.send("t", notices)
 

@@ -302,7 +302,7 @@ def test_samples_before_a_torn_end_are_read(tmp_path):
     files = sample_files.SampleFiles(tmp_path, samples_max=100)
     files.start()
     for number in range(3):
-        files.add(sample_files.Part(number, 1, b"request"))
+        files.add(sample_files.SampleBatch(number, 1, b"request"))
     [path] = tmp_path.glob("*.open")
     whole = path.read_bytes()
     files.cut()

@@ -6,7 +6,7 @@ import pytest
 from loki_py.model.results import Scalar, Vector
 from loki_py.ruler.alerts import AlertPolicy, RuleFailed
 from loki_py.ruler.evaluation import AlertRule, recorded, samples_of
-from loki_py.ruler.templates import Surroundings, TemplateExpander
+from loki_py.ruler.templates import TemplateContext, TemplateExpander
 
 S = 1_000_000_000
 AT_NS = 1_700_000_000 * S
@@ -14,7 +14,7 @@ ONE, TWO = (("n", "1"),), (("n", "2"),)
 
 
 def texts(at_ns=AT_NS):
-    return TemplateExpander("A", Surroundings(), at_ns)
+    return TemplateExpander("A", TemplateContext(), at_ns)
 
 
 def test_vectors_and_numbers_are_series():

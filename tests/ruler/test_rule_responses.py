@@ -13,7 +13,7 @@ class SharedAsAnswer:
 
 async def test_ranges_of_an_evaluation_are_freed_without_a_next_one(monkeypatch):
     monkeypatch.setattr(ruler, "SHARED_S", 0)
-    answers = ruler.RuleAnswers(SharedAsAnswer())
+    answers = ruler.RuleQueries(SharedAsAnswer())
 
     assert await answers.ask("t", "a", 1) is await answers.ask("t", "b", 1)
     await asyncio.sleep(0.01)

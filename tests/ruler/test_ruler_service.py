@@ -22,7 +22,7 @@ from loki_py.ruler.alert_store import (
 )
 from loki_py.ruler.alerts import AlertState
 from loki_py.ruler.catalog import RuleCatalog
-from loki_py.ruler.group_run import Evaluator, GroupRun
+from loki_py.ruler.group_run import GroupRun, RuleContext
 from loki_py.ruler.group_task import last_due_ns, offset_ns_of
 from loki_py.ruler.groups import Rule, RuleGroup
 from loki_py.ruler.metrics import GroupMetrics
@@ -49,7 +49,7 @@ class Rulers:
         ruler = Ruler(
             RuleStore(self.objects),
             self.objects,
-            Evaluator(
+            RuleContext(
                 RulerConfig(
                     evaluation_ns=INTERVAL_NS,
                     resend_ns=S,

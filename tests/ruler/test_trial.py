@@ -7,7 +7,7 @@ from loki_py.errors import LimitExceeded, ValidationFailed
 from loki_py.model.results import Matrix
 from loki_py.ruler import trial
 from loki_py.ruler.groups import Rule, RuleGroup
-from loki_py.ruler.templates import Surroundings
+from loki_py.ruler.templates import TemplateContext
 from loki_py.ruler.trial import RuleTrials, RunCost
 
 M = 60_000_000_000
@@ -47,7 +47,7 @@ class Store:
 
 async def tried(store, *, minutes=60, **rule):
     rule = Rule(**{"expr": "vector(1)", **rule})
-    trials = RuleTrials(store, M, Surroundings())
+    trials = RuleTrials(store, M, TemplateContext())
     [found] = await trials.run(
         "t", RuleGroup("g", rules=(rule,)), start_ns=START, end_ns=START + minutes * M
     )

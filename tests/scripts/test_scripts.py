@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from fakes.logql_scripts import cases_of, leaf_spec_of, shown
 from naive.compare import alike, without_details
-from naive.evaluate import QueryFailed, Question, answer
+from naive.evaluate import QueryCase, QueryFailed, answer
 
 from loki_py.errors import RequestRejected
 from loki_py.logql import ast
@@ -28,8 +28,8 @@ def test_script_has_the_answer_written_below_it(entries, numbers, query, expecte
     batch = batch_of([(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries])
     question = found = None
     try:
-        question = leaf_spec_of(numbers, query, Question)
-        found = engine_answer(question, [batch])
+        question = leaf_spec_of(numbers, query, QueryCase)
+        found = engine_result(question, [batch])
     except RequestRejected as error:
         got = [f"error: {error}".split("\n")[0]]
     else:

@@ -51,7 +51,9 @@ DEFECTS: dict[str, dict[str, object]] = {
         "ring.desc.Placement.weakest": lambda _before, now: now,
     },
     # A process serves calls that are meant for the one that had its address.
-    "reused-address": {"app.cluster._Callee.identity": property(lambda _: _Anybody())},
+    "reused-address": {
+        "app.cluster._ThisCallee.identity": property(lambda _: _Anybody())
+    },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
 }

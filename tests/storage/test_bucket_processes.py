@@ -43,7 +43,7 @@ def written(push, stream):
     return lines
 
 
-def answers_of(port):
+def responses_of(port):
     """Every answer of the list above, and all the lines."""
     last_ns = START_NS + (PUSHES * LINES + 10) * S_NS // 10
     when = {"start": START_NS, "end": last_ns}
@@ -107,7 +107,7 @@ def bucket(tmp_path_factory):
                     assert api.push(streams).status == 204
                     api.flush()
                 until(lambda: not list(server.data.glob("flush/*")))
-            reference = answers_of(server.port)
+            reference = responses_of(server.port)
             server.stop()
             shutil.rmtree(server.data)
         assert sum(fate != "" for fate in proxy.faults.fates) > 3
@@ -120,7 +120,7 @@ def answers_from_the_bucket(config, rounds=2, between=lambda: None, **settings):
         server.start()
         found = []
         for _ in range(rounds):
-            found.append(answers_of(server.port))
+            found.append(responses_of(server.port))
             between()
         with Api(server.port) as api:
             hits = api.metric("loki_cache_hits")

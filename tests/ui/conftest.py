@@ -14,14 +14,14 @@ from ui.shop_logs import shop_streams
 from bench.server import Server
 
 TEST_S_MAX = 300
-ANSWER_MS_MAX = 30_000
+RESPONSE_MS_MAX = 30_000
 QUERY_LIMITS = {
     "limits_config.max_entries_limit_per_query": "5000",
     "limits_config.max_query_length": "30d1h",
     "limits_config.max_query_series": "500",
 }
 """The defaults, which `Server` lifts."""
-expect.set_options(timeout=ANSWER_MS_MAX)
+expect.set_options(timeout=RESPONSE_MS_MAX)
 
 
 def pytest_collection_modifyitems(items):
@@ -82,7 +82,7 @@ class Reader:
         )
         context.grant_permissions(["clipboard-read", "clipboard-write"])
         self.page = context.new_page()
-        self.page.set_default_timeout(ANSWER_MS_MAX)
+        self.page.set_default_timeout(RESPONSE_MS_MAX)
         self.page.on("pageerror", lambda error: self.wrong.append(str(error)))
         self.page.on("console", lambda said: self._check_said(said.text))
         self.page.on("request", lambda asked: self._check_asked(asked.url))

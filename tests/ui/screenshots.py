@@ -19,7 +19,7 @@ from bench.server import Server
 IMAGES = Path(__file__).parents[2] / "docs/images"
 COLOURS = 256
 WIDE = {"width": 1400, "height": 800}
-ANSWER_MS_MAX = 60_000
+RESPONSE_MS_MAX = 60_000
 
 MEGABYTES = 12
 SPIKE_MS = 12 * 60_000
@@ -46,7 +46,7 @@ def picture_of(browser, server, name, hour):
         color_scheme="dark" if name.endswith("dark") else "light",
     )
     page = context.new_page()
-    page.set_default_timeout(ANSWER_MS_MAX)
+    page.set_default_timeout(RESPONSE_MS_MAX)
     page.goto(f"{server.url}/?{urlencode(state)}")
     for step in steps:
         verb, _, selector = step.partition(" ")

@@ -42,7 +42,7 @@ _SELECTION, _BASELINE = 0, 1
 
 
 @dataclass(frozen=True, slots=True)
-class _Scope:
+class _Subset:
     """The lines that meet a condition, and those that have its field."""
 
     condition: Condition
@@ -108,23 +108,23 @@ class _Comparison:
             best.setdefault((each.name, each.operator, operand), change)
         return list(best.values())[:CANDIDATES_MAX]
 
-    def _scopes(self, plain: list[_Change]) -> Iterator[_Scope]:
+    def _scopes(self, plain: list[_Change]) -> Iterator[_Subset]:
         errors = Condition(LEVEL, "=~", "|".join(ERROR_LEVELS))
         is_error = true_in(self._lines["level"].is_in(ERROR_LEVELS))
-        yield _Scope(errors, is_error, np.ones_like(is_error))
+        yield _Subset(errors, is_error, np.ones_like(is_error))
         high = [each for each in plain if each.condition.operator == ">"]
         for change in high[:NUMERIC_SCOPES_MAX]:
             having = (
                 self._features.fields[change.condition.name].cells["row"].to_numpy()
             )
-            yield _Scope(change.condition, self._mask(change.rows), self._mask(having))
+            yield _Subset(change.condition, self._mask(change.rows), self._mask(having))
 
     def _mask(self, rows: Rows) -> Mask:
         mask = np.zeros(len(self._lines), np.bool_)
         mask[rows] = True
         return mask
 
-    def _changes(self, scope: _Scope | None) -> Iterator[_Change]:
+    def _changes(self, scope: _Subset | None) -> Iterator[_Change]:
         """Yield the features that stand out, the highest score first."""
         checkpoint()
         counts = self._counts(scope.mask if scope else None)
@@ -156,7 +156,7 @@ class _Comparison:
         counts = np.bincount(cell, minlength=len(features.table) * 2 * strata)
         return counts.reshape(-1, 2, strata)
 
-    def _is_typical_of(self, scope: _Scope) -> Mask:
+    def _is_typical_of(self, scope: _Subset) -> Mask:
         """Return the features that have gained within the scope, not only with it."""
         is_known = scope.mask[self._selected :].sum() >= SCOPE_ROWS_MIN
         now = self._shares(scope.mask)[:, _SELECTION]

@@ -12,7 +12,7 @@ import polars as pl
 from loki_py.analysis.insights.conditions import Condition, Operator
 from loki_py.analysis.insights.fields import (
     VALUE_CHARS_MAX,
-    Field,
+    SampledField,
     commonest_fields,
     quantiles_of,
 )
@@ -47,7 +47,7 @@ class Features:
     table: pl.DataFrame
     feature: Rows
     row: Rows
-    fields: Mapping[str, Field]
+    fields: Mapping[str, SampledField]
 
     def condition(self, feature: int) -> Condition:
         name, operator, operand = self.table.row(feature)
@@ -89,7 +89,7 @@ def _pairs(
     )
 
 
-def _is_clock(field: Field, timestamp_ns: pl.Series) -> bool:
+def _is_clock(field: SampledField, timestamp_ns: pl.Series) -> bool:
     """Return whether a field holds times, or numbers that rise with the time."""
     if field.type == "string":
         is_time = field.cells["value"].str.contains(_IS_TIME)
@@ -103,7 +103,7 @@ def _is_clock(field: Field, timestamp_ns: pl.Series) -> bool:
     return bool(correlation is not None and correlation > CLOCK_CORRELATION_MIN)
 
 
-def _values(field: Field) -> Iterator[pl.DataFrame]:
+def _values(field: SampledField) -> Iterator[pl.DataFrame]:
     """Yield the field's values; if most of them are new, only the dominant ones."""
     cells = field.cells.filter(pl.col("value").str.len_chars() <= VALUE_CHARS_MAX)
     now = cells.filter(~pl.col("is_baseline"))
@@ -114,7 +114,7 @@ def _values(field: Field) -> Iterator[pl.DataFrame]:
     yield _pairs(field.name, "=", cells["value"], cells["row"])
 
 
-def _texts(field: Field) -> Iterator[pl.DataFrame]:
+def _texts(field: SampledField) -> Iterator[pl.DataFrame]:
     """Yield the templates of sentences with variable words, such as error messages."""
     cells = field.cells.filter(pl.col("value").str.contains(" ", literal=True))
     if len(cells):
@@ -123,7 +123,7 @@ def _texts(field: Field) -> Iterator[pl.DataFrame]:
         yield _pairs(field.name, "|>", cells["template"], cells["row"])
 
 
-def _high_numbers(field: Field) -> Iterator[pl.DataFrame]:
+def _high_numbers(field: SampledField) -> Iterator[pl.DataFrame]:
     if field.type not in _UNITS:
         return
     numbers = field.numbers

@@ -20,7 +20,7 @@ PERCENTILES = {"min": 0.0, "p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class SampledField:
     """One field and its cells.
 
     Attributes:
@@ -39,7 +39,7 @@ class Field:
         return self.cells.filter(type=self.type).drop_nulls("number")
 
 
-def commonest_fields(cells: pl.DataFrame, count: int) -> list[Field]:
+def commonest_fields(cells: pl.DataFrame, count: int) -> list[SampledField]:
     """Return the fields that the most lines have."""
     summary = (
         cells.group_by("name")
@@ -56,7 +56,7 @@ def commonest_fields(cells: pl.DataFrame, count: int) -> list[Field]:
     wanted = cells.join(summary, "name", "semi", maintain_order="left")
     by_name = wanted.partition_by("name", as_dict=True)
     return [
-        Field(
+        SampledField(
             name,
             source,
             tuple(filter(None, parsers)),
@@ -83,7 +83,7 @@ def top_values(
     return [_described(each, sample.total, values_max) for each in fields]
 
 
-def _described(field: Field, total: float, values_max: int) -> dict[str, Any]:
+def _described(field: SampledField, total: float, values_max: int) -> dict[str, Any]:
     checkpoint()
     sums = field.cells.group_by("value").agg(pl.sum("weight"))
     listed = sums.filter(pl.col("value").str.len_chars() <= VALUE_CHARS_MAX)

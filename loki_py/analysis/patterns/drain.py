@@ -21,7 +21,7 @@ _NUMBERS = frozenset("0123456789")
 
 
 @dataclass(slots=True, eq=False)
-class Cluster:
+class LineCluster:
     """Lines with one pattern.
 
     Attributes:
@@ -44,7 +44,7 @@ class Cluster:
 @dataclass(slots=True, eq=False)
 class _Node:
     children: "dict[str, _Node]" = field(default_factory=dict)
-    clusters: list[Cluster] = field(default_factory=list)
+    clusters: list[LineCluster] = field(default_factory=list)
 
 
 class Drain:
@@ -53,15 +53,15 @@ class Drain:
     def __init__(self) -> None:
         self._roots: dict[tuple[str, ...], _Node] = {}
         # Least recently seen first, each with the branches that lead to its leaf.
-        self._seen: dict[Cluster, Sequence[str]] = {}
+        self._seen: dict[LineCluster, Sequence[str]] = {}
 
     def __len__(self) -> int:
         return len(self._seen)
 
-    def __iter__(self) -> Iterator[Cluster]:
+    def __iter__(self) -> Iterator[LineCluster]:
         return iter(tuple(self._seen))
 
-    def add(self, tokens: Tokens) -> Cluster:
+    def add(self, tokens: Tokens) -> LineCluster:
         """Add a line and return its cluster."""
         leaf, branches = self._roots.setdefault(tokens.separators, _Node()), []
         for text in tokens.path:
@@ -69,7 +69,7 @@ class Drain:
             leaf = leaf.children[branches[-1]]
         cluster = _most_similar(leaf.clusters, tokens)
         if cluster is None:
-            cluster = Cluster(list(tokens.texts), tokens.separators)
+            cluster = LineCluster(list(tokens.texts), tokens.separators)
             leaf.clusters.append(cluster)
         else:
             _generalise(cluster, tokens.texts)
@@ -78,7 +78,7 @@ class Drain:
             self.remove(next(iter(self._seen)))
         return cluster
 
-    def remove(self, cluster: Cluster) -> None:
+    def remove(self, cluster: LineCluster) -> None:
         """Remove a cluster, and the branch of the tree that leads to no other."""
         node = root = self._roots[cluster.separators]
         path = []
@@ -106,7 +106,9 @@ def _branch_of(node: _Node, text: str) -> str:
     return key
 
 
-def _most_similar(clusters: Sequence[Cluster], tokens: Tokens) -> Cluster | None:
+def _most_similar(
+    clusters: Sequence[LineCluster], tokens: Tokens
+) -> LineCluster | None:
     """Return the cluster with the most equal tokens; of several, most wildcards win."""
     texts, fixed_count = tokens.texts, tokens.fixed_count
     best: tuple[int, int] = (0, -1)
@@ -120,7 +122,7 @@ def _most_similar(clusters: Sequence[Cluster], tokens: Tokens) -> Cluster | None
     return found
 
 
-def _generalise(cluster: Cluster, texts: Sequence[str]) -> None:
+def _generalise(cluster: LineCluster, texts: Sequence[str]) -> None:
     cluster.texts = [
         mine if mine == other else WILDCARD
         for mine, other in zip(cluster.texts, texts, strict=True)

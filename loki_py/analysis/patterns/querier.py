@@ -21,15 +21,15 @@ import pyarrow as pa
 from loki_py.analysis.patterns.store import PatternStore
 from loki_py.analysis.patterns.tokens import WILDCARD
 from loki_py.base.runtime.scheduler import FairSemaphore
-from loki_py.cluster.protocols import HeldPatterns, PatternSource, PatternSources
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.cluster.protocols import PatternsInMemory, PatternSource, PatternSources
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.logql import ast
 from loki_py.logql.parser import parse_log_query
 from loki_py.model.batch import EntryBatch
 from loki_py.model.labels import LabelSet, labels_of_canonical
 from loki_py.model.matchers import Matcher, selects
-from loki_py.model.pattern_rows import SPAN_NS, PatternRows, kept_rows
-from loki_py.model.tombstones import Removal, Removals
+from loki_py.model.pattern_rows import SPAN_NS, PatternRows, live_rows
+from loki_py.model.tombstones import Tombstone, Tombstones
 
 QUERIES_MAX = 4
 """Queries for patterns that run at once; others wait."""
@@ -54,7 +54,7 @@ class Pattern:
 
 
 @dataclass(frozen=True, slots=True)
-class PatternAnswer:
+class PatternResult:
     """The patterns, those with most lines first.
 
     Attributes:
@@ -73,7 +73,7 @@ class OneInstance:
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[HeldPatterns]:
+    ) -> Sequence[PatternsInMemory]:
         held = await self.source.patterns(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
@@ -86,7 +86,7 @@ class PatternQuerier:
 
     sources: PatternSources
     store: PatternStore
-    removals: RemovalsInForce | None = None
+    removals: ActiveTombstones | None = None
     replication_factor: float = math.inf
     _slots: FairSemaphore = field(default_factory=lambda: FairSemaphore(QUERIES_MAX))
 
@@ -98,7 +98,7 @@ class PatternQuerier:
         start_ns: int,
         end_ns: int,
         step_ns: int,
-    ) -> PatternAnswer:
+    ) -> PatternResult:
         """Return the patterns of matching streams in [start, end).
 
         Raises: RequestRejected if the range is too large; Unavailable.
@@ -127,11 +127,11 @@ class PatternQuerier:
                 step_ns=step_ns,
                 replication_factor=self.replication_factor,
             )
-            return PatternAnswer(found, missing)
+            return PatternResult(found, missing)
 
 
 def _live_parts(
-    parts: Sequence[tuple[str, PatternRows]], removals: Removals
+    parts: Sequence[tuple[str, PatternRows]], removals: Tombstones
 ) -> list[tuple[str, PatternRows]]:
     return [(writer, without_deleted(rows, removals)) for writer, rows in parts]
 
@@ -199,7 +199,7 @@ _ANYTHING = "\ue000"
 """Replaces wildcards: no filter's text contains it, but `.` matches it."""
 
 
-def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
+def without_deleted(rows: PatternRows, removals: Tombstones) -> PatternRows:
     """Return the rows whose lines are not all deleted or expired, as far as known.
 
     We have only the patterns, not the lines. So a filter hides a pattern if the fixed
@@ -208,14 +208,14 @@ def without_deleted(rows: PatternRows, removals: Removals) -> PatternRows:
 
     Raises: CorruptData if the labels of a stream are invalid.
     """
-    rows = kept_rows(rows, removals)
+    rows = live_rows(rows, removals)
     for removal in removals.requests:
         if removal.filter and len(rows):
             rows = rows.filter(pa.array(~_deleted(rows, removal)))
     return rows
 
 
-def _deleted(rows: PatternRows, removal: Removal) -> npt.NDArray[np.bool_]:
+def _deleted(rows: PatternRows, removal: Tombstone) -> npt.NDArray[np.bool_]:
     """Return bool by row, whether its lines pass the tombstone's filter."""
     times_ns = rows["time"].cast(pa.int64()).to_numpy()
     found: npt.NDArray[np.bool_] = times_ns < removal.end_ns

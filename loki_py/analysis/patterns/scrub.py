@@ -22,7 +22,7 @@ from loki_py.config.units import DAY_NS
 from loki_py.errors import CorruptData, ObjectNotFound, UnknownVersion
 from loki_py.model.object_keys import ObjectKey, parts_of_key, prefix_of
 from loki_py.model.pattern_rows import texts_count, untouched_rows
-from loki_py.model.tombstones import Removals
+from loki_py.model.tombstones import Tombstones
 from loki_py.storage.abc import ObjectStore
 from loki_py.storage.removal import Reason, remove_object
 
@@ -33,7 +33,7 @@ _EPOCH = date(1970, 1, 1)
 
 
 @dataclass(frozen=True, slots=True)
-class _Change:
+class _Replacement:
     """An object to remove, and the rows of it that stay."""
 
     key: ObjectKey
@@ -48,7 +48,7 @@ class PatternScrubber:
         self._store = store
         self._clean = Lru[bytes](CLEAN_DAYS_MAX)
 
-    def scrub(self, tenant: str, removals: Removals, *, before_ns: int = 0) -> None:
+    def scrub(self, tenant: str, removals: Tombstones, *, before_ns: int = 0) -> None:
         """Remove every pattern that may have counted a removed line.
 
         Retention applies to days that have expired as a whole.
@@ -65,15 +65,15 @@ class PatternScrubber:
             remove_object(self._store, change.key.text, change.reason)
 
     def plan(
-        self, tenant: str, removals: Removals, *, before_ns: int = 0
+        self, tenant: str, removals: Tombstones, *, before_ns: int = 0
     ) -> list[tuple[str, Reason]]:
         """Return the objects that `scrub` would remove or rewrite; changes nothing."""
         changes = self._changes(tenant, removals, before_ns)
         return [(change.key.text, change.reason) for change in changes]
 
     def _changes(
-        self, tenant: str, removals: Removals, before_ns: int
-    ) -> Iterator[_Change]:
+        self, tenant: str, removals: Tombstones, before_ns: int
+    ) -> Iterator[_Replacement]:
         if not (removals or before_ns):
             return
         unknown: list[str] = []
@@ -87,10 +87,10 @@ class PatternScrubber:
         }
         for start_ns, keys in days.items():
             end_ns = start_ns + DAY_NS
-            if end_ns <= removals.kept_from_ns:
-                yield from (_Change(key, Reason.EXPIRED) for key in keys)
+            if end_ns <= removals.retained_from_ns:
+                yield from (_Replacement(key, Reason.EXPIRED) for key in keys)
             elif end_ns <= before_ns:
-                yield from (_Change(key, Reason.SIZE_LIMIT) for key in keys)
+                yield from (_Replacement(key, Reason.SIZE_LIMIT) for key in keys)
             elif of_day := _of_day(removals, start_ns):
                 yield from self._changes_of_day(keys, of_day, unknown)
             elif related := [key for key in keys if _write_of(key) in writes]:
@@ -99,8 +99,8 @@ class PatternScrubber:
             raise UnknownVersion(unknown[0])
 
     def _changes_of_day(
-        self, keys: list[ObjectKey], removals: Removals, unknown: list[str]
-    ) -> Iterator[_Change]:
+        self, keys: list[ObjectKey], removals: Tombstones, unknown: list[str]
+    ) -> Iterator[_Replacement]:
         day = keys[0].tenant, keys[0].day
         state = hashlib.sha256(repr((keys, removals)).encode()).digest()
         if self._clean.get(day) == state:
@@ -119,7 +119,7 @@ class PatternScrubber:
         if is_clean:
             self._clean.put(day, state)
 
-    def _change_of(self, key: ObjectKey, removals: Removals) -> _Change | None:
+    def _change_of(self, key: ObjectKey, removals: Tombstones) -> _Replacement | None:
         reason = (
             Reason.EXPIRED
             if removals and not removals.requests
@@ -133,10 +133,14 @@ class PatternScrubber:
         except UnknownVersion:
             raise
         except CorruptData:
-            return _Change(key, reason)  # queries cannot use it, and it may hold text
+            return _Replacement(
+                key, reason
+            )  # queries cannot use it, and it may hold text
         if len(rows) == len(file.rows) and texts_count(rows) == texts_count(file.rows):
             return None
-        return _Change(key, reason, replace(file, rows=rows) if len(rows) else None)
+        return _Replacement(
+            key, reason, replace(file, rows=rows) if len(rows) else None
+        )
 
     def _days(self, tenant: str) -> dict[int, list[ObjectKey]]:
         """Return our keys by the start of their day; other files are left out."""
@@ -153,15 +157,15 @@ class PatternScrubber:
         return days
 
 
-def _of_day(removals: Removals, start_ns: int) -> Removals:
+def _of_day(removals: Tombstones, start_ns: int) -> Tombstones:
     """Return the tombstones of one day; they change only when more of it is removed."""
     end_ns, retention = start_ns + DAY_NS, removals.retention
     periods_ns = [retention.period_ns, *(rule.period_ns for rule in retention.streams)]
     over = [each for each in periods_ns if each and end_ns + each <= removals.now_ns]
     requests = removals.within(start_ns=start_ns, end_ns=end_ns).requests
     if not over:
-        return Removals(requests)
-    return Removals(requests, retention, end_ns + max(over))
+        return Tombstones(requests)
+    return Tombstones(requests, retention, end_ns + max(over))
 
 
 def _write_of(key: ObjectKey) -> tuple[str, int]:

@@ -28,7 +28,7 @@ from loki_py.analysis.patterns.table import RETAINED_NS, SAMPLES_MAX, PatternTab
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.logs import logger_of
 from loki_py.base.runtime.tasks import end_task
-from loki_py.cluster.protocols import HeldPatterns
+from loki_py.cluster.protocols import PatternsInMemory
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import Unavailable
 from loki_py.model.batch import EntryBatch
@@ -138,10 +138,10 @@ class PatternService:
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> HeldPatterns:
+    ) -> PatternsInMemory:
         """Return the counts that are not stored yet; see `PatternSource.patterns`."""
 
-        def held() -> HeldPatterns:
+        def held() -> PatternsInMemory:
             counted = self._table.rows(
                 tenant, matchers, start_ns=start_ns, end_ns=end_ns
             )
@@ -151,7 +151,7 @@ class PatternService:
                 for file in waiting.values()
             ]
             every = pa.concat_tables([counted, *rows]).unify_dictionaries()
-            return HeldPatterns(self._writer, every, tuple(waiting))
+            return PatternsInMemory(self._writer, every, tuple(waiting))
 
         return await self._on_thread(held)
 

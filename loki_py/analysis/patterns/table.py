@@ -9,7 +9,7 @@ Pure: the caller supplies the clock.
 from collections import OrderedDict
 from collections.abc import Sequence
 
-from loki_py.analysis.patterns.drain import Cluster, Drain
+from loki_py.analysis.patterns.drain import Drain, LineCluster
 from loki_py.analysis.patterns.tokens import tokens_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, selects
@@ -74,7 +74,7 @@ class PatternTable:
         while self._clusters > CLUSTERS_MAX and len(self._trees) > 1:
             self._uncount(self._trees.popitem(last=False)[1])
 
-    def _count(self, cluster: Cluster, span: int, weight: float) -> None:
+    def _count(self, cluster: LineCluster, span: int, weight: float) -> None:
         samples = cluster.samples
         if span in samples:
             samples[span] += weight

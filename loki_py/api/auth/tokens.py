@@ -37,7 +37,7 @@ _BY_RSA = frozenset(each for each in ALGORITHMS if each[:2] in {"RS", "PS"})
 _SCOPES = frozenset(get_args(ScopeName))
 
 
-class TokenBook:
+class TokenRegistry:
     """Our own tokens, by the hashes of their secrets.
 
     Args:

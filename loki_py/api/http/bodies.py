@@ -15,7 +15,7 @@ class BytesInFlight(Quota):
 
 
 @dataclass(slots=True)
-class Holding:
+class BodyReservation:
     """Counts the bytes of one request, until the end of its `with` block."""
 
     inflight: BytesInFlight
@@ -40,7 +40,7 @@ class Holding:
 
 
 async def read_body(
-    receive: Receive, holding: Holding, *, declared: int, bytes_max: int
+    receive: Receive, holding: BodyReservation, *, declared: int, bytes_max: int
 ) -> bytes:
     """Return the whole body; `holding` counts its bytes.
 

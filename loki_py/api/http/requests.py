@@ -15,8 +15,8 @@ from starlette.requests import Request
 
 from loki_py.api.auth.access import Caller
 from loki_py.api.backends import Backends
-from loki_py.api.context import ApiContext, StandingRight
-from loki_py.api.http.bodies import BytesInFlight, Holding, read_body
+from loki_py.api.context import ApiContext, TokenWatch
+from loki_py.api.http.bodies import BodyReservation, BytesInFlight, read_body
 from loki_py.base.runtime.scheduler import Job
 from loki_py.errors import ValidationFailed
 from loki_py.model.labels import quote
@@ -35,13 +35,13 @@ RESPONSES_BYTES_MAX = 512 << 20
 """All responses that are being sent, together; one counts as half of it at most."""
 
 LISTENER = "loki_py.listener"
-"""The key of the `Listener` in the scope of a request."""
+"""The key of the `ListenerState` in the scope of a request."""
 
 _BAD_ESCAPE = re.compile(r"%(?![0-9a-fA-F]{2}).{0,2}", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
-class Listener:
+class ListenerState:
     """What the requests of one listener share.
 
     Attributes:
@@ -83,13 +83,13 @@ class LokiRequest(Request):
 
     parameters = Parameters()
     caller = Caller()
-    right: StandingRight
-    holding: Holding
+    right: TokenWatch
+    holding: BodyReservation
     job: Job
 
     @property
-    def listener(self) -> Listener:
-        listener: Listener = self.scope[LISTENER]
+    def listener(self) -> ListenerState:
+        listener: ListenerState = self.scope[LISTENER]
         return listener
 
     @property
@@ -127,7 +127,7 @@ class LokiRequest(Request):
         body = b""
         if is_form or has_body:
             length = self.headers.get("content-length", "")
-            with Holding(bodies, self.caller.tenant) as holding:
+            with BodyReservation(bodies, self.caller.tenant) as holding:
                 body = await read_body(
                     self.receive,
                     holding,

@@ -8,7 +8,7 @@ from typing import Any
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
 
-from loki_py.api.context import StandingRight
+from loki_py.api.context import TokenWatch
 from loki_py.api.http.responses import EncodedResponse
 
 SLICE_BYTES_MAX = 256 << 10
@@ -47,7 +47,7 @@ class Sent:
         return send_counted
 
 
-def in_slices(response: Response, right: StandingRight) -> Response:
+def in_slices(response: Response, right: TokenWatch) -> Response:
     """Return the response, to be sent in slices if it is long.
 
     Args:
@@ -75,7 +75,7 @@ async def _alone(batch: bytes) -> AsyncIterator[bytes]:
 
 
 async def _slices(
-    batches: AsyncIterator[bytes], right: StandingRight
+    batches: AsyncIterator[bytes], right: TokenWatch
 ) -> AsyncIterator[bytes | memoryview]:
     """Yield what `batches` gives, in slices; end when the last one has been taken.
 

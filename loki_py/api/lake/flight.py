@@ -19,8 +19,8 @@ from pyarrow import flight
 
 from loki_py.api.auth.access import Access, Gate
 from loki_py.api.auth.audit import AdminCall
-from loki_py.api.context import ApiContext, StandingRight
-from loki_py.api.http.bodies import Holding
+from loki_py.api.context import ApiContext, TokenWatch
+from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import CLIENT_GONE_STATUS, failure_of
 from loki_py.api.push.bodies import PushCaps
 from loki_py.api.push.handler import note_failure
@@ -85,31 +85,35 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
     labels: _Names
 
 
-class _Call(flight.ServerMiddleware):  # type: ignore[misc]
+class _AdmittedCall(flight.ServerMiddleware):  # type: ignore[misc]
     """An admitted call."""
 
-    def __init__(self, tenant: str, right: StandingRight) -> None:
+    def __init__(self, tenant: str, right: TokenWatch) -> None:
         super().__init__()
         self.tenant, self.right = tenant, right
 
 
-class _Admission(flight.ServerMiddlewareFactory):  # type: ignore[misc]
+class _AdmissionMiddleware(flight.ServerMiddlewareFactory):  # type: ignore[misc]
     """Checks the caller before a batch is read."""
 
     def __init__(self, service: "FlightService") -> None:
         super().__init__()
         self._service = service
 
-    def start_call(self, info: Any, headers: Mapping[str, Sequence[Any]]) -> _Call:
+    def start_call(
+        self, info: Any, headers: Mapping[str, Sequence[Any]]
+    ) -> _AdmittedCall:
         if info.method not in _GATES:
             raise flight.FlightServerError("only DoGet and DoPut are offered")
         return self._service.admit(_GATES[info.method], headers)
 
 
-class _Server(flight.FlightServerBase):  # type: ignore[misc]
+class _FlightServer(flight.FlightServerBase):  # type: ignore[misc]
     def __init__(self, service: "FlightService", location: str, **tls: Any) -> None:
         self._service = service
-        super().__init__(location, middleware={"call": _Admission(service)}, **tls)
+        super().__init__(
+            location, middleware={"call": _AdmissionMiddleware(service)}, **tls
+        )
 
     def do_get(self, context: Any, ticket: Any) -> Any:
         return self._service.get(context.get_middleware("call"), ticket.ticket)
@@ -134,7 +138,7 @@ class FlightService:
     _throttle: Throttle = field(default_factory=Throttle)
     _is_stopping: bool = False
     _loop: asyncio.AbstractEventLoop = field(init=False)
-    _server: _Server | None = None
+    _server: _FlightServer | None = None
 
     async def start(self) -> None:
         """Raise NotReady if the port cannot be used."""
@@ -144,7 +148,7 @@ class FlightService:
         address = f"{f'[{host}]' if ':' in host else host or '0.0.0.0'}:{self.port}"  # noqa: S104
         try:
             scheme = "grpc+tls" if tls.is_on else "grpc"
-            self._server = _Server(self, f"{scheme}://{address}", **options)
+            self._server = _FlightServer(self, f"{scheme}://{address}", **options)
         except pa.ArrowException as error:
             raise NotReady(f"Flight cannot listen on {address}: {error}") from None
         _log.info("listening for Arrow Flight", address=address)
@@ -157,11 +161,11 @@ class FlightService:
             closing.start()
             await asyncio.to_thread(closing.join, 10 * WAKE_S)
 
-    def admit(self, gate: Gate, headers: Mapping[str, Sequence[Any]]) -> _Call:
+    def admit(self, gate: Gate, headers: Mapping[str, Sequence[Any]]) -> _AdmittedCall:
         strings = {n: headers.get(n, [""]) for n in ("authorization", "x-scope-orgid")}
         raw = [(n.encode(), v.encode()) for n, each in strings.items() for v in each]
 
-        async def admitted() -> _Call:
+        async def admitted() -> _AdmittedCall:
             context = self.context
             context.check_running()
             try:
@@ -174,12 +178,12 @@ class FlightService:
                     org_id=strings["x-scope-orgid"][0],
                 )
                 raise
-            return _Call(tenant, StandingRight(raw, gate, context))
+            return _AdmittedCall(tenant, TokenWatch(raw, gate, context))
 
         with self._handling(gate, counts_success=False):
             return self._on_loop(admitted())
 
-    def get(self, call: _Call, command: bytes) -> Any:
+    def get(self, call: _AdmittedCall, command: bytes) -> Any:
         with self._handling(call.right.gate, counts_success=False):
             if self.querier is None:
                 raise ValidationFailed("this process runs no querier")
@@ -192,7 +196,7 @@ class FlightService:
             schema = schema_of(ticket.columns, is_metric=is_metric)
         return flight.GeneratorStream(schema, self._exported(call, ticket, schema))
 
-    def put(self, call: _Call, command: bytes | None, reader: Any) -> None:
+    def put(self, call: _AdmittedCall, command: bytes | None, reader: Any) -> None:
         with self._handling(call.right.gate):
             if self.pushes is None:
                 raise ValidationFailed("this process runs no distributor")
@@ -205,17 +209,17 @@ class FlightService:
                 )
                 self._on_loop(self._push(call, decoded))
 
-    async def _push(self, call: _Call, decoded: DecodedPush) -> None:
+    async def _push(self, call: _AdmittedCall, decoded: DecodedPush) -> None:
         assert self.pushes is not None
         (distributor, caps), size_bytes = self.pushes, decoded.body_bytes
         self.context.check_running()
         call.right.check()
-        with Holding(caps.inflight, call.tenant) as holding:
+        with BodyReservation(caps.inflight, call.tenant) as holding:
             holding.add(size_bytes)
             await distributor.push(call.tenant, decoded.batch, push_format=FORMAT)
 
     def _exported(
-        self, call: _Call, ticket: _Ticket, schema: "pa.Schema"
+        self, call: _AdmittedCall, ticket: _Ticket, schema: "pa.Schema"
     ) -> Iterator[Any]:
         """Yield the batches; then, if there are warnings, an empty one with them."""
         waiting: queue.Queue[pa.RecordBatch | None] = queue.Queue(BATCHES_WAITING_MAX)

@@ -18,7 +18,7 @@ from loki_py.api.route import ActionRoute, LokiRoute
 from loki_py.base.encoding.typed_json import decoder_of
 from loki_py.errors import AccessDenied
 from loki_py.lake.snapshots import committed, read_current, snapshots_of
-from loki_py.lake.table import TABLE, Part
+from loki_py.lake.table import TABLE, SnapshotPart
 from loki_py.model.tenants import check_tenant
 from loki_py.storage.inventory import tenants_in
 
@@ -71,14 +71,15 @@ async def table(
 ) -> EncodedResponse:
     """The current snapshot of a tenant's table."""
     _admit(request, tenant)
-    found = await asyncio.to_thread(read_current, store, tenant, Part.METADATA)
+    found = await asyncio.to_thread(read_current, store, tenant, SnapshotPart.METADATA)
     if found is None or name != TABLE:
         text = f"no table {tenant}.{name}; a compaction publishes {tenant}.{TABLE}"
         return _error(404, "NoSuchTableException", text)
     snapshot, metadata = found
     folder = decoder_of(_Metadata).decode(metadata).location
+    suffix = SnapshotPart.METADATA.value
     body = {
-        "metadata-location": f"{folder}/metadata/{snapshot}.{Part.METADATA.value}",
+        "metadata-location": f"{folder}/metadata/{snapshot}.{suffix}",
         "metadata": msgspec.Raw(metadata),
         "config": {},
     }

@@ -22,7 +22,7 @@ _DIALECT = Dialect(
 
 
 @dataclass(frozen=True, slots=True)
-class _Destination:
+class _BackfillDestination:
     backfill: Backfill
     is_verbatim: bool
 
@@ -37,7 +37,7 @@ def backfill_route(backfill: Backfill, context: ApiContext, caps: PushCaps) -> A
     decoder = PushDecoder()
 
     def route_of(*, is_verbatim: bool) -> PushRoute:
-        destination = _Destination(backfill, is_verbatim)
+        destination = _BackfillDestination(backfill, is_verbatim)
         acceptor = Acceptor(decoder, destination, context, caps, FORMAT, lambda *_: {})
         return PushRoute(acceptor, _DIALECT)
 

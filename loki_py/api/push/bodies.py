@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from loki_py.api.http.bodies import BytesInFlight, Holding
+from loki_py.api.http.bodies import BodyReservation, BytesInFlight
 from loki_py.api.push.large_bodies import LargeBodies
 from loki_py.distributor.rate_limits import BodyKey
 from loki_py.errors import BodyTooLarge
@@ -27,7 +27,7 @@ class PushCaps:
 
 @dataclass(slots=True)
 class PushBody:
-    """A `distributor.group_work.Body`.
+    """A `distributor.group_work.RawBody`.
 
     Attributes:
         arguments: those of `Decoder.plain`, except for the limit.
@@ -38,7 +38,7 @@ class PushBody:
     decoder: Decoder
     arguments: Mapping[str, Any]
     caps: PushCaps
-    holding: Holding
+    holding: BodyReservation
     idle_s: float = 0
     key: BodyKey = field(init=False)
 

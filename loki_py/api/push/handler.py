@@ -16,7 +16,7 @@ from starlette.types import Receive, Scope, Send
 from loki_py.api.auth.access import Access, Gate
 from loki_py.api.auth.audit import AdminCall
 from loki_py.api.context import REFUSED, ApiContext
-from loki_py.api.http.bodies import Holding, read_body
+from loki_py.api.http.bodies import BodyReservation, read_body
 from loki_py.api.http.errors import Failure, failure_of
 from loki_py.api.push.bodies import PushBody, PushCaps
 from loki_py.base.runtime.logs import Throttle, logger_of
@@ -62,8 +62,8 @@ class PushedBody(NamedTuple):
     idle_s: float = 0
 
 
-ReadPushed: TypeAlias = Callable[[Holding], Awaitable[PushedBody]]
-"""Reads the body of one request and counts its bytes in the `Holding`."""
+ReadPushed: TypeAlias = Callable[[BodyReservation], Awaitable[PushedBody]]
+"""Reads the body of one request and counts its bytes in the `BodyReservation`."""
 
 
 class Destination(Protocol):
@@ -113,7 +113,7 @@ class Acceptor:
         raise refusal
 
     async def _stored(self, tenant: str, read: ReadPushed, path: str) -> bytes | None:
-        with Holding(self.caps.inflight, tenant) as holding:
+        with BodyReservation(self.caps.inflight, tenant) as holding:
             data, content_type, content_encoding, idle_s = await read(holding)
             arguments = {
                 "content_type": content_type,
@@ -192,7 +192,7 @@ class PushRoute:
         length = headers.get(b"content-length", b"")
         declared = int(length) if length.isdigit() else -1
 
-        async def read(holding: Holding) -> PushedBody:
+        async def read(holding: BodyReservation) -> PushedBody:
             bytes_max = acceptor.caps.body_bytes_max
             return PushedBody(
                 await read_body(

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from urllib.parse import quote
 
 from loki_py.api.auth.audit import AdminCall
-from loki_py.api.http.bodies import Holding
+from loki_py.api.http.bodies import BodyReservation
 from loki_py.api.http.errors import RETRY_AFTER_S, Failure, failure_of
 from loki_py.api.push.handler import Acceptor, PushedBody, note_failure
 from loki_py.base.runtime.logs import Throttle, logger_of
@@ -109,7 +109,7 @@ class OtlpCalls:
         context.check_running()
         tenant = context.tenant_of_push([(n.encode(), v.encode()) for n, v in headers])
 
-        async def read_pushed(holding: Holding) -> PushedBody:
+        async def read_pushed(holding: BodyReservation) -> PushedBody:
             message = await read(tenant)
             holding.add(len(message))
             return PushedBody(message, PROTO_TYPE, encoding_of(message))

@@ -19,7 +19,7 @@ from loki_py.errors import (
 )
 
 if TYPE_CHECKING:
-    from loki_py.api.push.otlp_grpc_server import GrpcServer
+    from loki_py.api.push.otlp_grpc_server import OtlpGrpcServer
 
 _log = logger_of("otlp")
 
@@ -40,7 +40,7 @@ class OtlpGrpc:
     server: ServerConfig
     certificates: ServerCertificates | None
     port: int = 0
-    _listener: "GrpcServer | None" = None
+    _listener: "OtlpGrpcServer | None" = None
     _starting: asyncio.Task[None] | None = None
     _trouble: str = ""
 
@@ -82,7 +82,9 @@ class OtlpGrpc:
         module: Any = await asyncio.to_thread(
             importlib.import_module, "loki_py.api.push.otlp_grpc_server"
         )
-        listener: GrpcServer = module.GrpcServer(self.calls, self.settings, self.server)
+        listener: OtlpGrpcServer = module.GrpcServer(
+            self.calls, self.settings, self.server
+        )
         try:
             self.port = await listener.start(self.address, self.port, self.certificates)
         except NotReady as error:

@@ -37,7 +37,7 @@ Call: TypeAlias = Any
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 
-class GrpcServer:
+class OtlpGrpcServer:
     """Serves OTLP calls on one port."""
 
     def __init__(

@@ -34,7 +34,7 @@ from loki_py.api.query.stats import stats_of
 from loki_py.api.route import GET_POST, LokiRoute
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import ValidationFailed
-from loki_py.querier.metadata.detected_fields import Field
+from loki_py.querier.metadata.detected_fields import DetectedField
 from loki_py.querier.metadata.service import FieldsRequest, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost, matcher_groups
 
@@ -220,7 +220,7 @@ async def drilldown_limits(
     )
 
 
-def _shown_field(name: str, each: Field) -> dict[str, Any]:
+def _shown_field(name: str, each: DetectedField) -> dict[str, Any]:
     shown: dict[str, Any] = {
         "label": name,
         "type": each.kind,

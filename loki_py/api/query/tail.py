@@ -17,7 +17,7 @@ from pydantic import BeforeValidator, WithJsonSchema
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from loki_py.api.context import RECHECK_S, StandingRight
+from loki_py.api.context import RECHECK_S, TokenWatch
 from loki_py.api.dependencies import Tails, Tenant
 from loki_py.api.http.errors import TEXT_HEADERS, failure_of
 from loki_py.api.http.parameters import (
@@ -39,10 +39,10 @@ from loki_py.errors import ClientGone, RequestRejected, ValidationFailed
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Labels
 from loki_py.querier.tail.service import (
-    Tail,
     TailEnded,
     TailFrame,
-    TailRequest,
+    TailQuery,
+    TailSession,
 )
 
 LEGACY_PATH = "/api/prom/tail"
@@ -95,8 +95,8 @@ async def tail_request(
             description="Seconds to wait for late entries. Default: 0.",
         ),
     ] = 0,
-) -> TailRequest:
-    return TailRequest(
+) -> TailQuery:
+    return TailQuery(
         query, times.start_ns, limit, delay_s * NS_PER_S, wants_categories(request)
     )
 
@@ -105,8 +105,8 @@ async def opened_tail(
     request: LokiRequest,
     tenant: Tenant,
     tails: Tails,
-    params: Annotated[TailRequest, Depends(tail_request)],
-) -> AsyncIterator[Tail | None]:
+    params: Annotated[TailQuery, Depends(tail_request)],
+) -> AsyncIterator[TailSession | None]:
     """Open a tail until the response ends; only check a request without upgrade."""
     if is_socket(request.scope):
         with tails.opened(tenant, params) as tail:
@@ -119,7 +119,7 @@ async def opened_tail(
 @router.api_route("/loki/api/v1/tail", methods=GET_POST)
 @router.api_route("/api/prom/tail", methods=GET_POST)
 async def tail(
-    request: LokiRequest, tail: Annotated[Tail | None, Depends(opened_tail)]
+    request: LokiRequest, tail: Annotated[TailSession | None, Depends(opened_tail)]
 ) -> Response:
     """Follow new lines, over a websocket."""
     if tail is None:
@@ -130,7 +130,7 @@ async def tail(
 class Frames(Response):
     """Sends the frames of a tail instead of a body."""
 
-    def __init__(self, tail: Tail, right: StandingRight) -> None:
+    def __init__(self, tail: TailSession, right: TokenWatch) -> None:
         super().__init__()
         self.tail = tail
         self.right = right
@@ -142,7 +142,7 @@ class Frames(Response):
 
 
 async def _serve(
-    tail: Tail, path: str, right: StandingRight, receive: Receive, send: Send
+    tail: TailSession, path: str, right: TokenWatch, receive: Receive, send: Send
 ) -> None:
     """Send frames until the tail ends, the reader leaves or its token expires."""
     sending = asyncio.create_task(_send_frames(tail, path, send))
@@ -161,7 +161,7 @@ async def _serve(
         await asyncio.wait(tasks)
 
 
-async def _lost(right: StandingRight) -> str:
+async def _lost(right: TokenWatch) -> str:
     """Wait until the reader's token is no longer valid; return the reason."""
     while True:
         await asyncio.sleep(RECHECK_S)
@@ -171,7 +171,7 @@ async def _lost(right: StandingRight) -> str:
             return str(lost)
 
 
-async def _send_frames(tail: Tail, path: str, send: Send) -> str:
+async def _send_frames(tail: TailSession, path: str, send: Send) -> str:
     """Send frames as they arrive; return why there are no more."""
     encode = encode_legacy_frame if path == LEGACY_PATH else encode_frame
     try:

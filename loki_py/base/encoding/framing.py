@@ -47,7 +47,7 @@ _U32 = struct.Struct("<I")
 _SEARCH_STEP_BYTES = 1 << 20
 
 
-class Frame(NamedTuple):
+class ValidFrame(NamedTuple):
     """One good frame.
 
     Attributes:
@@ -63,7 +63,7 @@ class Frame(NamedTuple):
     end: int
 
 
-class Damaged(NamedTuple):
+class DamagedRange(NamedTuple):
     """Bytes that are not a valid frame, between valid ones or at the end.
 
     Attributes:
@@ -97,7 +97,7 @@ def encode_frame(kind: int, payload: Sequence[Buffer], *, seed: int) -> list[Buf
     return [header, *buffers]
 
 
-def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> Frame:
+def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> ValidFrame:
     """Return the frame that starts at `offset` of a pyarrow Buffer.
 
     Raises:
@@ -115,7 +115,7 @@ def decode_frame(buffer: Buffer, offset: int, *, seed: int) -> Frame:
     return frame
 
 
-def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[Frame, int]:
+def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[ValidFrame, int]:
     """Return the frame that starts at `offset`, and what its payload's CRC should be.
 
     For readers that have checksums of parts of the payload, and compare those.
@@ -131,12 +131,12 @@ def frame_at(buffer: Buffer, offset: int, *, seed: int) -> tuple[Frame, int]:
             f"frame at byte {offset} wants {end - offset} bytes, "
             f"{len(buffer) - offset} remain"
         )
-    return Frame(offset, kind, buffer.slice(start, length), end), payload_crc
+    return ValidFrame(offset, kind, buffer.slice(start, length), end), payload_crc
 
 
 def iter_frames_or_damage(
     buffer: Buffer, *, offset: int = 0, seed: int
-) -> Iterator[Frame | Damaged]:
+) -> Iterator[ValidFrame | DamagedRange]:
     """Yield every good frame from `offset` on, and what lies between them.
 
     The yielded spans [offset, end) cover the bytes without gap or overlap.
@@ -144,7 +144,7 @@ def iter_frames_or_damage(
     buffer = pa.py_buffer(buffer)
     while offset < len(buffer):
         try:
-            item: Frame | Damaged = decode_frame(buffer, offset, seed=seed)
+            item: ValidFrame | DamagedRange = decode_frame(buffer, offset, seed=seed)
         except CorruptData as error:
             item = _damage(buffer, offset, str(error), seed=seed)
         yield item
@@ -196,7 +196,7 @@ def _checked_header(buffer: Buffer, offset: int, *, seed: int) -> tuple[int, int
     return length, kind, payload_crc
 
 
-def _damage(buffer: Buffer, offset: int, reason: str, *, seed: int) -> Damaged:
+def _damage(buffer: Buffer, offset: int, reason: str, *, seed: int) -> DamagedRange:
     try:
         length, _, _ = _checked_header(buffer, offset, seed=seed)
     except CorruptData:
@@ -204,10 +204,10 @@ def _damage(buffer: Buffer, offset: int, reason: str, *, seed: int) -> Damaged:
     else:
         # The length can be trusted: what was lost ends where it says.
         end = offset + frame_bytes(length)
-        return Damaged(offset, min(end, len(buffer)), reason, end > len(buffer))
+        return DamagedRange(offset, min(end, len(buffer)), reason, end > len(buffer))
     found = find_frame(buffer, offset + FRAME_ALIGNMENT, seed=seed)
     if found is not None:
-        return Damaged(offset, found, reason, torn=False)
+        return DamagedRange(offset, found, reason, torn=False)
     cut_short = len(buffer) - offset < FRAME_HEADER_BYTES
     torn = cut_short or not np.frombuffer(buffer, np.uint8, offset=offset).any()
-    return Damaged(offset, len(buffer), reason, torn)
+    return DamagedRange(offset, len(buffer), reason, torn)

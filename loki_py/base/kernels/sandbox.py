@@ -22,7 +22,7 @@ import wasmtime
 PADDING = 128
 """Bytes behind each input and output that a kernel may read or write."""
 
-KEPT_BYTES_MAX = 32 << 20
+RETAINED_BYTES_MAX = 32 << 20
 """A memory that had to be larger is given back after the call."""
 
 _LOCKED_BYTES_MAX = 128 << 10
@@ -44,7 +44,7 @@ class Output(NamedTuple):
     length: int
 
 
-class Filled(NamedTuple):
+class DirectInput(NamedTuple):
     """An input that `fill` writes straight into the memory, which saves a copy."""
 
     size_bytes: int
@@ -80,7 +80,7 @@ class Sandbox:
         for each in arguments:
             if isinstance(each, Output):
                 total += np.dtype(each.kind).itemsize * each.length
-            elif isinstance(each, Filled):
+            elif isinstance(each, DirectInput):
                 total += each.size_bytes
             elif not isinstance(each, int):
                 parts = each if isinstance(each, list) else (each,)
@@ -101,7 +101,7 @@ class Sandbox:
                 outputs.append((*each, end))
                 end += np.dtype(each.kind).itemsize * each.length + PADDING
                 continue
-            if isinstance(each, Filled):
+            if isinstance(each, DirectInput):
                 end = self._fill(each, end)
             else:
                 for part in each if isinstance(each, list) else (each,):
@@ -124,7 +124,7 @@ class Sandbox:
             np.copyto(np.asarray(self._bytes[start:end]), data)
         return end
 
-    def _fill(self, filled: Filled, start: int) -> int:
+    def _fill(self, filled: DirectInput, start: int) -> int:
         end = start + filled.size_bytes
         if end > len(self._bytes):
             self._grow(end)
@@ -152,7 +152,7 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
     - a number, passed as it is;
     - contiguous bytes or a numpy array, or a list of them to be joined: the address of
       a copy is passed;
-    - a `Filled` or an `Output`, whose address is passed.
+    - a `DirectInput` or an `Output`, whose address is passed.
     """
     thread = threading.get_ident()
     sandbox = _of_thread.pop(thread, None) or Sandbox()
@@ -163,7 +163,7 @@ def run(kernel: str, *arguments: Any) -> list[npt.NDArray[Any]]:
             sandbox = Sandbox(size_bytes + size_bytes // 4)
     outputs = sandbox.run(kernel, *arguments)
     # After an exception it is dropped too, as the kernel's stack is not unwound.
-    if sandbox.size_bytes <= KEPT_BYTES_MAX:
+    if sandbox.size_bytes <= RETAINED_BYTES_MAX:
         _of_thread[thread] = sandbox
     return outputs
 

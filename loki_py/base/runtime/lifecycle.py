@@ -38,7 +38,7 @@ class Hooks:
     stop: Callable[[], Any] = _nothing
 
 
-class State(Enum):
+class ServiceState(Enum):
     """The states of a service, by the names that Loki prints."""
 
     NEW = "New"
@@ -63,16 +63,16 @@ class Lifecycle:
     services: Mapping[str, Service]
     checks: Sequence[ReadinessCheck] = ()
     draining: bool = False
-    states: dict[str, State] = field(init=False)
+    states: dict[str, ServiceState] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.states = dict.fromkeys(self.services, State.NEW)
+        self.states = dict.fromkeys(self.services, ServiceState.NEW)
 
     @property
     def is_running(self) -> bool:
         """Whether every service runs and none was told to stop."""
         return not self.draining and all(
-            state is State.RUNNING for state in self.states.values()
+            state is ServiceState.RUNNING for state in self.states.values()
         )
 
     async def start(self) -> None:
@@ -81,13 +81,13 @@ class Lifecycle:
         Raises: what the failing service raised; those started before it run.
         """
         for name, service in self.services.items():
-            self.states[name] = State.STARTING
+            self.states[name] = ServiceState.STARTING
             try:
                 await service.start()
             except BaseException:
-                self.states[name] = State.FAILED
+                self.states[name] = ServiceState.FAILED
                 raise
-            self.states[name] = State.RUNNING
+            self.states[name] = ServiceState.RUNNING
             _log.debug("service runs", service=name)
 
     async def stop(self) -> None:
@@ -98,17 +98,17 @@ class Lifecycle:
         self.draining = True
         failures: list[Exception] = []
         for name, service in reversed(list(self.services.items())):
-            if self.states[name] is not State.RUNNING:
+            if self.states[name] is not ServiceState.RUNNING:
                 continue
-            self.states[name] = State.STOPPING
+            self.states[name] = ServiceState.STOPPING
             try:
                 await service.stop()
             except Exception as error:  # noqa: BLE001  # raised again below
                 _log.exception("service did not stop cleanly", service=name)
-                self.states[name] = State.FAILED
+                self.states[name] = ServiceState.FAILED
                 failures.append(error)
             else:
-                self.states[name] = State.TERMINATED
+                self.states[name] = ServiceState.TERMINATED
         if failures:
             raise failures[0]
 

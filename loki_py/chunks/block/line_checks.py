@@ -45,7 +45,7 @@ class LineChecks:
         """Return the checksums of a section; of small runs there are none.
 
         Args:
-            payload: of the section, as `pieces_of` returns it for `lines`.
+            payload: of the section, as `buffers_of` returns it for `lines`.
             row_first, rows: the runs of the block.
         """
         if total_bytes_of(lines) < blocks.RUN_CHECKED_BYTES * len(rows):

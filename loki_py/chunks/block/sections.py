@@ -9,7 +9,7 @@ import pyarrow as pa
 
 from loki_py.base.encoding.framing import (
     FRAME_HEADER_BYTES,
-    Frame,
+    ValidFrame,
     decode_frame,
     frame_at,
 )
@@ -204,7 +204,7 @@ class Sections:
         return length
 
 
-def payload_of(frame: Frame, kind: FrameKind) -> "pa.Buffer":
+def payload_of(frame: ValidFrame, kind: FrameKind) -> "pa.Buffer":
     """Raises: BadMagic if the frame is of another kind."""
     if frame.kind != kind:
         raise BadMagic(

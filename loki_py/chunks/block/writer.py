@@ -6,7 +6,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from loki_py.base.encoding.arrow_message import pieces_of
+from loki_py.base.encoding.arrow_message import buffers_of
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.encoding.framing import encode_frame, frame_bytes
 from loki_py.base.runtime.checkpoints import checkpoint
@@ -41,7 +41,7 @@ def encode_block_file(
     assert block_bytes > 0
     first, seed = blocks.encode_header(header)
     yield first
-    directory = _Directory(end=len(first))
+    directory = _FooterBuilder(end=len(first))
     for tenant, batch in batches:
         if len(batch) == 0:
             continue
@@ -59,7 +59,7 @@ def encode_block_file(
     )
 
 
-class _Directory:
+class _FooterBuilder:
     """What the footer says, gathered while blocks go by.
 
     Attributes:
@@ -166,7 +166,7 @@ class _Directory:
     def _section(
         self, kind: FrameKind, rows: "pa.RecordBatch"
     ) -> tuple[FrameKind, list[Buffer]]:
-        payload = pieces_of(rows)
+        payload = buffers_of(rows)
         self._blocks[-1][f"{kind.name.lower()}_offset"] = self.end
         self.end += frame_bytes(sum(map(len, payload)))
         return kind, payload

@@ -107,7 +107,7 @@ class PackFooter:
         promoted: by row group, its promoted fields if it has any.
     """
 
-    def __init__(self, summary: pack_format.Summary, *, object_bytes: int) -> None:
+    def __init__(self, summary: pack_format.PackTrailer, *, object_bytes: int) -> None:
         """See `decode`."""
         self.checksums = summary.checksums
         self.object_bytes = object_bytes

@@ -125,7 +125,7 @@ class Checksums:
             yield first, last + 1
 
 
-class Summary(NamedTuple):
+class PackTrailer(NamedTuple):
     """What the end of a pack holds.
 
     Attributes:
@@ -166,7 +166,7 @@ def encode_end(
     return fields + end, len(end)
 
 
-def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> Summary:
+def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> PackTrailer:
     """Return the summary at the end of an object, verified.
 
     Raises:
@@ -184,7 +184,7 @@ def decode_end(tail: "pa.Buffer", *, object_bytes: int) -> Summary:
     return summary
 
 
-def _extension_of(tail: "pa.Buffer") -> tuple[Summary, int]:
+def _extension_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
     """Return the summary of version 3, and where it begins in the tail."""
     end = len(tail) - _FIXED_BYTES
     packed_bytes, size_bytes, crc, _ = _EXTENSION_END.unpack_from(tail, end)
@@ -198,10 +198,12 @@ def _extension_of(tail: "pa.Buffer") -> tuple[Summary, int]:
     at = _SUMMARY_HEAD.size + text_bytes
     properties = json.loads(bytes(summary[_SUMMARY_HEAD.size : at]))
     table = np.frombuffer(summary, "<u4", 2 * count, at).reshape(2, count)
-    return Summary(_checksums_of(*table), summary[at + 8 * count :], properties), start
+    return PackTrailer(
+        _checksums_of(*table), summary[at + 8 * count :], properties
+    ), start
 
 
-def _checks_of(tail: "pa.Buffer") -> tuple[Summary, int]:
+def _checks_of(tail: "pa.Buffer") -> tuple[PackTrailer, int]:
     """Return the same for versions 1 and 2."""
     footer = _footer_of(tail)
     end = len(tail) - len(footer) - _CHECKS_END.size
@@ -216,7 +218,7 @@ def _checks_of(tail: "pa.Buffer") -> tuple[Summary, int]:
     if crc32c(footer, seed=crc32c(tail[start : end + 4])) != crc:
         raise BadChecksum("its footer does not match its checksum")
     table = np.frombuffer(tail, "<u4", 2 * count, start).reshape(count, 2)
-    return Summary(_checksums_of(*table.T), footer, {}), start
+    return PackTrailer(_checksums_of(*table.T), footer, {}), start
 
 
 def _checksums_of(

@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import zstandard
 
-from loki_py.base.kernels.sandbox import Filled, Output, run
+from loki_py.base.kernels.sandbox import DirectInput, Output, run
 from loki_py.chunks.pack.parquet_footer import Excerpt
 from loki_py.model.batch import Rows
 from loki_py.model.runs import run_starts
@@ -116,7 +116,7 @@ def _searched(
         (row, start), (row_end, stop) = before[first].tolist(), before[end].tolist()
         count, size_bytes = row_end - row, stop - start
         _, is_hit, sizes, text, (is_valid, text_bytes) = run(
-            *("find_in_pages", Filled(size_bytes, partial(_read_into, reader))),
+            *("find_in_pages", DirectInput(size_bytes, partial(_read_into, reader))),
             *(counts[first:end], end - first, excerpt.columns[0].is_nullable),
             *(*terms, is_wanted[row:row_end], Output(np.int64, count + 1)),
             *(Output(np.bool_, count), Output(np.uint32, count)),

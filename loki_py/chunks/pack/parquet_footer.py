@@ -53,7 +53,7 @@ def _structs(count: int) -> bytes:
     return bytes([count << 4 | 0x0C]) if count < 15 else b"\xfc" + varint(count)
 
 
-class _Column(NamedTuple):
+class _SchemaColumn(NamedTuple):
     """A top-level column: its schema elements, encoded, and its leaf columns."""
 
     name: str
@@ -134,7 +134,7 @@ class Excerpt(NamedTuple):
         footers, rows, chunks: by row group.
     """
 
-    columns: Sequence[_Column]
+    columns: Sequence[_SchemaColumn]
     footers: Sequence[memoryview]
     rows: Sequence[int]
     chunks: Sequence[Sequence[_Chunk]]
@@ -203,15 +203,15 @@ class Excerpt(NamedTuple):
 
 def _columns_of(
     fields: "pa.Schema", text: memoryview, parts: Iterable[Sequence[int]]
-) -> Iterator[_Column]:
+) -> Iterator[_SchemaColumn]:
     leaf = 0
     for field, (start, end, elements, leaves) in zip(fields, parts, strict=True):
         schema, own = bytes(text[start:end]), range(leaf, leaf + leaves)
-        yield _Column(field.name, field.nullable, schema, elements, own)
+        yield _SchemaColumn(field.name, field.nullable, schema, elements, own)
         leaf = own.stop
 
 
-def _first_leaf(column: _Column) -> int:
+def _first_leaf(column: _SchemaColumn) -> int:
     return column.leaves.start
 
 

@@ -7,7 +7,7 @@ import typer
 
 from loki_py.cli.admin.inspect_commands import print_rows
 from loki_py.cli.connection import Connection
-from loki_py.cli.options import From, Span, Timezone, To, group_of, option
+from loki_py.cli.options import From, TimeOptions, Timezone, To, group_of, option
 from loki_py.client.connection import RequestFailed, path_of
 from loki_py.config.units import print_time
 
@@ -27,7 +27,7 @@ def create(
     """Delete the lines that a query returns."""
     if not since and not start:
         raise typer.BadParameter("--from or --since is required")
-    start_ns, end_ns = Span(since, start, timezone, end).bounds()
+    start_ns, end_ns = TimeOptions(since, start, timezone, end).bounds()
     request = [("query", query), ("start", str(start_ns // 10**9))]
     if end:
         request.append(("end", str(end_ns // 10**9)))

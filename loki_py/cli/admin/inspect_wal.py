@@ -6,7 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from loki_py.base.encoding.framing import Damaged, Frame
+from loki_py.base.encoding.framing import DamagedRange, ValidFrame
 from loki_py.cli.times import print_timestamp
 from loki_py.errors import CorruptData, UnknownVersion
 from loki_py.ingester.wal.records import SeriesRecord
@@ -23,7 +23,7 @@ def wal_rows(buffer: "pa.Buffer") -> Iterator[dict[str, Any]]:
     detail = f"segment {header.number} of {header.ingester}"
     yield {"offset": 0, "kind": "header", "bytes": None, "detail": detail}
     for found in iter_records_or_damage(buffer):
-        if isinstance(found, Damaged):
+        if isinstance(found, DamagedRange):
             kind = "torn" if found.torn else "damaged"
             yield _row(found.offset, kind, found.end, found.reason)
         else:
@@ -34,7 +34,7 @@ def _row(offset: int, kind: str, end: int, detail: str) -> dict[str, Any]:
     return {"offset": offset, "kind": kind, "bytes": end - offset, "detail": detail}
 
 
-def _described(frame: Frame) -> tuple[str, int, str]:
+def _described(frame: ValidFrame) -> tuple[str, int, str]:
     try:
         record = decode(frame)
     except (CorruptData, UnknownVersion) as error:

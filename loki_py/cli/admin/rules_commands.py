@@ -16,7 +16,7 @@ from loki_py.cli.connection import Connection
 from loki_py.cli.options import (
     From,
     Since,
-    Span,
+    TimeOptions,
     Timezone,
     To,
     argument,
@@ -120,7 +120,7 @@ def try_file(
 ) -> None:
     """Show when the rules of a file would have fired, and what they cost."""
     groups_in([file])
-    path = path_of(TEST_PATH, Span(since, start, timezone, end).params())
+    path = path_of(TEST_PATH, TimeOptions(since, start, timezone, end).params())
     body = read_text(file).encode()
     response = json.loads(connection.client().post(path, body, _YAML))
     for group in response["data"]["groups"]:

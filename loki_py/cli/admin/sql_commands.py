@@ -19,7 +19,7 @@ from loki_py.cli.terminal import inert_row, say, shown
 if TYPE_CHECKING:
     from duckdb import DuckDBPyRelation
 
-    from loki_py.lake.table import Table
+    from loki_py.lake.table import LakeTable
 
 BATCH_ROWS = 65_536
 
@@ -67,7 +67,7 @@ def sql(
             raise typer.Exit(1) from None
 
 
-def _warn_of_gaps(table: "Table") -> None:
+def _warn_of_gaps(table: "LakeTable") -> None:
     if table.missing_ns is None:
         return
     since = datetime.fromtimestamp(table.missing_ns // 1_000_000_000, UTC).isoformat()

@@ -36,7 +36,7 @@ def _guess(text: str, *names: str, **more: object) -> object:
 
 
 @dataclass(frozen=True, slots=True)
-class Guesses:
+class FormatOptions:
     """The options that override what would be recognized."""
 
     format: Annotated[Format, _guess("The format of all files.")] = Format.AUTO
@@ -98,19 +98,19 @@ def files(
     dry_run: DryRun = False,
     restart: Restart = False,
     s3_endpoint: S3Endpoint = "",
-    guesses: Guesses,
+    guesses: FormatOptions,
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
     """Import log files of any age, each entry with its own time and level."""
     from loki_py.cli.ingest import importer  # noqa: PLC0415  # quick start
     from loki_py.importing.files import batches_of  # noqa: PLC0415
-    from loki_py.importing.pipeline import Item  # noqa: PLC0415
+    from loki_py.importing.pipeline import ImportItem  # noqa: PLC0415
     from loki_py.importing.sources import sources_of  # noqa: PLC0415
 
     options = guesses.options(labels_of(label), timezone)
     items = [
-        Item(
+        ImportItem(
             source.name,
             f"{source.size_bytes} {source.modified_ns} {options}",
             source.size_bytes,
@@ -158,11 +158,11 @@ def loki(
 ) -> None:
     """Import what Loki has stored, each tenant under its name; Loki's files stay."""
     from loki_py.cli.ingest import importer, loki_import  # noqa: PLC0415  # quick start
-    from loki_py.importing.loki_catalog import Selection  # noqa: PLC0415
+    from loki_py.importing.loki_catalog import ImportSelection  # noqa: PLC0415
 
     found = loki_import.find(
         source,
-        Selection(frozenset(part.tenant or ()), *part.bounds()),
+        ImportSelection(frozenset(part.tenant or ()), *part.bounds()),
         index_prefix=None if part.chunks_only else part.index_prefix,
         s3_endpoint=s3_endpoint,
     )

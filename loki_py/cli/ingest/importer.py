@@ -21,7 +21,7 @@ from loki_py.config.units import NS_PER_S, print_time
 from loki_py.errors import ValidationFailed
 from loki_py.importing.checkpoints import Checkpoints, default_folder
 from loki_py.importing.options import NotALog, Notes, Unreadable
-from loki_py.importing.pipeline import Import, Item, Totals
+from loki_py.importing.pipeline import Import, ImportItem, Totals
 from loki_py.model.backfill import BACKFILL_PATH, RETENTION, VERBATIM, BackfillResult
 from loki_py.model.batch import EntryBatch, joined
 from loki_py.wire.push_encoding import encode_push
@@ -80,7 +80,7 @@ class HttpSink:
 
 
 def run_import(
-    items: Sequence[Item],
+    items: Sequence[ImportItem],
     connection: Connection,
     *,
     quiet: bool,
@@ -112,7 +112,7 @@ def run_import(
     return 1 if totals.failed else 0
 
 
-def preview(items: Sequence[Item]) -> int:
+def preview(items: Sequence[ImportItem]) -> int:
     """Print what is recognized, and the first entries; return the exit status."""
     status = 0
     for item in items:
@@ -140,7 +140,7 @@ def _check_reachable(client: Connections) -> None:
             raise
 
 
-def _first_entries(item: Item, notes: Notes) -> list[str]:
+def _first_entries(item: ImportItem, notes: Notes) -> list[str]:
     # A decoder holds its last entry back, so a short file has two batches.
     if not (batches := list(islice(item.batches(notes), 2))):
         return ["no entries"]

@@ -11,14 +11,14 @@ from loki_py.base.encoding.checksum import crc32c
 from loki_py.cli.terminal import say
 from loki_py.config.units import print_time
 from loki_py.importing.loki_bucket import ChunkReader, objects_of
-from loki_py.importing.loki_catalog import Catalog, Day, Selection
+from loki_py.importing.loki_catalog import ChunkCatalog, DayChunks, ImportSelection
 from loki_py.importing.loki_days import batches_of_day
 from loki_py.importing.options import Unreadable
-from loki_py.importing.pipeline import Item
+from loki_py.importing.pipeline import ImportItem
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ImportPlan:
     """The days to import, by tenant and time.
 
     Attributes:
@@ -26,7 +26,7 @@ class Found:
     """
 
     reader: ChunkReader
-    days: list[Day]
+    days: list[DayChunks]
     has_problems: bool
 
     def overview(self) -> Iterator[str]:
@@ -39,7 +39,7 @@ class Found:
                 f"{_date_of(days[-1])}, {chunks} chunks, about {size_mb:,.1f} MB"
             )
 
-    def items(self, target: str) -> list[Item]:
+    def items(self, target: str) -> list[ImportItem]:
         """Return the items; `target` is the tenant that gets them, if not their own."""
         if target and self.days[0].tenant != self.days[-1].tenant:
             raise typer.BadParameter(
@@ -47,7 +47,7 @@ class Found:
                 "it out, or choose one with --tenant"
             )
         return [
-            Item(
+            ImportItem(
                 f"{day.tenant} {_date_of(day)}",
                 f"{day.start_ns} {day.end_ns} {crc32c(day.chunks.tobytes())}",
                 day.size_bytes,
@@ -59,13 +59,17 @@ class Found:
 
 
 def find(
-    source: str, selection: Selection, *, index_prefix: str | None, s3_endpoint: str
-) -> Found:
+    source: str,
+    selection: ImportSelection,
+    *,
+    index_prefix: str | None,
+    s3_endpoint: str,
+) -> ImportPlan:
     """Read the index, or without a prefix all keys, and print what is amiss.
 
     Raises: Unreadable if there is nothing to import.
     """
-    catalog = Catalog(selection)
+    catalog = ChunkCatalog(selection)
     try:
         objects = objects_of(source, s3_endpoint=s3_endpoint)
         if index_prefix is None:
@@ -83,8 +87,8 @@ def find(
         raise Unreadable(f"{source} has no chunks of {', '.join(absent)} in the range")
     if not days:
         raise Unreadable(f"{source} has no chunks in the range")
-    return Found(ChunkReader(objects), days, bool(catalog.problems))
+    return ImportPlan(ChunkReader(objects), days, bool(catalog.problems))
 
 
-def _date_of(day: Day) -> str:
+def _date_of(day: DayChunks) -> str:
     return print_time(day.start_ns).partition("T")[0]

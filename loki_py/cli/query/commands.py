@@ -12,18 +12,18 @@ from loki_py.cli.options import (
     From,
     Quiet,
     Since,
-    Span,
     Stats,
+    TimeOptions,
     Timezone,
     argument,
     has_colours,
     option,
     zone_of,
 )
-from loki_py.cli.query.context_lines import Around, print_with_context
+from loki_py.cli.query.context_lines import ContextOptions, print_with_context
 from loki_py.cli.query.explain import explain
-from loki_py.cli.query.parts import InParts, Parts
-from loki_py.cli.query.printing import Look, Mode
+from loki_py.cli.query.parts import PartOptions, Parts
+from loki_py.cli.query.printing import EntryStyle, Mode
 from loki_py.cli.query.runner import QueryRunner, RangeQuery
 from loki_py.client.connection import Connections
 
@@ -43,7 +43,7 @@ _DELAY_HELP = "Seconds that the server delays entries so that it can sort them."
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class DisplayOptions:
     """How entries are shown."""
 
     output: Output = "default"
@@ -57,9 +57,9 @@ class Shown:
     labels_length: Annotated[int, option("Label width.", min=0)] = 0
     coloured: Coloured = False
 
-    def look(self, timezone: str) -> Look:
+    def look(self, timezone: str) -> EntryStyle:
         check_output(self.output)
-        return Look(
+        return EntryStyle(
             mode=cast("Mode", self.output),
             zone=zone_of(timezone),
             has_colours=self.coloured or has_colours(),
@@ -72,7 +72,7 @@ class Shown:
 
 
 @dataclass(frozen=True, slots=True)
-class Following:
+class FollowOptions:
     """How entries are followed."""
 
     delay_for: Annotated[int, option(_DELAY_HELP, min=0, max=DELAY_S_MAX)] = 0
@@ -81,7 +81,7 @@ class Following:
     )
 
     def follow(
-        self, client: Connections, request: RangeQuery, look: Look, *, quiet: bool
+        self, client: Connections, request: RangeQuery, look: EntryStyle, *, quiet: bool
     ) -> None:
         """Show new entries until interrupted."""
         from loki_py.cli.query.follow import Printer, follow  # noqa: PLC0415  # slow
@@ -101,22 +101,22 @@ class Following:
 def query(
     logql: Annotated[str, argument("A LogQL query.", "QUERY")],
     *,
-    span: Span,
+    span: TimeOptions,
     limit: Annotated[int, option("Most entries; 0 for all.", min=0)] = 30,
     batch: Annotated[int, option("Entries per request.", min=1)] = 1000,
     forward: Annotated[bool, option("Oldest first.", "--forward")] = False,
     step: Annotated[str, option("Time between samples, such as 1m.")] = "",
     interval: Annotated[str, option("Minimum time between entries.")] = "",
-    around: Around,
-    shown: Shown,
+    around: ContextOptions,
+    shown: DisplayOptions,
     common: Annotated[
         bool, option("Also labels that all share.", "--include-common-labels")
     ] = False,
     follow: Annotated[
         bool, option("Follow new entries.", "--tail", "-t", "--follow", "-f")
     ] = False,
-    following: Following,
-    parts: InParts,
+    following: FollowOptions,
+    parts: PartOptions,
     quiet: Quiet = False,
     stats: Stats = False,
     explains: Annotated[bool, option(_EXPLAIN_HELP, "--explain")] = False,
@@ -156,13 +156,13 @@ def tail(
     start: From = "",
     timezone: Timezone = "Local",
     limit: Annotated[int, option("Older entries to show first.", min=1)] = 30,
-    following: Following,
-    shown: Shown,
+    following: FollowOptions,
+    shown: DisplayOptions,
     quiet: Quiet = False,
     connection: Connection,
 ) -> None:
     """Follow the new entries of a log query; the same as `query --tail`."""
-    look, span = shown.look(timezone), Span(since, start, timezone)
+    look, span = shown.look(timezone), TimeOptions(since, start, timezone)
     request = RangeQuery(logql, *span.bounds(), limit, 1, forward=True)
     following.follow(connection.client(), request, look, quiet=quiet)
 

@@ -11,8 +11,8 @@ import typer
 
 from loki_py.cli.options import option
 from loki_py.cli.query.printing import (
+    EntryStyle,
     Labels,
-    Look,
     Row,
     common_labels,
     lines_of,
@@ -41,7 +41,7 @@ def _lines(text: str, *names: str) -> object:
 
 
 @dataclass(frozen=True, slots=True)
-class Around:
+class ContextOptions:
     """How many lines of context are shown; as in grep, -A and -B override -C."""
 
     after: Annotated[int | None, _lines("after", "--after-context", "-A")] = None
@@ -60,7 +60,12 @@ _Group = dict[Row, Row | None]
 
 
 def print_with_context(
-    client: Connections, request: RangeQuery, around: Around, look: Look, *, quiet: bool
+    client: Connections,
+    request: RangeQuery,
+    around: ContextOptions,
+    look: EntryStyle,
+    *,
+    quiet: bool,
 ) -> None:
     """Print the matches in groups with their context, merged where they overlap."""
     whole = Page(request.start_ns, request.end_ns, request.batch, request.forward)
@@ -89,7 +94,7 @@ def print_with_context(
         print_lines(map(partial(_marked, look), lines, group.values()))
 
 
-def _marked(look: Look, text: str, match: Row | None) -> str:
+def _marked(look: EntryStyle, text: str, match: Row | None) -> str:
     if look.mode == "jsonl":
         return f'{text.removesuffix("}")},"match":{"true" if match else "false"}}}'
     return text if look.mode == "raw" else f"{'>' if match else ' '} {text}"

@@ -5,7 +5,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from loki_py.cli.query.printing import (
-    Look,
+    EntryStyle,
     Row,
     lines_of,
     notes_of,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class Printer:
     """Prints entries on standard output and, unless `quiet`, messages on stderr."""
 
-    def __init__(self, look: Look, *, quiet: bool) -> None:
+    def __init__(self, look: EntryStyle, *, quiet: bool) -> None:
         self._look = look
         self._quiet = quiet
         for note in () if quiet else notes_of(look, ()):

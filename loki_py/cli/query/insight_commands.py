@@ -7,9 +7,16 @@ from typing import Annotated, Any
 import msgspec
 
 from loki_py.cli.connection import Connection
-from loki_py.cli.options import Quiet, Span, argument, option, timestamp_of, zone_of
+from loki_py.cli.options import (
+    Quiet,
+    TimeOptions,
+    argument,
+    option,
+    timestamp_of,
+    zone_of,
+)
 from loki_py.cli.query.commands import LogQuery, check_output
-from loki_py.cli.query.printing import Look
+from loki_py.cli.query.printing import EntryStyle
 from loki_py.cli.query.runner import QueryRunner, print_lines
 from loki_py.cli.terminal import say, shown, shown_json
 from loki_py.client.connection import API, Params
@@ -36,7 +43,7 @@ class Sampling:
     ) -> None:
         """Print the items of a route, and on standard error what they are from."""
         check_output(self.output)
-        runner = QueryRunner(connection.client(), Look(), self.quiet)
+        runner = QueryRunner(connection.client(), EntryStyle(), self.quiet)
         params = [*params, ("sample", str(self.sample))]
         response = msgspec.json.decode(runner.get(f"{API}/insights/{route}", params))
         for warning in response.get("warnings", ()):
@@ -56,7 +63,7 @@ class Sampling:
 def changes(
     logql: LogQuery,
     *,
-    span: Span,
+    span: TimeOptions,
     baseline_from: Annotated[
         str, option("Start of the time to compare with. Default: 4 ranges earlier.")
     ] = "",
@@ -79,7 +86,7 @@ def changes(
 def patterns(
     logql: LogQuery,
     *,
-    span: Span,
+    span: TimeOptions,
     limit: Annotated[int, option("Most patterns.", min=1)] = 30,
     sampling: Sampling,
     connection: Connection,
@@ -93,7 +100,7 @@ def top_values(
     logql: LogQuery,
     field: Annotated[str, argument("Only this field.")] = "",
     *,
-    span: Span,
+    span: TimeOptions,
     limit: Annotated[int, option("Most values of a field.", min=1)] = 5,
     field_limit: Annotated[int, option("Most fields.", min=1)] = 100,
     sampling: Sampling,

@@ -9,7 +9,13 @@ from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from loki_py.cli.query.printing import Labels, Look, Row, print_labels, shown_labels
+from loki_py.cli.query.printing import (
+    EntryStyle,
+    Labels,
+    Row,
+    print_labels,
+    shown_labels,
+)
 from loki_py.cli.terminal import inert_row
 from loki_py.cli.times import print_clock
 from loki_py.client.answers import DroppedEntry
@@ -43,7 +49,9 @@ _LEVEL_WIDTH = max(map(len, _STYLES))
 class LiveScreen:
     """Shows entries as they arrive, and at the end prints how many there were."""
 
-    def __init__(self, query: str, look: Look, console: Console | None = None) -> None:
+    def __init__(
+        self, query: str, look: EntryStyle, console: Console | None = None
+    ) -> None:
         self._query = query
         self._look = look
         self._console = console or Console(highlight=False)

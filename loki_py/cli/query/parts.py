@@ -42,7 +42,7 @@ _MERGE = _part_option("Print the files in order and delete them.", "--merge-part
 
 
 @dataclass(frozen=True, slots=True)
-class InParts:
+class PartOptions:
     """Options to query a long range in parts."""
 
     parallel_duration: Annotated[str, _part_option("Length of a part.")] = "1h"
@@ -66,7 +66,7 @@ class PartsRefused(LokiError):
 
 
 class Parts:
-    def __init__(self, runner: QueryRunner, parts: InParts) -> None:
+    def __init__(self, runner: QueryRunner, parts: PartOptions) -> None:
         self._runner = runner
         self._parts = parts
         keeps_files = bool(parts.prefix) and not parts.merge

@@ -39,7 +39,7 @@ def rows_of(found: Rows) -> list[Row]:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class EntryStyle:
     """How entries are shown.
 
     Attributes:
@@ -71,7 +71,7 @@ class Look:
         return f"{_RED}{text}{_PLAIN}" if self.has_colours else text
 
 
-def lines_of(rows: Sequence[Row], look: Look, common: Labels) -> Iterator[str]:
+def lines_of(rows: Sequence[Row], look: EntryStyle, common: Labels) -> Iterator[str]:
     """Yield one string for each row; `common` are the labels that all rows share."""
     if look.mode == "raw":
         yield from (row.line.removesuffix("\n") for row in rows)
@@ -102,7 +102,7 @@ def common_labels(rows: Iterable[Row]) -> Labels:
     return tuple(sorted(set.intersection(*distinct)))
 
 
-def notes_of(look: Look, common: Labels) -> Iterator[str]:
+def notes_of(look: EntryStyle, common: Labels) -> Iterator[str]:
     """Yield messages about labels that are not shown with the entries."""
     common = tuple(pair for pair in common if pair[0] not in look.labels_shown)
     if common:
@@ -125,7 +125,7 @@ def print_samples(result: Any) -> str:
 
 
 def stats_lines(
-    stats: Mapping[str, Any], look: Look, prefix: str = ""
+    stats: Mapping[str, Any], look: EntryStyle, prefix: str = ""
 ) -> Iterator[str]:
     """Yield one line for each figure that is not 0: `Summary.ExecTime  0.0123`."""
     for key, value in stats.items():
@@ -140,7 +140,7 @@ def _distinct(rows: Iterable[Row]) -> Iterable[Labels]:
     return dict.fromkeys(row.labels for row in rows)
 
 
-def shown_labels(labels: Labels, look: Look, common: Labels) -> Labels:
+def shown_labels(labels: Labels, look: EntryStyle, common: Labels) -> Labels:
     """Return the labels to show; the `common` ones only if `look` asks for them."""
     wanted = look.labels_shown
     hidden = () if look.has_common_labels or wanted else common
@@ -152,7 +152,7 @@ def shown_labels(labels: Labels, look: Look, common: Labels) -> Labels:
     )
 
 
-def _json_line(row: Row, labels: Labels, look: Look) -> str:
+def _json_line(row: Row, labels: Labels, look: EntryStyle) -> str:
     fields: dict[str, Any] = {}
     if look.has_labels:
         fields["labels"] = dict(labels)

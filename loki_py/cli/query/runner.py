@@ -9,7 +9,7 @@ import msgspec
 
 from loki_py.cli.connection import Connection
 from loki_py.cli.query.printing import (
-    Look,
+    EntryStyle,
     common_labels,
     lines_of,
     notes_of,
@@ -59,13 +59,13 @@ class QueryRunner:
     """
 
     client: "Connections | StdinClient"
-    look: Look
+    look: EntryStyle
     quiet: bool = False
     has_stats: bool = False
 
     @classmethod
     def of(
-        cls, connection: Connection, look: Look, *, quiet: bool, stats: bool
+        cls, connection: Connection, look: EntryStyle, *, quiet: bool, stats: bool
     ) -> Self:
         """Return one for the server, or with `--stdin` for standard input."""
         if not connection.stdin:

@@ -21,7 +21,7 @@ from loki_py.errors import (
 )
 from loki_py.logql.exec.log_leaf import LogPartial
 from loki_py.logql.exec.range_leaf import RangePartial
-from loki_py.logql.exec.summaries import Block
+from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.labels import LabelSet
 from loki_py.scan.spec import ReadStats, Skipped
@@ -123,7 +123,7 @@ def _samples(desc: SamplesHeader, source: Decbuf) -> RangePartial:
     if len(series) and int(series.max()) >= len(desc.labels):
         raise CorruptData(f"sample refers to series {series.max()}")
     fields = tuple(_floats(column) for column in columns[2:])
-    block = Block(series, when, fields)
+    block = SampleBlock(series, when, fields)
     labels = [tuple(pairs) for pairs in desc.labels]
     failure = QueryInvalid(desc.failure) if desc.failure else None
     return RangePartial(labels, block, desc.kept, failure)

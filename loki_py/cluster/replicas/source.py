@@ -20,11 +20,11 @@ from typing import Protocol, TypeVar
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.cluster.protocols import (
-    HeldPatterns,
     InstanceLost,
+    PatternsInMemory,
     ReadSource,
     Selection,
-    Warned,
+    WithWarnings,
 )
 from loki_py.cluster.replicas.assignment import are_few, assigned_fragments
 from loki_py.errors import LokiError, QuorumNotReached, RequestRejected
@@ -150,12 +150,12 @@ class ReplicatedSource:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[Sequence[LabelSet]]:
+    ) -> WithWarnings[Sequence[LabelSet]]:
         """Return the label sets that any ingester has."""
         found = await self._responses(
             lambda one: one.series(tenant, matchers, start_ns=start_ns, end_ns=end_ns)
         )
-        return Warned(
+        return WithWarnings(
             tuple({labels for each in found.values() for labels in each.value}),
             self._warnings({name: each.warnings for name, each in found.items()}),
         )
@@ -168,18 +168,20 @@ class ReplicatedSource:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Warned[Collection[str]]:
+    ) -> WithWarnings[Collection[str]]:
         """Return the label names, or values of one label, that any ingester has."""
         found, warnings = await self.series(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
         if name is None:
-            return Warned({n for labels in found for n, _ in labels.pairs}, warnings)
-        return Warned({labels.get(name) for labels in found} - {""}, warnings)
+            return WithWarnings(
+                {n for labels in found for n, _ in labels.pairs}, warnings
+            )
+        return WithWarnings({labels.get(name) for labels in found} - {""}, warnings)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Sequence[HeldPatterns]:
+    ) -> Sequence[PatternsInMemory]:
         """Return the ingesters' counts; see `PatternSources.patterns`."""
         found = await self._responses(
             lambda one: one.patterns(

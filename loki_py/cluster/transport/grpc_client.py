@@ -18,12 +18,12 @@ from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import (
     Arrivals,
     Discard,
-    Following,
-    HeldPatterns,
     InstanceLost,
-    PushAnswer,
+    PatternsInMemory,
+    PushResult,
     Selection,
-    Warned,
+    Subscription,
+    WithWarnings,
 )
 from loki_py.cluster.replicas.remote_fragments import MAP_S_MAX, RemoteSelection
 from loki_py.cluster.transport import grpc_names as names
@@ -61,7 +61,7 @@ RELEASE_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Caller:
+class CallerIdentity:
     """What this process says about itself in its calls.
 
     Attributes:
@@ -113,7 +113,7 @@ class GrpcIngester:
         encoder: PushEncoder,
         labels: LabelCache,
         *,
-        caller: Caller,
+        caller: CallerIdentity,
     ) -> None:
         self.instance_id = instance.instance_id
         self.channel = channel
@@ -152,17 +152,17 @@ class GrpcIngester:
             metadata.append((names.RING_KEY, stamp))
         return self._methods[method](data, timeout=timeout_s, metadata=metadata)
 
-    async def push(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def push(self, tenant: str, batch: EntryBatch) -> PushResult:
         """Store the batch there; see `IngesterClient.push`.
 
         Raises: InstanceLost if it is not known whether the batch was stored.
         """
         return await self._push("Push", tenant, batch)
 
-    async def backfill(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def backfill(self, tenant: str, batch: EntryBatch) -> PushResult:
         return await self._push("Backfill", tenant, batch)
 
-    async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def _push(self, method: str, tenant: str, batch: EntryBatch) -> PushResult:
         data, positions = self._encoder.encode(tenant, batch)
         if self._pushes and method == "Push" and len(data) <= self._message_bytes_max:
             response = await self._pushes.send(data)
@@ -173,12 +173,12 @@ class GrpcIngester:
         for each in response.discards:
             stream = -1 if each.stream < 0 else positions[each.stream]
             discards.append(Discard(each.reason, each.entries, each.bytes, stream))
-        return PushAnswer(rejected, discards)
+        return PushResult(rejected, discards)
 
-    async def take_over(self, tenant: str, batch: EntryBatch) -> PushAnswer:
+    async def take_over(self, tenant: str, batch: EntryBatch) -> PushResult:
         data, positions = encode_entries(wire.TransferRequest, batch, tenant=tenant)
         response = await self._store("Transfer", data, wire.TransferResponse)
-        return PushAnswer({positions[r.stream]: error_of(r) for r in response.refused})
+        return PushResult({positions[r.stream]: error_of(r) for r in response.refused})
 
     async def _store(self, method: str, data: bytes, kind: type[Header]) -> Header:
         if len(data) > self._message_bytes_max:
@@ -203,28 +203,28 @@ class GrpcIngester:
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[Sequence[LabelSet]]:
+    ) -> WithWarnings[Sequence[LabelSet]]:
         request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
             header, payload = await self._unary("Series", request, wire.SeriesResponse)
-            return Warned(decode_labels(payload, self._labels), header.missing)
+            return WithWarnings(decode_labels(payload, self._labels), header.missing)
 
     async def patterns(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> HeldPatterns:
+    ) -> PatternsInMemory:
         request = wire.SeriesRequest(tenant, tuple(matchers), start_ns, end_ns)
         with failures_of(self.instance_id):
             header, payload = await self._unary(
                 "Patterns", request, wire.PatternsResponse
             )
             rows = await asyncio.to_thread(decode_patterns, payload)
-        return HeldPatterns(header.writer, rows, tuple(header.covered))
+        return PatternsInMemory(header.writer, rows, tuple(header.covered))
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
+    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
         request = wire.TailRequest(tenant, tuple(matchers))
         with failures_of(self.instance_id):
             call = self._call("Tail", encode_message(request))
-        return RemoteFollowing(self.instance_id, call, self._labels)
+        return RemoteSubscription(self.instance_id, call, self._labels)
 
     async def flush(self) -> None:
         await self.fetch("Flush", wire.FlushRequest())
@@ -292,8 +292,8 @@ class GrpcIngester:
 
 
 @dataclass(frozen=True, slots=True)
-class RemoteFollowing:
-    """The response to a `Tail` call; a `Following`."""
+class RemoteSubscription:
+    """The response to a `Tail` call; a `Subscription`."""
 
     _instance_id: str
     _call: Any

@@ -13,7 +13,7 @@ from typing import TypeAlias
 import numpy as np
 import pyarrow as pa
 
-from loki_py.cluster.protocols import PushAnswer
+from loki_py.cluster.protocols import PushResult
 from loki_py.cluster.replicas.serving import ReadCalls
 from loki_py.cluster.transport.grpc_calls import rejection_of
 from loki_py.cluster.transport.grpc_server import Method, checked_request, reported
@@ -32,7 +32,7 @@ from loki_py.wire.payloads import (
 PUSHES_BYTES_MAX = 512 << 20
 """Bytes of all pushes being processed; further pushes are refused."""
 
-Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushAnswer]]
+Store: TypeAlias = Callable[[str, EntryBatch], Awaitable[PushResult]]
 
 
 _NOTHING = EntryBatch(
@@ -111,7 +111,7 @@ class IngesterCalls(ReadCalls):
 
     async def _stored(
         self, request: wire.PushRequest, data: memoryview, store: Store
-    ) -> PushAnswer:
+    ) -> PushResult:
         if self._pushes_bytes + len(data) > PUSHES_BYTES_MAX:
             raise Overloaded(
                 f"pushes in progress have {self._pushes_bytes} bytes, and {len(data)} "
@@ -199,5 +199,5 @@ def _tailed(batch: EntryBatch, **fields: int) -> bytes:
     return encode_entries(wire.TailUpdate, batch, **fields)[0]
 
 
-def _rejections(response: PushAnswer) -> list[wire.Rejection]:
+def _rejections(response: PushResult) -> list[wire.Rejection]:
     return [rejection_of(error, stream=n) for n, error in response.rejected.items()]

@@ -18,7 +18,11 @@ import grpc
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.tasks import Tasks
 from loki_py.cluster.protocols import ServedIngester
-from loki_py.cluster.transport.grpc_client import Caller, GrpcIngester, PushEncoder
+from loki_py.cluster.transport.grpc_client import (
+    CallerIdentity,
+    GrpcIngester,
+    PushEncoder,
+)
 from loki_py.cluster.transport.grpc_names import client_options
 from loki_py.cluster.transport.network import Network
 from loki_py.config.grpc_schema import IngesterClientConfig
@@ -35,14 +39,14 @@ IDLE_NS_MAX = 600_000_000_000
 CLOSE_S_MAX = 5.0
 """How long running calls may continue when their client is closed."""
 
-LOOK_NS = 10 * NS_PER_S
+POLL_NS = 10 * NS_PER_S
 """How often certificate files are checked for changes."""
 
 _Files: TypeAlias = tuple[bytes | None, ...]
 
 
 @dataclass(slots=True)
-class _Client:
+class _InstanceClient:
     """The client of one instance.
 
     Attributes:
@@ -68,7 +72,7 @@ class IngesterPool:
         *,
         network: Network,
         clock: Clock,
-        caller: Caller,
+        caller: CallerIdentity,
         local: Callable[[InstanceDesc], ServedIngester | None] = lambda _: None,
     ) -> None:
         self._config = config
@@ -76,7 +80,7 @@ class IngesterPool:
         self._clock = clock
         self._local = local
         self._caller = caller
-        self._clients: dict[str, _Client] = {}
+        self._clients: dict[str, _InstanceClient] = {}
         self._encoder = PushEncoder()
         self._labels = LabelCache()
         self._credentials: Any = None
@@ -93,7 +97,7 @@ class IngesterPool:
 
         Raises: OSError; the old certificates then stay in use.
         """
-        self._next_look_ns = self._clock.monotonic_ns() + LOOK_NS
+        self._next_look_ns = self._clock.monotonic_ns() + POLL_NS
         tls = self._config.grpc
         if tls.tls_cert_path:  # raises if key and certificate do not belong together
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -128,7 +132,7 @@ class IngesterPool:
         )
         if client is None or client.process != process:
             self._close_idle(instance.instance_id, now_ns)
-            client = _Client(process, self._connected(instance), now_ns)
+            client = _InstanceClient(process, self._connected(instance), now_ns)
             self._clients[instance.instance_id] = client
         client.used_ns = now_ns
         return client.ingester

@@ -28,7 +28,7 @@ TRIES_MAX = 3
 T = TypeVar("T")
 
 
-class Refused(Unreadable):
+class SourceDenied(Unreadable):
     """S3 denies access, which may change while the object does not."""
 
 
@@ -85,7 +85,7 @@ class Buckets:
 
         try:
             return _retried(fetch)
-        except Refused as error:
+        except SourceDenied as error:
             if not offset:
                 raise
             # Decoders take Unreadable for the end, and would store half an entry.
@@ -134,7 +134,7 @@ def aws_errors() -> Iterator[None]:
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
         if status == 404:
             raise ObjectNotFound(str(error)) from error
-        kind = Refused if status in {400, 403} else Unavailable
+        kind = SourceDenied if status in {400, 403} else Unavailable
         raise kind(str(error)) from error
     except (BotoCoreError, HTTPError, OSError) as error:
         raise Unavailable(str(error)) from error

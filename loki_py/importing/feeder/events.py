@@ -25,7 +25,7 @@ class ObjectRef(NamedTuple):
         return f"s3://{self.bucket}/{self.key}"
 
 
-class Notification(NamedTuple):
+class BucketEvent(NamedTuple):
     """The content of a message.
 
     Attributes:
@@ -37,7 +37,7 @@ class Notification(NamedTuple):
     subscribe_url: str = ""
 
 
-def notification_of(body: bytes | str) -> Notification:
+def notification_of(body: bytes | str) -> BucketEvent:
     """Parse a message.
 
     Raises: ValidationFailed if it has none of the known shapes.
@@ -46,7 +46,7 @@ def notification_of(body: bytes | str) -> Notification:
         message = msgspec.json.decode(body)
         match message:
             case {"Type": "SubscriptionConfirmation", "SubscribeURL": str(url)}:
-                return Notification(subscribe_url=url)
+                return BucketEvent(subscribe_url=url)
             case {"Type": "Notification", "Message": str(inner)}:
                 message = msgspec.json.decode(inner)
     except (ValueError, RecursionError) as error:
@@ -54,7 +54,7 @@ def notification_of(body: bytes | str) -> Notification:
     objects = dict.fromkeys(_objects_of(message))
     if any(len(each.key.encode()) > KEY_BYTES_MAX for each in objects):
         raise ValidationFailed(f"a key has more than {KEY_BYTES_MAX} bytes")
-    return Notification(tuple(objects))
+    return BucketEvent(tuple(objects))
 
 
 def _objects_of(message: Any) -> list[ObjectRef]:

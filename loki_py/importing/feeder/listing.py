@@ -16,7 +16,7 @@ from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import DIGEST_CHARS, Ledger, receipt_of
-from loki_py.importing.feeder.reader import Outcome
+from loki_py.importing.feeder.reader import ObjectOutcome
 from loki_py.importing.feeder.routing import Prefix
 from loki_py.importing.feeder.service import Feeder
 
@@ -32,7 +32,7 @@ _log = logger_of("feeder")
 
 
 @dataclass(slots=True)
-class Listing:
+class PrefixListing:
     """The running or last listing of a prefix.
 
     Attributes:
@@ -43,7 +43,7 @@ class Listing:
     started_ns: int
     is_running: bool = True
     listed: int = 0
-    outcomes: Counter[Outcome] = field(default_factory=Counter)
+    outcomes: Counter[ObjectOutcome] = field(default_factory=Counter)
     error: str = ""
 
 
@@ -87,7 +87,7 @@ class Lister(TaskService):
     ) -> None:
         self._feeder, self._clock = feeder, clock
         self._interval_ns, self._owns = interval_ns, owns
-        self.listings: dict[Prefix, Listing] = {}
+        self.listings: dict[Prefix, PrefixListing] = {}
 
     async def _run(self) -> None:
         due_ns = dict.fromkeys(self._feeder.router.prefixes, 0)
@@ -95,14 +95,14 @@ class Lister(TaskService):
             for prefix, at_ns in due_ns.items():
                 if at_ns <= self._clock.monotonic_ns() and self._owns(str(prefix)):
                     listing, pause_ns = await self.run_once(prefix), self._interval_ns
-                    if listing.error or listing.outcomes[Outcome.FAILED]:
+                    if listing.error or listing.outcomes[ObjectOutcome.FAILED]:
                         pause_ns = min(pause_ns, RETRY_NS)
                     due_ns[prefix] = self._clock.monotonic_ns() + pause_ns
             await asyncio.sleep(TICK_S)
 
-    async def run_once(self, prefix: Prefix) -> Listing:
+    async def run_once(self, prefix: Prefix) -> PrefixListing:
         """Import the objects of a prefix that have no receipt."""
-        listing = self.listings[prefix] = Listing(self._clock.now_ns())
+        listing = self.listings[prefix] = PrefixListing(self._clock.now_ns())
         try:
             await self._list(prefix, listing)
             await self._feeder.count_quarantined()
@@ -114,7 +114,7 @@ class Lister(TaskService):
         listing.is_running = False
         return listing
 
-    async def _list(self, prefix: Prefix, listing: Listing) -> None:
+    async def _list(self, prefix: Prefix, listing: PrefixListing) -> None:
         feeder, name = self._feeder, "feeder-list"
         load = partial(_Receipts, feeder.ledger, prefix)
         receipts = await in_own_thread(load, name=name)

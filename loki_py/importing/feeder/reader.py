@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from loki_py.base.runtime.logs import logger_of
 from loki_py.errors import LokiError, ObjectNotFound, RequestRejected
-from loki_py.importing.feeder.buckets import Buckets, ObjectFile, Refused, Version
+from loki_py.importing.feeder.buckets import Buckets, ObjectFile, SourceDenied, Version
 from loki_py.importing.feeder.events import ObjectRef
 from loki_py.importing.feeder.ledger import Ledger, Quarantined, digest_of, receipt_of
 from loki_py.importing.feeder.routing import Route
@@ -37,7 +37,7 @@ _CSV_ENDING = re.compile(r"(?i)\.[ct]sv(\.\w+)?$")
 _log = logger_of("feeder")
 
 
-class Outcome(StrEnum):
+class ObjectOutcome(StrEnum):
     """What became of an object; its event is acknowledged unless that is FAILED."""
 
     STORED = "stored"
@@ -49,7 +49,7 @@ class Outcome(StrEnum):
 
 
 @dataclass(slots=True)
-class Reading:
+class ObjectProgress:
     """The progress of one object; written by its thread, read by any.
 
     Attributes:
@@ -78,7 +78,7 @@ class ObjectReader:
     sink: Sink
     count_bytes: Callable[[int], None]
 
-    def read(self, reading: Reading, *, is_retry: bool) -> Outcome:
+    def read(self, reading: ObjectProgress, *, is_retry: bool) -> ObjectOutcome:
         """Return once the entries, or the reason why there are none, are durable.
 
         Args:
@@ -87,32 +87,32 @@ class ObjectReader:
         Raises: Unavailable; the object must be read again later.
         """
         ref, ledger = reading.ref, self.ledger
-        before, outcome = ledger.quarantined(ref), Outcome.KNOWN
+        before, outcome = ledger.quarantined(ref), ObjectOutcome.KNOWN
         try:
             version = reading.version = self.buckets.version_of(ref)
             receipt = receipt_of(ref, version.etag)
             if not ledger.has_receipt(reading.route.prefix, receipt):
                 if before and before.etag == version.etag and not is_retry:
-                    return Outcome.KNOWN
+                    return ObjectOutcome.KNOWN
                 self._import(reading, version)
                 ledger.add_receipt(reading.route.prefix, receipt)
-                outcome = Outcome.STORED
+                outcome = ObjectOutcome.STORED
         except ObjectNotFound:
             if is_retry:
                 ledger.release(ref, Reason.SOURCE_GONE)
-            outcome, before = Outcome.GONE, None
+            outcome, before = ObjectOutcome.GONE, None
         except RequestRejected as error:
             self._quarantine(reading, error, before)
-            outcome, before = Outcome.QUARANTINED, None
+            outcome, before = ObjectOutcome.QUARANTINED, None
         finally:
             self.count_bytes(reading.notes.read_bytes)
         if before:
             ledger.release(ref, Reason.REPLACED)
-        if outcome is not Outcome.KNOWN:
+        if outcome is not ObjectOutcome.KNOWN:
             ledger.remove_checkpoints(ref)
         return outcome
 
-    def _import(self, reading: Reading, version: Version) -> None:
+    def _import(self, reading: ObjectProgress, version: Version) -> None:
         """Store the entries after the last checkpoint.
 
         Raises: RequestRejected, after all that can be stored, if an entry is missing.
@@ -138,7 +138,7 @@ class ObjectReader:
         if reading.notes.problems or result.refused:
             raise Unreadable("; ".join([*reading.notes.problems, *result.errors]))
 
-    def _parts(self, reading: Reading, version: Version) -> Iterator[EntryBatch]:
+    def _parts(self, reading: ObjectProgress, version: Version) -> Iterator[EntryBatch]:
         """Yield the entries, each with the name of its object."""
         bucket, key = version.ref
         # Decoders name the service after a file, or after its folder if its name is
@@ -166,9 +166,12 @@ class ObjectReader:
             raise Unreadable(f"decoding failed: {error!r}") from error
 
     def _quarantine(
-        self, reading: Reading, error: RequestRejected, before: Quarantined | None
+        self,
+        reading: ObjectProgress,
+        error: RequestRejected,
+        before: Quarantined | None,
     ) -> None:
-        version = None if isinstance(error, Refused) else reading.version
+        version = None if isinstance(error, SourceDenied) else reading.version
         etag, reason = version.etag if version else "", str(error)[:REASON_CHARS_MAX]
         record = Quarantined(*reading.ref, etag, reason, reading.result.stored)
         if record != before:

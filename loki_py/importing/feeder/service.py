@@ -29,7 +29,7 @@ from loki_py.errors import (
 from loki_py.importing.feeder.buckets import Buckets
 from loki_py.importing.feeder.events import ObjectRef, notification_of
 from loki_py.importing.feeder.ledger import Ledger, Quarantined
-from loki_py.importing.feeder.reader import ObjectReader, Outcome, Reading
+from loki_py.importing.feeder.reader import ObjectOutcome, ObjectProgress, ObjectReader
 from loki_py.importing.feeder.routing import Route, Router
 from loki_py.model.backfill import BackfillResult
 from loki_py.model.batch import EntryBatch
@@ -106,11 +106,11 @@ class Feeder:
         self._concurrency = concurrency
         self._slots = asyncio.Semaphore(concurrency)
         self._locks = WeakValueDictionary[ObjectRef, asyncio.Lock]()
-        self._threads: set[asyncio.Task[Outcome]] = set()
+        self._threads: set[asyncio.Task[ObjectOutcome]] = set()
         self._events_count = 0
         self._is_stopping = False
-        self.readings: dict[ObjectRef, Reading] = {}
-        self.outcomes = Counter[Outcome]()
+        self.readings: dict[ObjectRef, ObjectProgress] = {}
+        self.outcomes = Counter[ObjectOutcome]()
         self.last_error = ""
 
     async def start(self) -> None:
@@ -144,7 +144,7 @@ class Feeder:
             if url := notification.subscribe_url:
                 # Fetching it would let any caller choose where we send requests.
                 _log.warning("open this URL to confirm the SNS subscription", url=url)
-            if (await self.feed(notification.objects))[Outcome.FAILED]:
+            if (await self.feed(notification.objects))[ObjectOutcome.FAILED]:
                 raise NotReady(f"an object was not imported: {self.last_error}")
             outcome = "done"
         except ValidationFailed:
@@ -156,13 +156,13 @@ class Feeder:
 
     async def feed(
         self, refs: Iterable[ObjectRef], *, is_retry: bool = False
-    ) -> Counter[Outcome]:
+    ) -> Counter[ObjectOutcome]:
         """Import the objects; one that fails does not stop the others."""
-        outcomes = Counter[Outcome]()
+        outcomes = Counter[ObjectOutcome]()
 
         async def work(shared: Iterator[ObjectRef]) -> None:
             for ref in shared:
-                outcome = Outcome.IGNORED
+                outcome = ObjectOutcome.IGNORED
                 if route := self.router.route_of(ref):
                     outcome = await self._feed(ref, route, is_retry=is_retry)
                 outcomes[outcome] += 1
@@ -184,7 +184,7 @@ class Feeder:
         self.metrics.quarantined.set(count)
         return count
 
-    async def retry(self, prefix: str) -> Counter[Outcome]:
+    async def retry(self, prefix: str) -> Counter[ObjectOutcome]:
         """Read the quarantined objects again whose addresses start with `prefix`.
 
         Those that are gone, or belong to no source any more, leave the quarantine.
@@ -199,26 +199,30 @@ class Feeder:
             return refs
 
         records = await asyncio.to_thread(self.ledger.all_quarantined)
-        outcomes = Counter[Outcome]()
+        outcomes = Counter[ObjectOutcome]()
         while refs := await asyncio.to_thread(next_refs):
             outcomes += await self.feed(refs, is_retry=True)
         await self.count_quarantined()
         return outcomes
 
-    async def _feed(self, ref: ObjectRef, route: Route, *, is_retry: bool) -> Outcome:
+    async def _feed(
+        self, ref: ObjectRef, route: Route, *, is_retry: bool
+    ) -> ObjectOutcome:
         """Read an object; its lock and slot outlive a caller that is cancelled."""
         if self._is_stopping:
-            return Outcome.FAILED
-        task = asyncio.create_task(self._read(Reading(ref, route), is_retry=is_retry))
+            return ObjectOutcome.FAILED
+        task = asyncio.create_task(
+            self._read(ObjectProgress(ref, route), is_retry=is_retry)
+        )
         self._threads.add(task)
         task.add_done_callback(self._threads.discard)
         return await asyncio.shield(task)
 
-    async def _read(self, reading: Reading, *, is_retry: bool) -> Outcome:
+    async def _read(self, reading: ObjectProgress, *, is_retry: bool) -> ObjectOutcome:
         ref = reading.ref
         async with self._locks.setdefault(ref, asyncio.Lock()), self._slots:
             if self._is_stopping:
-                return Outcome.FAILED
+                return ObjectOutcome.FAILED
             self.readings[ref] = reading
             try:
                 read = partial(self._read_nicely, reading, is_retry=is_retry)
@@ -229,11 +233,11 @@ class Feeder:
                 )
                 report("object failed", object=str(ref), error=str(error))
                 self.last_error = f"{ref}: {error}"
-                return Outcome.FAILED
+                return ObjectOutcome.FAILED
             finally:
                 del self.readings[ref]
 
-    def _read_nicely(self, reading: Reading, *, is_retry: bool) -> Outcome:
+    def _read_nicely(self, reading: ObjectProgress, *, is_retry: bool) -> ObjectOutcome:
         lower_thread_priority(WORKER_NICENESS)
         return self._reader.read(reading, is_retry=is_retry)
 

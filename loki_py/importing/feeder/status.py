@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from loki_py.importing.feeder.listing import Lister
-from loki_py.importing.feeder.reader import Outcome
+from loki_py.importing.feeder.reader import ObjectOutcome
 from loki_py.importing.feeder.service import Feeder
 from loki_py.importing.feeder.sqs import SqsConsumer
 
@@ -27,7 +27,7 @@ class FeederParts:
         quarantined = await feeder.quarantined(QUARANTINED_SHOWN_MAX)
         quarantined_count = await feeder.count_quarantined()
         return {
-            "objects": {each.value: feeder.outcomes[each] for each in Outcome},
+            "objects": {each.value: feeder.outcomes[each] for each in ObjectOutcome},
             "reading": [
                 {
                     "object": str(each.ref),

@@ -31,7 +31,7 @@ from typing import Literal, NamedTuple
 from loki_py.base.encoding.checksum import Buffer
 from loki_py.base.system.folders import make_folder
 from loki_py.errors import DurabilityFailed, NotReady, Overloaded
-from loki_py.ingester.wal.records import Record
+from loki_py.ingester.wal.records import WalRecord
 from loki_py.ingester.wal.segment import (
     SEGMENT_HEADER_BYTES,
     SegmentHeader,
@@ -292,7 +292,7 @@ class Log:
             raise NotReady("the write-ahead log is stopping")
 
     def append(
-        self, records: Sequence[Record], *, segment: int
+        self, records: Sequence[WalRecord], *, segment: int
     ) -> "asyncio.Future[None]":
         """Return an awaitable that is done once the records are on disk.
 

@@ -62,7 +62,7 @@ class RecordKind(IntEnum):
     SERIES = 3
 
 
-class Record(NamedTuple):
+class WalRecord(NamedTuple):
     """A record to be written.
 
     Attributes:
@@ -102,7 +102,7 @@ class EntriesRecord:
     metadata_rest: "pa.MapArray | None"
 
 
-def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> Record:
+def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> WalRecord:
     """Return the record that gives each ref its label set, a canonical text."""
     columns = [array_of(pa.uint32(), refs), pa.array(labels, pa.large_string())]
     message = pa.RecordBatch.from_arrays(columns, schema=_SERIES_SCHEMA).serialize()
@@ -110,7 +110,7 @@ def encode_series(tenant: str, refs: Refs, labels: Sequence[str]) -> Record:
     head = struct.pack("<I", len(tenant_raw)) + tenant_raw
     head += bytes(-len(head) % 8)
     _check_size(len(head) + len(message), tenant)
-    return Record(RecordKind.SERIES, [head, message])
+    return WalRecord(RecordKind.SERIES, [head, message])
 
 
 def decode_series(payload: Buffer) -> SeriesRecord:
@@ -155,7 +155,7 @@ def _one_series(buf: Decbuf) -> tuple[int, LabelSet]:
     return ref, LabelSet(tuple(zip(texts[0::2], texts[1::2], strict=True)))
 
 
-def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
+def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> WalRecord:
     """Return the record of the batch's rows.
 
     Args:
@@ -179,7 +179,7 @@ def encode_entries(tenant: str, refs: Refs, batch: EntryBatch) -> Record:
     message = message_of(pa.RecordBatch.from_arrays(columns, schema=schema))
     head = _entries_head(tenant, names, has_rest=rest is not None)
     _check_size(len(head) + sum(map(len, message)), tenant)
-    return Record(RecordKind.ENTRIES, [head, *message])
+    return WalRecord(RecordKind.ENTRIES, [head, *message])
 
 
 def decode_entries(payload: Buffer) -> EntriesRecord:

@@ -21,7 +21,7 @@ from typing import TypeAlias
 import pyarrow as pa
 
 from loki_py.base.encoding.checksum import crc32c
-from loki_py.base.encoding.framing import Damaged
+from loki_py.base.encoding.framing import DamagedRange
 from loki_py.base.system.folders import make_folder, sync_folder
 from loki_py.base.system.linux import sync_file
 from loki_py.base.system.mapped_file import MappedFile
@@ -109,7 +109,7 @@ def _records_of(
     stats.bytes += len(segment)
     copied = None
     for item in iter_records_or_damage(segment):
-        if isinstance(item, Damaged):
+        if isinstance(item, DamagedRange):
             _quarantine(path, segment, item, stats)
             continue
         if copied is not None and item.payload.equals(copied):
@@ -121,7 +121,7 @@ def _records_of(
             raise UnknownVersion(f"{path}: {error}") from error
         except CorruptData as error:
             # The writer's checksum is right, so the writer was wrong.
-            damage = Damaged(item.offset, item.end, str(error), torn=False)
+            damage = DamagedRange(item.offset, item.end, str(error), torn=False)
             _quarantine(path, segment, damage, stats)
             continue
         stats.records += 1
@@ -137,7 +137,7 @@ def _mapped(path: Path) -> "pa.Buffer":
 
 
 def _quarantine(
-    path: Path, segment: "pa.Buffer", damage: Damaged, stats: ReplayStats
+    path: Path, segment: "pa.Buffer", damage: DamagedRange, stats: ReplayStats
 ) -> None:
     length = damage.end - damage.offset
     if damage.torn:

@@ -28,8 +28,8 @@ import pyarrow as pa
 
 from loki_py.base.encoding.checksum import Buffer, crc32c
 from loki_py.base.encoding.framing import (
-    Damaged,
-    Frame,
+    DamagedRange,
+    ValidFrame,
     encode_frame,
     iter_frames_or_damage,
 )
@@ -42,9 +42,9 @@ from loki_py.errors import (
 )
 from loki_py.ingester.wal.records import (
     EntriesRecord,
-    Record,
     RecordKind,
     SeriesRecord,
+    WalRecord,
     decode_entries,
     decode_old_series,
     decode_series,
@@ -115,13 +115,13 @@ def decode_header(buffer: Buffer) -> SegmentHeader:
         return _decode_copy(buffer, _COPY_BYTES)
 
 
-def encode_record(record: Record, header: SegmentHeader) -> list[Buffer]:
+def encode_record(record: WalRecord, header: SegmentHeader) -> list[Buffer]:
     """Return the buffers that append the record to the segment of the header."""
     frame = encode_frame(record.kind, record.payload, seed=header.seed)
     return frame * _FRAMES_PER_RECORD[record.kind]
 
 
-def iter_records_or_damage(buffer: Buffer) -> Iterator[Frame | Damaged]:
+def iter_records_or_damage(buffer: Buffer) -> Iterator[ValidFrame | DamagedRange]:
     """Yield the good frames of a segment and the damaged spans.
 
     `decode` returns the content of a frame.
@@ -138,19 +138,19 @@ def iter_records_or_damage(buffer: Buffer) -> Iterator[Frame | Damaged]:
         raise
     except CorruptData as error:
         torn = isinstance(error, TruncatedData)
-        yield Damaged(0, len(buffer), str(error), torn)
+        yield DamagedRange(0, len(buffer), str(error), torn)
         return
     for start in range(0, SEGMENT_HEADER_BYTES, _COPY_BYTES):
         try:
             _decode_copy(buffer, start)
         except CorruptData as error:
-            yield Damaged(start, start + _COPY_BYTES, str(error), torn=False)
+            yield DamagedRange(start, start + _COPY_BYTES, str(error), torn=False)
     yield from iter_frames_or_damage(
         buffer, offset=SEGMENT_HEADER_BYTES, seed=header.seed
     )
 
 
-def decode(frame: Frame) -> SeriesRecord | EntriesRecord:
+def decode(frame: ValidFrame) -> SeriesRecord | EntriesRecord:
     """Return what is in a record.
 
     Raises:

@@ -12,14 +12,14 @@ from loki_py.logql.exec.empty_labels import ignores_empty
 from loki_py.logql.exec.grid import Fields, Ints
 from loki_py.logql.exec.label_keys import Key, grouped_keys, numbered
 from loki_py.logql.exec.reductions import AGGREGATIONS
-from loki_py.logql.exec.table import Table, check_size, stacked
+from loki_py.logql.exec.table import StepTable, check_size, stacked
 
 TOPS = {VectorFunction.TOPK, VectorFunction.APPROX_TOPK, VectorFunction.BOTTOMK}
 SORTS = {VectorFunction.SORT, VectorFunction.SORT_DESC}
 ONE_GROUP = Grouping(labels=())
 
 
-def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
+def aggregated(node: ast.VectorAggregation, tables: Iterable[StepTable]) -> StepTable:
     """Return the aggregation of the series of one or more tables.
 
     Raises: LimitExceeded if the result has too many points.
@@ -27,7 +27,7 @@ def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
     if node.function in SORTS:
         return _sorted(tables, descending=node.function is VectorFunction.SORT_DESC)
     if node.function in TOPS:
-        best: list[Table] = []
+        best: list[StepTable] = []
         for table in tables:
             best = [_top_of(stacked([*best, table]) if best else table, node)]
         return best[0]
@@ -50,7 +50,7 @@ def aggregated(node: ast.VectorAggregation, tables: Iterable[Table]) -> Table:
     ((cell, states),) = parts
     with np.errstate(all="ignore"):
         values = function.value(states, 1.0)
-    return Table.of_points(list(groups), table.steps_count, cell, values)
+    return StepTable.of_points(list(groups), table.steps_count, cell, values)
 
 
 def _spread(
@@ -86,7 +86,7 @@ def _joined(parts: list[tuple[Ints, Fields]]) -> tuple[Ints, Fields]:
     return np.concatenate(cells), tuple(map(np.concatenate, zip(*fields, strict=True)))
 
 
-def _top_of(table: Table, node: ast.VectorAggregation) -> Table:
+def _top_of(table: StepTable, node: ast.VectorAggregation) -> StepTable:
     """Keep the k largest (or smallest) of each group at each step.
 
     NaN is the worst value. Ties go to the series that is first in label order.
@@ -104,7 +104,7 @@ def _top_of(table: Table, node: ast.VectorAggregation) -> Table:
     )
     run, steps_count = order[rank.astype(np.int64)], table.steps_count
     cell = table.series[run] * steps_count + cell % steps_count
-    return Table.of_points(table.keys, steps_count, cell, table.value[run])
+    return StepTable.of_points(table.keys, steps_count, cell, table.value[run])
 
 
 def _lowest_ranks(
@@ -117,7 +117,7 @@ def _lowest_ranks(
     return cell[keep], (rank[keep].astype(np.float64),)
 
 
-def _sorted(tables: Iterable[Table], *, descending: bool) -> Table:
+def _sorted(tables: Iterable[StepTable], *, descending: bool) -> StepTable:
     """Order the series by their first value; NaN comes last."""
     table = stacked(tables)
     first = table.value[table.series.searchsorted(np.arange(len(table)))]

@@ -10,7 +10,7 @@ from loki_py.logql import ast
 from loki_py.logql.ast import COMPARISONS, BinaryOp, Grouping, MatchCardinality
 from loki_py.logql.exec.grid import Ints
 from loki_py.logql.exec.label_keys import Key, grouped_keys, key_of, labels_of, numbered
-from loki_py.logql.exec.table import Table, has_duplicates, stacked
+from loki_py.logql.exec.table import StepTable, has_duplicates, stacked
 from loki_py.model.results import Floats, Mask
 
 _ARITHMETIC: dict[BinaryOp, Callable[[Floats, Floats], Floats]] = {
@@ -35,17 +35,17 @@ _NOT_UNIQUE = "multiple matches for labels: grouping labels must ensure unique m
 
 
 def binary(
-    node: ast.BinaryOperation, left: Table | float, right: Table | float
-) -> Table:
+    node: ast.BinaryOperation, left: StepTable | float, right: StepTable | float
+) -> StepTable:
     """Return the operation's result; the parser has folded those of two numbers.
 
     Raises: QueryInvalid if series do not match one to one, or as grouped.
     """
     with np.errstate(all="ignore"):
-        if not isinstance(left, Table):
-            assert isinstance(right, Table)
+        if not isinstance(left, StepTable):
+            assert isinstance(right, StepTable)
             return _with_number(node, right, left, number_is_left=True)
-        if not isinstance(right, Table):
+        if not isinstance(right, StepTable):
             return _with_number(node, left, right, number_is_left=False)
         left, right = left.points(), right.points()
         if node.op.is_set:
@@ -54,15 +54,15 @@ def binary(
 
 
 def _with_number(
-    node: ast.BinaryOperation, table: Table, number: float, *, number_is_left: bool
-) -> Table:
+    node: ast.BinaryOperation, table: StepTable, number: float, *, number_is_left: bool
+) -> StepTable:
     own, other = table.value, np.full_like(table.value, number)
     left, right = (other, own) if number_is_left else (own, other)
     values, keep = _applied(node, left, right, compared=own)
     return replace(table, value=values).filter(keep)
 
 
-def _signatures(node: ast.BinaryOperation, table: Table) -> list[Key]:
+def _signatures(node: ast.BinaryOperation, table: StepTable) -> list[Key]:
     """Return the labels by which each series is matched; empty values do not count."""
     matching = node.matching
     keys = grouped_keys(table.keys, Grouping((), without=True))
@@ -71,7 +71,9 @@ def _signatures(node: ast.BinaryOperation, table: Table) -> list[Key]:
     return grouped_keys(keys, Grouping(matching.labels, without=not matching.on))
 
 
-def _set_operation(node: ast.BinaryOperation, left: Table, right: Table) -> Table:
+def _set_operation(
+    node: ast.BinaryOperation, left: StepTable, right: StepTable
+) -> StepTable:
     numbers: dict[Key, int] = {}
     a, b = (t.cells(numbered(_signatures(node, t), numbers)) for t in (left, right))
     if node.op is BinaryOp.OR:
@@ -79,7 +81,9 @@ def _set_operation(node: ast.BinaryOperation, left: Table, right: Table) -> Tabl
     return left.filter(np.isin(a, b) == (node.op is BinaryOp.AND))
 
 
-def _between_tables(node: ast.BinaryOperation, left: Table, right: Table) -> Table:
+def _between_tables(
+    node: ast.BinaryOperation, left: StepTable, right: StepTable
+) -> StepTable:
     matching = node.matching
     cardinality = matching.cardinality if matching else MatchCardinality.ONE_TO_ONE
     swapped = cardinality is MatchCardinality.GROUP_RIGHT
@@ -107,11 +111,17 @@ def _between_tables(node: ast.BinaryOperation, left: Table, right: Table) -> Tab
         raise QueryInvalid(_NOT_UNIQUE if is_grouped else _MANY_TO_ONE)
     a, b = (one.value[j], many.value[i]) if swapped else (many.value[i], one.value[j])
     values, keep = _applied(node, a, b, compared=a)
-    return Table.of_points(list(results), many.steps_count, cell[keep], values[keep])
+    return StepTable.of_points(
+        list(results), many.steps_count, cell[keep], values[keep]
+    )
 
 
 def _with_included(
-    names: tuple[str, ...], many: Table, many_series: Ints, one: Table, one_series: Ints
+    names: tuple[str, ...],
+    many: StepTable,
+    many_series: Ints,
+    one: StepTable,
+    one_series: Ints,
 ) -> tuple[list[Key], Ints]:
     """Return the labels of the distinct pairs of matched series, and each match's pair.
 

@@ -116,7 +116,7 @@ def keys_of(labels: Sequence[Labels]) -> Sequence[Key]:
     return labels.keys if isinstance(labels, KeyedLabels) else list(map(key_of, labels))
 
 
-class Part(NamedTuple):
+class LabelPart(NamedTuple):
     """Some labels of rows: the row, name and value of each label that a row has."""
 
     names: Sequence[str]
@@ -125,14 +125,14 @@ class Part(NamedTuple):
     values: pl.Series
 
     @classmethod
-    def of_cells(cls, cells: Cells) -> "Part":
+    def of_cells(cls, cells: Cells) -> "LabelPart":
         row, name = map(np.ascontiguousarray, (cells.row, cells.name))
         return cls(cells.names, row, name, cells.values)
 
     @classmethod
     def of_columns(
         cls, names: Sequence[str], joined: pl.Series, rows: Indices | None = None
-    ) -> "Part":
+    ) -> "LabelPart":
         """Return the labels of some rows, or of all.
 
         Args:
@@ -152,7 +152,7 @@ class Part(NamedTuple):
         return cls(names, row.take(at), name.take(at), joined.filter(present))
 
 
-def row_hashes(rows_count: int, parts: Iterable[Part]) -> Hashes:
+def row_hashes(rows_count: int, parts: Iterable[LabelPart]) -> Hashes:
     """Return the hash of each row's labels."""
     hashes = np.zeros(rows_count, np.uint64)
     for names, row, name, values in parts:
@@ -166,7 +166,7 @@ def row_hashes(rows_count: int, parts: Iterable[Part]) -> Hashes:
     return hashes
 
 
-def row_keys(rows_count: int, parts: Sequence[Part]) -> list[Key]:
+def row_keys(rows_count: int, parts: Sequence[LabelPart]) -> list[Key]:
     """Return the key of each row's labels."""
     if not parts:
         return [b""] * rows_count

@@ -25,7 +25,7 @@ from loki_py.logql.exec.stream_table import StreamTable, StreamTables
 from loki_py.logql.stages.pipeline import Pipeline, hints_of, split_line_filters
 from loki_py.logql.stages.registry import effects_of
 from loki_py.logql.stages.stage import Wants
-from loki_py.logql.template.bounds import Held, check_labels
+from loki_py.logql.template.bounds import OutputBudget, check_labels
 from loki_py.model.batch import (
     EntryBatch,
     StreamIndex,
@@ -198,7 +198,7 @@ class LogEvaluator:
         batch = joined([with_used_streams(each) for each in _joined_batches(held)])
         table = StreamTable(batch.streams)
         frames = []
-        made = Held(len(batch))
+        made = OutputBudget(len(batch))
         labels_bytes = 0
         for start in range(0, len(batch), _FRAME_ROWS_MAX):
             checkpoint()

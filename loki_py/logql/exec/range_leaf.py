@@ -30,13 +30,13 @@ from loki_py.logql.exec.series import (
     series_of,
 )
 from loki_py.logql.exec.stream_table import StreamTables
-from loki_py.logql.exec.summaries import Block, hash_field, summary_of
-from loki_py.logql.exec.table import SlicedTable, Table, check_series
+from loki_py.logql.exec.summaries import SampleBlock, hash_field, summary_of
+from loki_py.logql.exec.table import SlicedTable, StepTable, check_series
 from loki_py.logql.exec.time_counts import counted
 from loki_py.logql.stages.pipeline import Pipeline
 from loki_py.logql.stages.promoted import QueryFields, split_by_fields
 from loki_py.logql.stages.registry import effects_of
-from loki_py.logql.template.bounds import Held
+from loki_py.logql.template.bounds import OutputBudget
 from loki_py.model.batch import EntryBatch, Rows
 from loki_py.model.labels import LabelSet, quote
 from loki_py.model.matchers import Matcher, MatchType
@@ -101,7 +101,7 @@ class RangePartial:
     """
 
     labels: Sequence[Labels]
-    block: Block
+    block: SampleBlock
     matched: int
     failure: QueryInvalid | None = None
 
@@ -117,7 +117,7 @@ class _Samples(NamedTuple):
     """
 
     labels: Sequence[Labels]
-    block: Block
+    block: SampleBlock
     ranks: Floats
     rows: Rows
     matched: Rows
@@ -133,7 +133,7 @@ class _LabelSets:
         self.keys: dict[Key, int] = {}
         self._tuples: dict[Labels, int] = {}
 
-    def renumbered(self, partial: RangePartial) -> Block:
+    def renumbered(self, partial: RangePartial) -> SampleBlock:
         """Return the block with these numbers; unused label sets get none."""
         labels, block = partial.labels, partial.block
         used = np.bincount(block.series, minlength=len(labels)).nonzero()[0].tolist()
@@ -155,7 +155,7 @@ class _LabelSets:
 def joined(partials: Sequence[RangePartial]) -> RangePartial:
     """Return one partial result with the effect of all, added in order."""
     label_sets = _LabelSets()
-    block = Block.joined([label_sets.renumbered(each) for each in partials])
+    block = SampleBlock.joined([label_sets.renumbered(each) for each in partials])
     failures = (each.failure for each in partials if each.failure is not None)
     matched = sum(each.matched for each in partials)
     labels = KeyedLabels(list(label_sets.keys))
@@ -252,7 +252,7 @@ class RangeEvaluator:
         """
         size = _WIDE_ROWS_MAX if self._pipeline.extracts_all else max(len(batch), 1)
         by_part: list[list[RangePartial]] = [[] for _ in ends]
-        held = Held(len(batch))
+        held = OutputBudget(len(batch))
         for at in range(0, len(batch), size):
             some = batch.slice(at, min(at + size, len(batch)))
             failed = {}
@@ -278,7 +278,7 @@ class RangeEvaluator:
         for part, own in enumerate(slice(*each) for each in edges):
             if matched[part]:
                 fields = tuple(each[own] for each in whole.fields)
-                block = Block(whole.series[own], whole.when[own], fields)
+                block = SampleBlock(whole.series[own], whole.when[own], fields)
                 block = self._summary.block_of(block, samples.ranks[own])
                 yield part, RangePartial(labels, block, matched[part], samples.failure)
 
@@ -316,7 +316,7 @@ class RangeEvaluator:
             sums.append(rollups.line_bytes)
         fields: Fields = tuple(each[passed].astype(np.float64) for each in sums)
         bucket = self._windows.bucket_of(rollups.min_ns[passed])
-        block = Block(series[at], bucket, fields)
+        block = SampleBlock(series[at], bucket, fields)
         matched = int(fields[0].sum())
         return (RangePartial(labels, block, matched, pipeline_failure(frame)),)
 
@@ -351,11 +351,11 @@ class RangeEvaluator:
         ranks = values
         if self._summary.ranks:
             ranks = frame.table.hashes(frame.stream).astype(np.float64)
-        rows, block = frame.row, Block(series, frame.timestamp_ns, fields)
+        rows, block = frame.row, SampleBlock(series, frame.timestamp_ns, fields)
         if distinct is not None:
             rows, at = distinct.expanded(frame.row)
             fields, ranks = tuple(each[at] for each in fields), ranks[at]
-            block = Block(series[at], batch.timestamp_ns[rows], fields)
+            block = SampleBlock(series[at], batch.timestamp_ns[rows], fields)
         made = _key_bytes(labels) if frame.made.keys() - {LINE} else 0
         return _Samples(labels, block, ranks, rows, matched, made, failure, failed_row)
 
@@ -432,11 +432,11 @@ def _absence(table: SlicedTable, matchers: Sequence[Matcher]) -> SlicedTable:
         if matcher.type is MatchType.EQUAL and counts[matcher.name] == 1
     )
 
-    def slices() -> Iterator[Table]:
+    def slices() -> Iterator[StepTable]:
         (found,) = table.slices()
         steps = np.setdiff1d(np.arange(found.steps_count), found.points().start)
         keys = [key_of(tuple(labels))]
-        yield Table.of_points(keys, found.steps_count, steps, np.ones(len(steps)))
+        yield StepTable.of_points(keys, found.steps_count, steps, np.ones(len(steps)))
 
     return SlicedTable(slices)
 

@@ -186,7 +186,7 @@ LAST = _edge(last=True)
 
 
 @dataclass(frozen=True, slots=True)
-class Function:
+class SampleFunction:
     """A function of samples: a reduction, and what its state means.
 
     Attributes:
@@ -197,14 +197,14 @@ class Function:
     value: Callable[[Fields, float], Floats]
 
 
-_COUNT = Function(COUNT, lambda state, _: state[0])
-_TOTAL = Function(SUM, lambda state, _: state[1])
-_PER_SECOND = Function(SUM, lambda state, seconds: state[1] / seconds)
-_MEAN = Function(SUM, lambda state, _: state[1] / state[0])
-_LEAST = Function(MIN, lambda state, _: state[1])
-_GREATEST = Function(MAX, lambda state, _: state[1])
-_VARIANCE = Function(MOMENTS, lambda state, _: state[2] / state[0])
-_DEVIATION = Function(MOMENTS, lambda state, _: np.sqrt(state[2] / state[0]))
+_COUNT = SampleFunction(COUNT, lambda state, _: state[0])
+_TOTAL = SampleFunction(SUM, lambda state, _: state[1])
+_PER_SECOND = SampleFunction(SUM, lambda state, seconds: state[1] / seconds)
+_MEAN = SampleFunction(SUM, lambda state, _: state[1] / state[0])
+_LEAST = SampleFunction(MIN, lambda state, _: state[1])
+_GREATEST = SampleFunction(MAX, lambda state, _: state[1])
+_VARIANCE = SampleFunction(MOMENTS, lambda state, _: state[2] / state[0])
+_DEVIATION = SampleFunction(MOMENTS, lambda state, _: np.sqrt(state[2] / state[0]))
 
 FUNCTIONS = {
     RangeFunction.COUNT_OVER_TIME: _COUNT,
@@ -217,12 +217,12 @@ FUNCTIONS = {
     RangeFunction.MAX_OVER_TIME: _GREATEST,
     RangeFunction.STDVAR_OVER_TIME: _VARIANCE,
     RangeFunction.STDDEV_OVER_TIME: _DEVIATION,
-    RangeFunction.FIRST_OVER_TIME: Function(FIRST, lambda state, _: state[4]),
-    RangeFunction.LAST_OVER_TIME: Function(LAST, lambda state, _: state[4]),
+    RangeFunction.FIRST_OVER_TIME: SampleFunction(FIRST, lambda state, _: state[4]),
+    RangeFunction.LAST_OVER_TIME: SampleFunction(LAST, lambda state, _: state[4]),
 }
 """Functions of the samples of a series in a window."""
 
-RATE_OF_ENTRIES = Function(COUNT, lambda state, seconds: state[0] / seconds)
+RATE_OF_ENTRIES = SampleFunction(COUNT, lambda state, seconds: state[0] / seconds)
 
 
 def _group_variance(state: Fields) -> Floats:
@@ -236,7 +236,11 @@ AGGREGATIONS = {
     VectorFunction.COUNT: _COUNT,
     VectorFunction.MIN: _LEAST,
     VectorFunction.MAX: _GREATEST,
-    VectorFunction.STDDEV: Function(MOMENTS, lambda s, _: np.sqrt(_group_variance(s))),
-    VectorFunction.STDVAR: Function(MOMENTS, lambda state, _: _group_variance(state)),
+    VectorFunction.STDDEV: SampleFunction(
+        MOMENTS, lambda s, _: np.sqrt(_group_variance(s))
+    ),
+    VectorFunction.STDVAR: SampleFunction(
+        MOMENTS, lambda state, _: _group_variance(state)
+    ),
 }
 """Functions of the values that the series of a group have at one time."""

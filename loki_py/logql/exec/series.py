@@ -13,7 +13,7 @@ from loki_py.logql.exec.label_keys import (
     Hashes,
     Key,
     KeyedLabels,
-    Part,
+    LabelPart,
     key_of,
     numbered,
     row_hashes,
@@ -69,16 +69,18 @@ def distinct_labels(
 def label_hashes(frame: Frame, names: Sequence[str]) -> Hashes:
     """Return by row the hash of its named labels."""
     stream_names, columns, sparse = _selected(frame, names)
-    hashes = row_hashes(len(frame), map(Part.of_cells, sparse))
+    hashes = row_hashes(len(frame), map(LabelPart.of_cells, sparse))
     at_once = max(_CELLS_MAX // max(len(frame), 1), 1)
     for start in range(0, len(columns), at_once):
         some = list(columns)[start : start + at_once]
         joined = pl.concat([columns[name] for name in some])
-        hashes += row_hashes(len(frame), [Part.of_columns(some, joined)])
+        hashes += row_hashes(len(frame), [LabelPart.of_columns(some, joined)])
     if stream_names:
         used, stream = np.unique(frame.stream, return_inverse=True)
         joined = frame.table.joined_columns(stream_names, used)
-        hashes += row_hashes(len(used), [Part.of_columns(stream_names, joined)])[stream]
+        hashes += row_hashes(len(used), [LabelPart.of_columns(stream_names, joined)])[
+            stream
+        ]
     return hashes
 
 
@@ -93,22 +95,22 @@ def stream_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
     names = frame.table.names()
     columns = {name: frame.visible_stream_value(name) for name in names if name in own}
     plain = tuple(name for name in names if name not in own)
-    return _distinct(frame, _Selection(plain, _present(columns)))
+    return _distinct(frame, _LabelSelection(plain, _present(columns)))
 
 
 def metadata_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
     """Return the distinct combinations of structured metadata, and each row's."""
-    return _distinct(frame, _Selection((), frame.metadata))
+    return _distinct(frame, _LabelSelection((), frame.metadata))
 
 
 def parsed_labels(frame: Frame) -> tuple[Sequence[Labels], Rows]:
     """Return the distinct combinations of parsed labels and errors, and each row's."""
     errors = {ERROR: frame.error, ERROR_DETAILS: frame.error_details}
     columns = _present({**frame.columns, **errors})
-    return _distinct(frame, _Selection((), columns, frame.sparse))
+    return _distinct(frame, _LabelSelection((), columns, frame.sparse))
 
 
-class _Selection(NamedTuple):
+class _LabelSelection(NamedTuple):
     """Some labels of a frame: those that depend on the stream alone, and the others."""
 
     stream_names: tuple[str, ...]
@@ -116,7 +118,7 @@ class _Selection(NamedTuple):
     sparse: Sequence[Cells] = ()
 
 
-def _selected(frame: Frame, names: Sequence[str]) -> _Selection:
+def _selected(frame: Frame, names: Sequence[str]) -> _LabelSelection:
     sparse_names = {name for cells in frame.sparse for name in cells.names}
     own = {*frame.metadata, *frame.columns, *frame.removed, ERROR, ERROR_DETAILS}
     sparse = []
@@ -132,7 +134,7 @@ def _selected(frame: Frame, names: Sequence[str]) -> _Selection:
         if name in own
     }
     stream_names = tuple(name for name in names if name not in own)
-    return _Selection(stream_names, _present(columns), sparse)
+    return _LabelSelection(stream_names, _present(columns), sparse)
 
 
 def _present(columns: Mapping[str, pl.Series | None]) -> dict[str, pl.Series]:
@@ -143,7 +145,7 @@ def _present(columns: Mapping[str, pl.Series | None]) -> dict[str, pl.Series]:
     }
 
 
-def _distinct(frame: Frame, labels: _Selection) -> tuple[Sequence[Labels], Rows]:
+def _distinct(frame: Frame, labels: _LabelSelection) -> tuple[Sequence[Labels], Rows]:
     """Return the distinct combinations of the labels, and each row's.
 
     Combinations that no row has may be among them.
@@ -163,7 +165,7 @@ def _distinct(frame: Frame, labels: _Selection) -> tuple[Sequence[Labels], Rows]
     return KeyedLabels(list(numbers)), index
 
 
-def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
+def _representatives(frame: Frame, labels: _LabelSelection) -> tuple[Rows, Rows]:
     """Return rows that have all combinations of the labels, and one for each row."""
     every = np.arange(len(frame))
     if labels.sparse:
@@ -178,7 +180,7 @@ def _representatives(frame: Frame, labels: _Selection) -> tuple[Rows, Rows]:
     return combined(codes, len(frame))
 
 
-def _few_keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
+def _few_keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
     at = pl.Series(rows.astype(np.uint32))
     streams = [frame.table.streams[i].as_dict for i in frame.stream[rows].tolist()]
     columns = {name: values[at].to_list() for name, values in labels.columns.items()}
@@ -190,16 +192,16 @@ def _few_keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
     ]
 
 
-def _keys_of(frame: Frame, labels: _Selection, rows: Rows) -> list[Key]:
+def _keys_of(frame: Frame, labels: _LabelSelection, rows: Rows) -> list[Key]:
     """Return the keys of some rows, which ascend if there are sparse labels."""
     keep = np.zeros(len(frame), np.bool_)
     keep[rows] = True
-    parts = [Part.of_cells(cells.filter(keep)) for cells in labels.sparse]
+    parts = [LabelPart.of_cells(cells.filter(keep)) for cells in labels.sparse]
     if labels.columns:
         joined = pl.concat(labels.columns.values())
-        parts.append(Part.of_columns(list(labels.columns), joined, rows))
+        parts.append(LabelPart.of_columns(list(labels.columns), joined, rows))
     if labels.stream_names:
         used, stream = np.unique(frame.stream[rows], return_inverse=True)
         joined = frame.table.joined_columns(labels.stream_names, used)
-        parts.append(Part.of_columns(labels.stream_names, joined, stream))
+        parts.append(LabelPart.of_columns(labels.stream_names, joined, stream))
     return row_keys(len(rows), parts)

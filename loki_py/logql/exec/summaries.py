@@ -15,8 +15,13 @@ from loki_py.logql import ast
 from loki_py.logql.ast import RangeFunction
 from loki_py.logql.exec.grid import Fields, Ints, Windows
 from loki_py.logql.exec.label_keys import Hashes, Key, ranks_of
-from loki_py.logql.exec.reductions import COUNT, FUNCTIONS, RATE_OF_ENTRIES, Function
-from loki_py.logql.exec.table import SlicedTable, Table, expanded
+from loki_py.logql.exec.reductions import (
+    COUNT,
+    FUNCTIONS,
+    RATE_OF_ENTRIES,
+    SampleFunction,
+)
+from loki_py.logql.exec.table import SlicedTable, StepTable, expanded
 from loki_py.logql.exec.whole_windows import counter_rates, quantiles
 from loki_py.model.results import Floats
 
@@ -31,7 +36,7 @@ _SAMPLES_MAX = 30_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Block:
+class SampleBlock:
     """Samples or states, as columns.
 
     Attributes:
@@ -46,7 +51,7 @@ class Block:
     fields: Fields
 
     @classmethod
-    def joined(cls, blocks: Sequence["Block"]) -> "Block":
+    def joined(cls, blocks: Sequence["SampleBlock"]) -> "SampleBlock":
         """Return one or more blocks, whose series are numbered alike, as one."""
         if len(blocks) == 1:
             return blocks[0]
@@ -60,7 +65,7 @@ def hash_field(hashes: Hashes) -> Floats:
     return (hashes >> np.uint64(2)).view(np.float64)
 
 
-class Runs(NamedTuple):
+class WindowRuns(NamedTuple):
     """Runs of steps whose windows hold the same samples or states [lows, highs)."""
 
     series: Ints
@@ -70,7 +75,7 @@ class Runs(NamedTuple):
     highs: Ints
 
 
-Valued = Callable[[Runs], tuple[Runs, Floats]]
+Valued = Callable[[WindowRuns], tuple[WindowRuns, Floats]]
 """Return the runs, split if their value varies, and the value of each."""
 
 
@@ -93,20 +98,20 @@ class Summary(ABC):
         self.held = 0
         self._windows = windows
         self._hashed = hashed
-        self._blocks: list[Block] = []
+        self._blocks: list[SampleBlock] = []
 
     @abstractmethod
-    def block_of(self, samples: Block, ranks: Floats) -> Block:
+    def block_of(self, samples: SampleBlock, ranks: Floats) -> SampleBlock:
         """Return what samples with their timestamps add; thread-safe."""
 
     @abstractmethod
-    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+    def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         """Return the cells with samples, in order, and the function to value runs.
 
         A cell is series * buckets + bucket; the runs will be runs of these cells.
         """
 
-    def add(self, block: Block) -> None:
+    def add(self, block: SampleBlock) -> None:
         """Add a block whose series are numbered for the whole query."""
         self._blocks.append(block)
         self.held += len(block.series)
@@ -122,12 +127,14 @@ class Summary(ABC):
             )
 
     def finish(self, keys: Sequence[Key]) -> SlicedTable:
-        """Return the series, ordered by labels or hash; `keys` by `Block.series`."""
+        """Return the series, ordered by labels or hash; `keys` by series number."""
         if not self._blocks:
             none = np.zeros(0, np.int64)
-            empty = Table([], self._windows.grid.count, none, none, none, np.zeros(0))
+            empty = StepTable(
+                [], self._windows.grid.count, none, none, none, np.zeros(0)
+            )
             return SlicedTable(lambda: iter([empty]))
-        block = Block.joined(self._blocks)
+        block = SampleBlock.joined(self._blocks)
         self._blocks = [block]
         if self._hashed:
             block, labels, _ = _by_hash(block)
@@ -137,7 +144,9 @@ class Summary(ABC):
         series_keys = np.array(keys, object)[labels].tolist()
         return SlicedTable(partial(self._slices, series_keys, *self._by_cell(block)))
 
-    def _slices(self, keys: list[Key], cell: Ints, valued: Valued) -> Iterator[Table]:
+    def _slices(
+        self, keys: list[Key], cell: Ints, valued: Valued
+    ) -> Iterator[StepTable]:
         buckets, steps_count = self._windows.buckets, self._windows.grid.count
         counts = np.bincount(cell // buckets, minlength=len(keys))
         weights = (counts * self._steps_per_cell).clip(max=counts.clip(steps_count))
@@ -151,23 +160,29 @@ class Summary(ABC):
             with np.errstate(all="ignore"):
                 runs, values = valued(runs)
             columns = runs.series, runs.start, runs.length, values
-            yield Table(keys[first:end], steps_count, *columns).without_empty_series()
+            yield StepTable(
+                keys[first:end], steps_count, *columns
+            ).without_empty_series()
 
 
-def _by_hash(block: Block) -> tuple[Block, Ints, Floats]:
+def _by_hash(block: SampleBlock) -> tuple[SampleBlock, Ints, Floats]:
     """Number the series in hash order; also return each one's label set and hash."""
     hashes, series = np.unique(block.fields[-1].view(np.int64), return_inverse=True)
     labels = np.empty(len(hashes), np.int64)
     labels[series] = block.series
-    return Block(series, block.when, block.fields[:-1]), labels, hashes.view(np.float64)
+    return (
+        SampleBlock(series, block.when, block.fields[:-1]),
+        labels,
+        hashes.view(np.float64),
+    )
 
 
-def _runs_of(windows: Windows, cell: Ints) -> Runs:
+def _runs_of(windows: Windows, cell: Ints) -> WindowRuns:
     """Return the runs of ascending cells: a run ends where a cell enters or leaves."""
     series, bucket = np.divmod(cell, windows.buckets)
     if windows.are_disjoint:
         each = np.arange(len(cell))
-        return Runs(series, bucket, np.ones_like(each), each, each + 1)
+        return WindowRuns(series, bucket, np.ones_like(each), each, each + 1)
     width = windows.grid.count + 1
     events = np.concatenate([series * width + s for s in windows.steps_of(bucket)])
     order = events.argsort(kind="stable")
@@ -175,7 +190,7 @@ def _runs_of(windows: Windows, cell: Ints) -> Runs:
     lows, length = np.arange(1, len(order) + 1) - highs, np.diff(events)
     at = np.flatnonzero((length > 0) & (highs > lows)[:-1])
     series, start = np.divmod(events[at], width)
-    return Runs(series, start, length[at], lows[at], highs[at])
+    return WindowRuns(series, start, length[at], lows[at], highs[at])
 
 
 def summary_of(
@@ -200,44 +215,46 @@ def summary_of(
 class StateSummary(Summary):
     """The states of a reduction, by series and bucket."""
 
-    def __init__(self, windows: Windows, function: Function, *, hashed: bool) -> None:
+    def __init__(
+        self, windows: Windows, function: SampleFunction, *, hashed: bool
+    ) -> None:
         super().__init__(windows, hashed=hashed)
         self.ranks = function.reduction.ranks
         self.counts = function.reduction is COUNT
         self._function = function
         self._folded_count = 0
 
-    def block_of(self, samples: Block, ranks: Floats) -> Block:
+    def block_of(self, samples: SampleBlock, ranks: Floats) -> SampleBlock:
         values, *hashes = samples.fields
         states = self._function.reduction.begin(values, samples.when, ranks)
         bucket = self._windows.bucket_of(samples.when)
-        return self._folded(Block(samples.series, bucket, (*states, *hashes)))
+        return self._folded(SampleBlock(samples.series, bucket, (*states, *hashes)))
 
     def _compact(self) -> None:
         if self.held > max(2 * self._folded_count, _HELD_STATES_MAX):
-            self._blocks = [self._folded(Block.joined(self._blocks))]
+            self._blocks = [self._folded(SampleBlock.joined(self._blocks))]
             self.held = self._folded_count = len(self._blocks[0].series)
             super()._compact()
 
-    def _folded(self, block: Block) -> Block:
+    def _folded(self, block: SampleBlock) -> SampleBlock:
         """Return one state for each series and bucket."""
         if self._hashed:
             block, labels, hashes = _by_hash(block)
         cell, states = self._states_of(block)
         series, bucket = np.divmod(cell, self._windows.buckets)
         if self._hashed:
-            return Block(labels[series], bucket, (*states, hashes[series]))
-        return Block(series, bucket, states)
+            return SampleBlock(labels[series], bucket, (*states, hashes[series]))
+        return SampleBlock(series, bucket, states)
 
-    def _states_of(self, block: Block) -> tuple[Ints, Fields]:
+    def _states_of(self, block: SampleBlock) -> tuple[Ints, Fields]:
         cell = block.series * self._windows.buckets + block.when
         return self._function.reduction.by_key(cell, block.fields)
 
-    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+    def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         cell, states = self._states_of(block)
         function, range_s = self._function, self._windows.range_ns / 1e9
 
-        def valued(runs: Runs) -> tuple[Runs, Floats]:
+        def valued(runs: WindowRuns) -> tuple[WindowRuns, Floats]:
             own, lows, highs = _sliced(states, runs.lows, runs.highs)
             combined = function.reduction.of_runs(own, lows, highs)
             return runs, function.value(combined, range_s)
@@ -252,10 +269,10 @@ class QuantileSummary(Summary):
         super().__init__(windows, hashed=hashed)
         self._quantile = quantile
 
-    def block_of(self, samples: Block, ranks: Floats) -> Block:  # noqa: ARG002
+    def block_of(self, samples: SampleBlock, ranks: Floats) -> SampleBlock:  # noqa: ARG002
         return replace(samples, when=self._windows.bucket_of(samples.when))
 
-    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+    def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         cell = block.series * self._windows.buckets + block.when
         if cell.max(initial=0) < 1 << 16:
             order = cell.astype(np.uint16).argsort(kind="stable")  # a radix sort
@@ -264,7 +281,7 @@ class QuantileSummary(Summary):
         samples = block.fields[0][order]
         cell, offsets = _distinct_cells(cell[order])
 
-        def valued(runs: Runs) -> tuple[Runs, Floats]:
+        def valued(runs: WindowRuns) -> tuple[WindowRuns, Floats]:
             (own,), *bounds = _sliced(
                 (samples,), offsets[runs.lows], offsets[runs.highs]
             )
@@ -280,22 +297,22 @@ class SampleSummary(Summary):
         super().__init__(windows, hashed=hashed)
         self._steps_per_cell = windows.overlap_max
 
-    def block_of(self, samples: Block, ranks: Floats) -> Block:  # noqa: ARG002
+    def block_of(self, samples: SampleBlock, ranks: Floats) -> SampleBlock:  # noqa: ARG002
         return samples
 
-    def _by_cell(self, block: Block) -> tuple[Ints, Valued]:
+    def _by_cell(self, block: SampleBlock) -> tuple[Ints, Valued]:
         windows = self._windows
         order = np.lexsort((block.when, block.series))
         samples = block.when[order], block.fields[0][order]
         cell = block.series[order] * windows.buckets + windows.bucket_of(samples[0])
         cell, offsets = _distinct_cells(cell)
 
-        def valued(runs: Runs) -> tuple[Runs, Floats]:
+        def valued(runs: WindowRuns) -> tuple[WindowRuns, Floats]:
             # The rate depends on the window's edges, unless it has a single sample.
             varies = offsets[runs.highs] - offsets[runs.lows] > 1
             run, within = expanded(np.where(varies, runs.length, 1))
             runs = runs._replace(length=np.where(varies, 1, runs.length))
-            runs = Runs(*(column[run] for column in runs))
+            runs = WindowRuns(*(column[run] for column in runs))
             runs = runs._replace(start=runs.start + within)
             own, lows, highs = _sliced(samples, offsets[runs.lows], offsets[runs.highs])
             ends_ns = windows.grid.times_ns[runs.start] - windows.offset_ns

@@ -20,7 +20,7 @@ VALUES_MAX = 10_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Table:
+class StepTable:
     """Series with values at some of `steps_count` steps, as runs.
 
     Attributes:
@@ -40,7 +40,7 @@ class Table:
     @classmethod
     def of_points(
         cls, keys: Sequence[Key], steps_count: int, cell: Ints, value: Floats
-    ) -> "Table":
+    ) -> "StepTable":
         """Return the table of points in any order; see `cells`."""
         order = cell.argsort(kind="stable")
         series, step = np.divmod(cell[order], steps_count)
@@ -48,7 +48,7 @@ class Table:
         return table.without_empty_series()
 
     @classmethod
-    def constant(cls, value: float, steps_count: int) -> "Table":
+    def constant(cls, value: float, steps_count: int) -> "StepTable":
         """Return one series without labels that always has the value."""
         zero, length = np.zeros(1, np.int64), np.array([steps_count])
         return cls([b""], steps_count, zero, zero, length, np.array([value], float))
@@ -60,22 +60,22 @@ class Table:
         """Return group * steps_count + start of each run, for groups by series."""
         return group[self.series] * self.steps_count + self.start
 
-    def filter(self, keep: Mask) -> "Table":
+    def filter(self, keep: Mask) -> "StepTable":
         """Return some of the runs."""
         return self if keep.all() else self._runs(keep).without_empty_series()
 
-    def without_empty_series(self) -> "Table":
+    def without_empty_series(self) -> "StepTable":
         is_used = np.bincount(self.series, minlength=len(self)) > 0
         if is_used.all():
             return self
         keys = list(compress(self.keys, is_used.tolist()))
         return replace(self, keys=keys, series=(is_used.cumsum() - 1)[self.series])
 
-    def _runs(self, which: Ints | Mask) -> "Table":
+    def _runs(self, which: Ints | Mask) -> "StepTable":
         places = self.series[which], self.start[which], self.length[which]
-        return Table(self.keys, self.steps_count, *places, self.value[which])
+        return StepTable(self.keys, self.steps_count, *places, self.value[which])
 
-    def points(self) -> "Table":
+    def points(self) -> "StepTable":
         """Return the same table with runs of one step.
 
         Raises: LimitExceeded if they are more than VALUES_MAX.
@@ -88,7 +88,7 @@ class Table:
         table = self._runs(run)
         return replace(table, start=table.start + within, length=np.ones_like(run))
 
-    def reordered(self, rank: Ints) -> "Table":
+    def reordered(self, rank: Ints) -> "StepTable":
         """Return the table with each series at the position of its rank."""
         if (rank[1:] > rank[:-1]).all():
             return self
@@ -96,11 +96,11 @@ class Table:
         table = self._runs(rank[self.series].argsort(kind="stable"))
         return replace(table, keys=keys, series=rank[table.series])
 
-    def sorted(self) -> "Table":
+    def sorted(self) -> "StepTable":
         """Return the series in label order."""
         return self.reordered(ranks_of(self.keys))
 
-    def distinct(self) -> "Table":
+    def distinct(self) -> "StepTable":
         """Return the points, with series of equal labels as one.
 
         Raises: QueryInvalid if two of them have a point at the same step.
@@ -113,7 +113,7 @@ class Table:
         cell = table.cells(number)
         if has_duplicates(cell):
             raise QueryInvalid("vector cannot contain metrics with the same labelset")
-        return Table.of_points(list(numbers), self.steps_count, cell, table.value)
+        return StepTable.of_points(list(numbers), self.steps_count, cell, table.value)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class SlicedTable:
             series; may be called again.
     """
 
-    slices: Callable[[], Iterator[Table]]
+    slices: Callable[[], Iterator[StepTable]]
 
 
 def expanded(length: Ints) -> tuple[Ints, Ints]:
@@ -139,12 +139,12 @@ def has_duplicates(cell: Ints) -> bool:
     return bool((ordered[1:] == ordered[:-1]).any())
 
 
-def stacked(tables: Iterable[Table]) -> Table:
+def stacked(tables: Iterable[StepTable]) -> StepTable:
     """Return the series of one or more tables, in order.
 
     Raises: LimitExceeded for more than VALUES_MAX runs.
     """
-    parts: list[Table] = []
+    parts: list[StepTable] = []
     keys: list[Key] = []
     runs_count = 0
     for table in tables:
@@ -156,7 +156,7 @@ def stacked(tables: Iterable[Table]) -> Table:
         return parts[0]
     columns = ((part.series, part.start, part.length, part.value) for part in parts)
     joined = map(np.concatenate, zip(*columns, strict=True))
-    return Table(keys, parts[0].steps_count, *joined)
+    return StepTable(keys, parts[0].steps_count, *joined)
 
 
 def check_size(values_count: int) -> None:

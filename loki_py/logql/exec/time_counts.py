@@ -7,7 +7,7 @@ import numpy as np
 from loki_py.base.kernels.sandbox import Output, run
 from loki_py.logql.exec.grid import Windows
 from loki_py.logql.exec.stream_table import StreamTable
-from loki_py.logql.exec.summaries import Block
+from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.model.results import Labels
 from loki_py.model.runs import TimeRuns
 
@@ -20,7 +20,7 @@ _COPIED_PER_RUN_MAX = 16
 
 def counted(
     runs: TimeRuns, table: StreamTable, names: tuple[str, ...], windows: Windows
-) -> tuple[Sequence[Labels], Block]:
+) -> tuple[Sequence[Labels], SampleBlock]:
     """Return the series of the runs, and their entries by series and bucket.
 
     Args:
@@ -45,5 +45,5 @@ def counted(
     code, bucket, count = cell.reshape(-1, _CELL_NUMBERS)[: cells[0]].T
     is_used = np.bincount(code) > 0
     series = (is_used.cumsum() - 1).take(code)
-    block = Block(series, bucket.astype(np.int64), (count.astype(np.float64),))
+    block = SampleBlock(series, bucket.astype(np.int64), (count.astype(np.float64),))
     return [groups[i] for i in is_used.nonzero()[0].tolist()], block

@@ -18,7 +18,7 @@ from loki_py.logql.exec.range_leaf import ProjectedRange
 from loki_py.logql.exec.reductions import AGGREGATIONS
 from loki_py.logql.exec.table import (
     SlicedTable,
-    Table,
+    StepTable,
     check_series,
     check_size,
     stacked,
@@ -50,7 +50,7 @@ def data_of(
     """
     if instant and isinstance(expr, ast.Literal):
         return Scalar(grid.start_ns, expr.value)
-    tables: list[Table] = []
+    tables: list[StepTable] = []
     series_count = points_count = 0
     for table in _slices(expr, leaves, grid):
         # Over a range, series with equal labels become one.
@@ -82,13 +82,13 @@ def result_range_of(expr: ast.MetricExpr) -> ast.RangeAggregation | None:
             return None
 
 
-def _slices(expr: ast.MetricExpr, leaves: Leaves, grid: Grid) -> Iterator[Table]:
+def _slices(expr: ast.MetricExpr, leaves: Leaves, grid: Grid) -> Iterator[StepTable]:
     """Yield the series of an expression; in several slices where a range has them."""
     match expr:
         case ast.RangeAggregation():
             yield from leaves[expr].slices()
         case ast.Literal(value) | ast.Vector(value):
-            yield Table.constant(value, grid.count)
+            yield StepTable.constant(value, grid.count)
         case ast.VectorAggregation() if _is_summed_already(expr):
             yield from _slices(expr.operand, leaves, grid)
         case ast.VectorAggregation():
@@ -127,7 +127,7 @@ def _sorts(expr: ast.MetricExpr) -> bool:
             return False
 
 
-def label_replaced(node: ast.LabelReplace, table: Table) -> Table:
+def label_replaced(node: ast.LabelReplace, table: StepTable) -> StepTable:
     """Return the table with the target label rewritten if the source matches.
 
     Series may come to have the same labels.

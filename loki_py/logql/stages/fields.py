@@ -232,20 +232,20 @@ def _extract(
 
     Raises: TemplatesTooLarge if names and values need more memory than labels may.
     """
-    extraction = _Extraction(kernel, names, options, steps)
+    extraction = _FieldCollector(kernel, names, options, steps)
     for lines_slice in _slices_of(lines):
         extraction.add(lines_slice)
     return extraction.fields()
 
 
-class _Slice(NamedTuple):
+class _LineSlice(NamedTuple):
     """Some lines, as views into the concatenation of `text`."""
 
     views: Views
     text: list[memoryview]
 
     @classmethod
-    def of(cls, views: Views, buffers: "Sequence[pa.Buffer]") -> "_Slice":
+    def of(cls, views: Views, buffers: "Sequence[pa.Buffer]") -> "_LineSlice":
         """Take the byte ranges in which lines adjoin; gather scattered lines first."""
         is_long = views[:, 0] > INLINE_BYTES
         rows = slice(None) if is_long.all() else np.flatnonzero(is_long)
@@ -272,17 +272,17 @@ class _Slice(NamedTuple):
         return cls(moved, [memoryview(buffers[i])[a:b] for i, a, b in ranges])
 
 
-def _slices_of(lines: Lines) -> Iterator[_Slice]:
+def _slices_of(lines: Lines) -> Iterator[_LineSlice]:
     """Yield the lines in at least one slice."""
     if not len(lines):
-        yield _Slice(np.zeros((0, 4), np.uint32), [])
+        yield _LineSlice(np.zeros((0, 4), np.uint32), [])
         return
     column = pl.Series(lines).rechunk().to_arrow(compat_level=pl.CompatLevel.newest())
     ends = np.cumsum(lengths_of(column) + _ROW_BYTES)
     cuts = ends.searchsorted(np.arange(SLICE_BYTES, ends[-1], SLICE_BYTES)).tolist()
     views, buffers = views_of(column), column.buffers()[2:]
     for start, end in pairwise(sorted({0, *cuts, len(column)})):
-        yield _Slice.of(views[start:end], buffers)
+        yield _LineSlice.of(views[start:end], buffers)
 
 
 def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32], bytes]:
@@ -300,7 +300,7 @@ def _encoded(steps: Sequence[str | int | None]) -> tuple[npt.NDArray[np.uint32],
     return np.array(encoded, np.uint32), bytes(text)
 
 
-class _Extraction:
+class _FieldCollector:
     """Collects a kernel's results over several slices, with one numbering of names."""
 
     def __init__(
@@ -322,7 +322,7 @@ class _Extraction:
         self._columns: list[list[npt.NDArray[Any]]] = []
         self._buffers: list[pa.Buffer] = []
 
-    def add(self, lines: _Slice) -> None:
+    def add(self, lines: _LineSlice) -> None:
         while True:
             names, row, name, views, values, error, error_at, totals = self._run(lines)
             cells, value_bytes, names_count, name_bytes, is_full = totals.tolist()
@@ -335,7 +335,7 @@ class _Extraction:
         self._buffers.append(pa.py_buffer(values[:value_bytes].copy()))
         self._rows += len(lines.views)
 
-    def _run(self, lines: _Slice) -> list[npt.NDArray[Any]]:
+    def _run(self, lines: _LineSlice) -> list[npt.NDArray[Any]]:
         rows, names_max = len(lines.views), self._names_max
         line_bytes = int(lines.views[:, 0].sum())
         name_bytes, value_bytes = names_max * _NAME_BYTES, line_bytes * self._copies

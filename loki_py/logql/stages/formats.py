@@ -35,12 +35,12 @@ from loki_py.logql.stages.stage import (
     union,
 )
 from loki_py.logql.template import bounds, nodes
-from loki_py.logql.template.bounds import TEXT_BYTES_MAX, Held
+from loki_py.logql.template.bounds import TEXT_BYTES_MAX, OutputBudget
 from loki_py.logql.template.errors import TemplateError
 from loki_py.logql.template.template import (
     LABEL,
     LINE,
-    Entries,
+    TemplateInputs,
     compile_template,
     outcomes_of,
 )
@@ -53,7 +53,7 @@ _FILLINGS_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class TemplatePart:
     """Nodes of a template that do not depend on the nodes around them.
 
     Attributes:
@@ -66,7 +66,7 @@ class Part:
     functions: frozenset[str]
 
     @classmethod
-    def of(cls, *body: nodes.Node) -> "Part":
+    def of(cls, *body: nodes.Node) -> "TemplatePart":
         names: set[str] = set()
         functions: set[str] = set()
         reads_all = False
@@ -118,7 +118,7 @@ def _nodes_in(node: object) -> Iterator[object]:
 
 
 @dataclass(frozen=True, slots=True)
-class Filled:
+class Rendered:
     """What a template makes of rows.
 
     Attributes:
@@ -132,7 +132,7 @@ class Filled:
     size: int = 0
 
 
-class Filling:
+class FrameTemplate:
     """A template for frames.
 
     Attributes:
@@ -142,15 +142,15 @@ class Filling:
 
     def __init__(self, source: str, *, name: str) -> None:
         self._tree = compile_template(source, name=name)
-        self._whole = Part.of(*self._tree.body)
+        self._whole = TemplatePart.of(*self._tree.body)
         self.reads = self._whole.names
         self.reads_entry = bool(self._whole.functions & _ENTRY_FUNCTIONS)
         self._parts = [self._whole]
-        parts = [Part.of(node) for node in self._tree.body]
+        parts = [TemplatePart.of(node) for node in self._tree.body]
         if len(parts) > 1 and all(part.is_apart for part in parts):
             self._parts = parts
 
-    def fill(self, frame: Frame, *, size: int = 0) -> Filled:
+    def fill(self, frame: Frame, *, size: int = 0) -> Rendered:
         """Return what the template makes of each row.
 
         Args:
@@ -167,9 +167,11 @@ class Filling:
         assert filled is not None
         return filled
 
-    def _joined(self, parts: Sequence[Part], frame: Frame, size: int) -> Filled | None:
+    def _joined(
+        self, parts: Sequence[TemplatePart], frame: Frame, size: int
+    ) -> Rendered | None:
         """Return what some parts make of each row; None if that is too long for one."""
-        held = Held(len(frame), size)
+        held = OutputBudget(len(frame), size)
         texts, details = [], NULL
         for part in parts:
             made, failures = self._column(part, frame, held)
@@ -178,16 +180,16 @@ class Filling:
                 details = details.zip_with(details.is_not_null(), failures)
         total = sum(int(each.str.len_bytes().sum()) for each in texts)
         if len(parts) == 1:
-            Held(len(frame), size).add(total)
-            return Filled(texts[0], details, total)
+            OutputBudget(len(frame), size).add(total)
+            return Rendered(texts[0], details, total)
         if size + total > bounds.MADE_BYTES_MAX:
             return None
         whole = pl.select(pl.concat_str(map(pl.lit, texts))).to_series()
         is_long = (whole.str.len_bytes() > TEXT_BYTES_MAX).any()
-        return None if is_long else Filled(whole, details, total)
+        return None if is_long else Rendered(whole, details, total)
 
     def _column(
-        self, part: Part, frame: Frame, held: Held
+        self, part: TemplatePart, frame: Frame, held: OutputBudget
     ) -> tuple[pl.Series, pl.Series | None]:
         """Return what a part makes of each row, and why it fails there.
 
@@ -207,7 +209,7 @@ class Filling:
             times = times[first]
         lists = {name: values.to_list() for name, values in columns.items()}
         lines = lists.pop(LINE_FUNCTION, None) or [""] * len(times)
-        entries = Entries(lists, lines, times.tolist())
+        entries = TemplateInputs(lists, lines, times.tolist())
         texts: list[str | None] = [None] * len(times)
         details: list[str | None] = [None] * len(times)
         for rows, made in outcomes_of(self._tree, part.body, entries):
@@ -225,7 +227,7 @@ class Filling:
         return found[0], found[1] if None in texts else None
 
 
-def _columns_read(part: Part, frame: Frame) -> dict[str, pl.Series]:
+def _columns_read(part: TemplatePart, frame: Frame) -> dict[str, pl.Series]:
     """Return the labels that a part reads, and the lines as LINE_FUNCTION."""
     names = part.names
     if names is None:
@@ -241,12 +243,12 @@ def _seen_of(frame: Frame, name: str) -> pl.Series | None:
     return frame.error_details if name == ERROR_DETAILS else frame.value(name)
 
 
-_filling = lru_cache(_FILLINGS_MAX)(Filling)
+_template_of = lru_cache(_FILLINGS_MAX)(FrameTemplate)
 
 
 def line_format(stage: ast.LineFormat, wants: Wants) -> Apply:  # noqa: ARG001
     """Replace the lines by what the template makes of the labels."""
-    filling = _filling(stage.template, name=LINE)
+    filling = _template_of(stage.template, name=LINE)
 
     def apply(frame: Frame) -> None:
         filled = filling.fill(frame, size=frame.made_besides(MADE_LINE))
@@ -268,7 +270,7 @@ def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
     steps = [
         (one.target, one.source)
         if isinstance(one, ast.LabelRename)
-        else (one.target, _filling(one.template, name=LABEL))
+        else (one.target, _template_of(one.template, name=LABEL))
         for one in stage.assignments
     ]
 
@@ -287,7 +289,7 @@ def label_format(stage: ast.LabelFormat, wants: Wants) -> Apply:  # noqa: ARG001
     return apply
 
 
-def _set_failures(frame: Frame, filled: Filled) -> None:
+def _set_failures(frame: Frame, filled: Rendered) -> None:
     if filled.details.null_count() < len(filled.details):
         failed: Mask = present_in(filled.details)
         frame.set_error(failed, TEMPLATE_ERROR, filled.details)
@@ -295,7 +297,7 @@ def _set_failures(frame: Frame, filled: Filled) -> None:
 
 def _line_effects(stage: ast.LineFormat) -> Effects:
     return Effects(
-        reads_labels=_filling(stage.template, name=LINE).reads,
+        reads_labels=_template_of(stage.template, name=LINE).reads,
         writes_labels=Writes.NOTHING,
         alters_labels=False,
         drops_rows=False,
@@ -309,7 +311,7 @@ def _label_effects(stage: ast.LabelFormat) -> Effects:
         if isinstance(one, ast.LabelRename):
             names = union(names, frozenset({one.source}))
         else:
-            template = _filling(one.template, name=LABEL)
+            template = _template_of(one.template, name=LABEL)
             names = union(names, template.reads)
             reads_entry |= template.reads_entry
     return Effects(

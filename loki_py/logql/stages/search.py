@@ -31,7 +31,7 @@ COMMON_RATIO = 0.5
 
 
 @dataclass(slots=True)
-class _Needle:
+class _KernelNeedle:
     """A `scan.line_search.Needle`.
 
     Attributes:
@@ -49,12 +49,12 @@ class _Needle:
     is_common: bool = False
 
     @classmethod
-    def of(cls, label: str, text: str) -> "_Needle":
+    def of(cls, label: str, text: str) -> "_KernelNeedle":
         is_exact = not label and len(text.encode()) <= NEEDLE_BYTES_MAX
         return cls([text.encode()[-NEEDLE_BYTES_MAX:]], label, text if is_exact else "")
 
     @classmethod
-    def of_clause(cls, clause: Clause) -> "_Needle":
+    def of_clause(cls, clause: Clause) -> "_KernelNeedle":
         ends = (text.encode()[-NEEDLE_BYTES_MAX:] for text in clause)
         return cls(
             [bytes(b | CASE_BIT for b in end) for end in ends], case_bit=CASE_BIT
@@ -117,9 +117,9 @@ class LiteralSearch:
 
     def __init__(self, prefilter: Prefilter) -> None:
         pairs = [*(("", text) for text in prefilter.literals), *prefilter.parsed]
-        needles = [_Needle.of(*pair) for pair in pairs]
+        needles = [_KernelNeedle.of(*pair) for pair in pairs]
         needles += (
-            _Needle.of_clause(each.strings)
+            _KernelNeedle.of_clause(each.strings)
             for each in prefilter.lines
             if each.is_worth_searching and not each.is_exact
         )
@@ -128,7 +128,7 @@ class LiteralSearch:
 
     def needle_for(
         self, streams: Sequence[LabelSet], metadata_names: Collection[str] | None
-    ) -> _Needle | None:
+    ) -> _KernelNeedle | None:
         def is_from_line(label: str) -> bool:
             return (
                 metadata_names is not None

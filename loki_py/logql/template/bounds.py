@@ -54,7 +54,7 @@ def memory_of(text: str) -> int:
 
 
 @dataclass(slots=True)
-class Held:
+class OutputBudget:
     """Counts the bytes that templates produce for a batch of `lines` lines."""
 
     lines: int

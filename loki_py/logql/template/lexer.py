@@ -13,7 +13,7 @@ KEYWORDS = frozenset(
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class TemplateToken:
     """One item.
 
     Attributes:
@@ -78,18 +78,18 @@ _NAME_END = re.compile(r"[ \t\r\n.,|:()]|\}\}|\Z")
 """What may follow a name."""
 
 
-class _Wrong(ValueError):
+class _LexError(ValueError):
     """What is wrong at the current place."""
 
 
-class Lexer:
+class TemplateLexer:
     def __init__(self, source: str) -> None:
         self._source = source
         self._at = 0
         self._line = 1
         self._depth = 0
 
-    def items(self) -> Iterator[Item]:
+    def items(self) -> Iterator[TemplateToken]:
         """Yield the items, `EOF` last; an `error` ends them early."""
         source = self._source
         try:
@@ -109,11 +109,11 @@ class Lexer:
             if self._at < len(source):
                 yield self._item("text", len(source))
             yield self._item("EOF", self._at)
-        except _Wrong as wrong:
-            yield Item("error", str(wrong), self._at, self._line)
+        except _LexError as wrong:
+            yield TemplateToken("error", str(wrong), self._at, self._line)
 
-    def _item(self, kind: str, end: int) -> Item:
-        item = Item(kind, self._source[self._at : end], self._at, self._line)
+    def _item(self, kind: str, end: int) -> TemplateToken:
+        item = TemplateToken(kind, self._source[self._at : end], self._at, self._line)
         self._move(end)
         return item
 
@@ -124,43 +124,43 @@ class Lexer:
     def _skip_comment(self, start: int) -> None:
         end = self._source.find("*/", start)
         if end < 0:
-            raise _Wrong("unclosed comment")
+            raise _LexError("unclosed comment")
         right = _RIGHT.match(self._source, end + 2)
         if right is None:
-            raise _Wrong("comment ends before closing delimiter")
+            raise _LexError("comment ends before closing delimiter")
         self._move(right.end())
 
-    def _action(self) -> Iterator[Item]:
+    def _action(self) -> Iterator[TemplateToken]:
         self._depth = 0
         while not (right := _RIGHT.match(self._source, self._at)):
             if self._at >= len(self._source):
-                raise _Wrong("unclosed action")
+                raise _LexError("unclosed action")
             yield self._inside()
         if self._depth:
-            raise _Wrong("unclosed left paren")
-        yield Item("}}", "}}", self._at, self._line)
+            raise _LexError("unclosed left paren")
+        yield TemplateToken("}}", "}}", self._at, self._line)
         self._move(right.end())
 
-    def _inside(self) -> Item:
+    def _inside(self) -> TemplateToken:
         source, at = self._source, self._at
         found = _INSIDE.match(source, at)
         if found is None:
-            raise _Wrong(f"unrecognized character in action: {_code(source[at])}")
+            raise _LexError(f"unrecognized character in action: {_code(source[at])}")
         text, end = found.group(), found.end()
         kind = found.lastgroup or text
         after = source[end : end + 1]
         if kind in _UNCLOSED:
-            raise _Wrong(_UNCLOSED[text])
+            raise _LexError(_UNCLOSED[text])
         if kind == "(":
             self._depth += 1
         if kind == ")":
             if not self._depth:
-                raise _Wrong("unexpected right paren")
+                raise _LexError("unexpected right paren")
             self._depth -= 1
         if kind == "number" and (after == "_" or after.isalnum()):
-            raise _Wrong(f'bad number syntax: "{text}{after}"')
+            raise _LexError(f'bad number syntax: "{text}{after}"')
         if kind in _NAMES and not _NAME_END.match(source, end):
-            raise _Wrong(f"bad character {_code(after)}")
+            raise _LexError(f"bad character {_code(after)}")
         if kind == "identifier":
             kind = _WORDS.get(text, kind)
         return self._item("." if text == "." else kind, end)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from loki_py.logql.literals import QUOTED_PREFIX, TextInvalid, parse_float, unquote
 from loki_py.logql.template import nodes
 from loki_py.logql.template.errors import TemplateInvalid
-from loki_py.logql.template.lexer import Item, Lexer
+from loki_py.logql.template.lexer import TemplateLexer, TemplateToken
 
 DEPTH_MAX = 60
 """How deep parentheses and control structures may nest."""
@@ -32,9 +32,9 @@ class _Parser:
         self._source = source
         self._name = name
         self._functions = functions
-        self._items: Iterator[Item] = Lexer(source).items()
-        self._ahead: list[Item] = []
-        self._last = Item("EOF", "", 0, 1)
+        self._items: Iterator[TemplateToken] = TemplateLexer(source).items()
+        self._ahead: list[TemplateToken] = []
+        self._last = TemplateToken("EOF", "", 0, 1)
         self._variables = ["$"]
         self._ranges = 0
         self._depth = 0
@@ -48,20 +48,20 @@ class _Parser:
 
     # Items, with space where it matters.
 
-    def _next(self) -> Item:
+    def _next(self) -> TemplateToken:
         self._last = self._ahead.pop() if self._ahead else next(self._items)
         return self._last
 
-    def _back(self, item: Item) -> None:
+    def _back(self, item: TemplateToken) -> None:
         self._ahead.append(item)
 
-    def _next_solid(self) -> Item:
+    def _next_solid(self) -> TemplateToken:
         item = self._next()
         while item.kind == "space":
             item = self._next()
         return item
 
-    def _peek_solid(self) -> Item:
+    def _peek_solid(self) -> TemplateToken:
         item = self._next_solid()
         self._back(item)
         return item
@@ -69,12 +69,12 @@ class _Parser:
     def _wrong(self, message: str) -> TemplateInvalid:
         return TemplateInvalid(f"template: {self._name}:{self._last.line}: {message}")
 
-    def _unexpected(self, item: Item, where: str) -> TemplateInvalid:
+    def _unexpected(self, item: TemplateToken, where: str) -> TemplateInvalid:
         if item.kind == "error":
             return self._wrong(item.text)
         return self._wrong(f"unexpected {item} in {where}")
 
-    def _expect(self, kind: str, where: str) -> Item:
+    def _expect(self, kind: str, where: str) -> TemplateToken:
         item = self._next_solid()
         if item.kind != kind:
             raise self._unexpected(item, where)
@@ -87,7 +87,7 @@ class _Parser:
 
     # Lists of nodes.
 
-    def _list(self) -> tuple[tuple[nodes.Node, ...], Item | None]:
+    def _list(self) -> tuple[tuple[nodes.Node, ...], TemplateToken | None]:
         """Return nodes up to the source's end, or up to `end` or `else`."""
         found: list[nodes.Node] = []
         while (item := self._next()).kind != "EOF":
@@ -107,13 +107,13 @@ class _Parser:
                 found.append(nodes.Action(self._pipeline("command")))
         return tuple(found), None
 
-    def _block(self) -> tuple[tuple[nodes.Node, ...], Item]:
+    def _block(self) -> tuple[tuple[nodes.Node, ...], TemplateToken]:
         body, end = self._list()
         if end is None:
             raise self._wrong("unexpected EOF")
         return body, end
 
-    def _keyword(self, word: Item) -> nodes.Node | None:
+    def _keyword(self, word: TemplateToken) -> nodes.Node | None:
         if word.text in {"if", "with", "range"}:
             return self._control(word.text)
         if word.text in {"break", "continue"}:
@@ -250,7 +250,7 @@ class _Parser:
         operand = self._term()
         if operand is None:
             return None
-        fields: list[Item] = []
+        fields: list[TemplateToken] = []
         while (item := self._next()).kind == "field":
             fields.append(item)
         self._back(item)
@@ -294,7 +294,7 @@ class _Parser:
                 self._back(item)
                 return None
 
-    def _string(self, item: Item) -> str:
+    def _string(self, item: TemplateToken) -> str:
         literal = item.text
         if literal[0] == '"':
             prefix = QUOTED_PREFIX.match(literal)
@@ -305,7 +305,7 @@ class _Parser:
         except TextInvalid as error:
             raise self._wrong(str(error)) from None
 
-    def _number(self, item: Item) -> nodes.Constant:
+    def _number(self, item: TemplateToken) -> nodes.Constant:
         at, text = item.at, item.text
         if item.kind == "char_constant":
             with suppress(TextInvalid):

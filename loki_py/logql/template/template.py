@@ -27,7 +27,7 @@ from loki_py.logql.template.signatures import (
 )
 from loki_py.logql.template.utf8 import size_of, valid
 from loki_py.logql.template.values import (
-    Record,
+    GoStruct,
     TextMap,
     Value,
     is_true,
@@ -58,7 +58,7 @@ Column: TypeAlias = list[Value]
 _Argument: TypeAlias = nodes.Operand | Column
 
 
-class _PartWays(Exception):
+class _Divergence(Exception):
     """Entries can not go on together, but those with equal keys may.
 
     Attributes:
@@ -71,7 +71,7 @@ class _PartWays(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Entries:
+class TemplateInputs:
     """What templates see of some entries.
 
     Attributes:
@@ -87,8 +87,8 @@ class Entries:
     def __len__(self) -> int:
         return len(self.timestamp_ns)
 
-    def take(self, rows: Sequence[int]) -> "Entries":
-        return Entries(
+    def take(self, rows: Sequence[int]) -> "TemplateInputs":
+        return TemplateInputs(
             {name: [column[i] for i in rows] for name, column in self.labels.items()},
             [self.lines[i] for i in rows],
             [self.timestamp_ns[i] for i in rows],
@@ -132,7 +132,7 @@ def compile_template(source: str, *, name: str = LINE) -> nodes.Tree:
 
 
 def outcomes_of(
-    tree: nodes.Tree, body: Sequence[nodes.Node], entries: Entries
+    tree: nodes.Tree, body: Sequence[nodes.Node], entries: TemplateInputs
 ) -> Iterator[tuple[Sequence[int], Sequence[str] | TemplateError]]:
     """Yield some entries and what nodes print for each of them, or why one fails.
 
@@ -151,7 +151,7 @@ def outcomes_of(
             yield rows, run.outputs(body, own)
         except TemplateError as error:
             yield rows, error
-        except _PartWays as parted:
+        except _Divergence as parted:
             keys = parted.keys if partings < _PARTINGS_MAX else ()
             together: dict[Hashable, list[int]] = {}
             for row, key in zip(rows, keys or rows, strict=True):
@@ -180,7 +180,7 @@ class Execution:
     _made: int = 0
     _steps: int = 0
     _depth: int = 0
-    _variables: list[tuple[str, Column | Entries]] = field(default_factory=list)
+    _variables: list[tuple[str, Column | TemplateInputs]] = field(default_factory=list)
     _executing: str = ""
     _at: nodes.Operand | None = None
 
@@ -191,7 +191,9 @@ class Execution:
         """
         return valid(self.outputs(self.tree.body, [dot])[0])
 
-    def outputs(self, body: Iterable[nodes.Node], dot: Column | Entries) -> list[str]:
+    def outputs(
+        self, body: Iterable[nodes.Node], dot: Column | TemplateInputs
+    ) -> list[str]:
         """Return what nodes print if `.` is each of these values at their beginning.
 
         Raises: TemplateError for a single value; _PartWays for several.
@@ -201,13 +203,13 @@ class Execution:
             return [""] * self.count
         outputs = list(map("".join, zip(*self._output, strict=True)))
         if self._size > TEXT_BYTES_MAX and max(map(size_of, outputs)) > TEXT_BYTES_MAX:
-            raise _PartWays
+            raise _Divergence
         return outputs
 
     # Nodes.
 
     def _run(
-        self, name: str, body: Iterable[nodes.Node], dot: Column | Entries
+        self, name: str, body: Iterable[nodes.Node], dot: Column | TemplateInputs
     ) -> None:
         """Run a template that sees none of the variables around it."""
         saved = self._variables, self._executing
@@ -268,12 +270,12 @@ class Execution:
         """Return whether `if` takes the values for true, all of them or none."""
         truths = list(map(is_true, values))
         if truths.count(truths[0]) < len(truths):
-            raise _PartWays(truths)
+            raise _Divergence(truths)
         return truths[0]
 
     def _range(self, node: nodes.Branch, values: Column) -> str | None:
         if self.count > 1:
-            raise _PartWays
+            raise _Divergence
         (value,) = values
         names = node.pipe.variables
         known = len(self._variables)
@@ -366,7 +368,7 @@ class Execution:
             case nodes.Function():
                 return self._function(operand, operand, ())
 
-    def _variable(self, variable: nodes.Variable) -> Column | Entries:
+    def _variable(self, variable: nodes.Variable) -> Column | TemplateInputs:
         for name, values in reversed(self._variables):
             if name == variable.name:
                 return values
@@ -387,12 +389,12 @@ class Execution:
 
     def _field(
         self,
-        values: Column | Entries,
+        values: Column | TemplateInputs,
         name: str,
         path: nodes.Path,
         arguments: Sequence[_Argument],
     ) -> Column:
-        if isinstance(values, Entries) and not arguments:
+        if isinstance(values, TemplateInputs) and not arguments:
             return values.label(name)
         values = _column(values)
         value, place = self._one_of(values), self._at or path
@@ -404,7 +406,7 @@ class Execution:
                 raise self._failure(place, message)
             missing = "" if isinstance(value, TextMap) else None
             return [each.get(name, missing) for each in values]
-        if isinstance(value, Record) and name in value.fields:
+        if isinstance(value, GoStruct) and name in value.fields:
             return [each.fields[name] for each in values]
         method = METHODS.get(type(value), {}).get(name)
         if method is None:
@@ -418,7 +420,7 @@ class Execution:
     def _one_of(self, values: Column) -> Value:
         """Return the first value, after checking that all have the same type."""
         if len(set(map(type, values))) > 1:
-            raise _PartWays(list(map(type, values)))
+            raise _Divergence(list(map(type, values)))
         return values[0]
 
     # Calls.
@@ -532,9 +534,9 @@ class Execution:
     def _failed(self, message: str, place: str = "") -> Exception:
         """Return the error for one entry; for several, one that runs each alone."""
         if self.count > 1:
-            return _PartWays()
+            return _Divergence()
         return TemplateError(f"template: {self.tree.name}{place}: {message}")
 
 
-def _column(values: Column | Entries) -> Column:
-    return values.maps() if isinstance(values, Entries) else values
+def _column(values: Column | TemplateInputs) -> Column:
+    return values.maps() if isinstance(values, TemplateInputs) else values

@@ -62,7 +62,7 @@ class TextMap(dict[str, str]):
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class GoStruct:
     """A Go struct of the type `kind`."""
 
     kind: str
@@ -90,7 +90,7 @@ PRINTED_BY_NAME = (GoTime, Location, *_NAMED_INTS)
 
 
 def type_name(value: Value) -> str:
-    if isinstance(value, Record):
+    if isinstance(value, GoStruct):
         return value.kind
     return TYPE_NAMES.get(type(value), "<nil>")
 
@@ -114,7 +114,7 @@ def shown(value: Value) -> str:
         case dict():
             pairs = (f"{key}:{shown(value[key])}" for key in sorted(value))
             return f"map[{collected(pairs, ' ')}]"
-        case Record():
+        case GoStruct():
             return f"{{{collected(map(shown, value.fields.values()), ' ')}}}"
         case _:
             return str(value)

@@ -12,7 +12,7 @@ from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.rows import TaskRows, fetch_rows
 from loki_py.querier.plan.fetched_packs import decoded_together
 from loki_py.querier.plan.planner import LeafScan
-from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
 
@@ -90,12 +90,12 @@ class Evaluation:
         task, stats, leaf = started.task, started.stats, self._leaf
         fetched, started.fetched = started.fetched, None
         self._context.checkpoint()
-        if task.access is Access.REMOTE:
+        if task.access is AccessPath.REMOTE:
             return None
         if task.partial is not None:
             started.partials.append(task.partial())
             return None
-        if task.access is Access.TIMESTAMPS and (
+        if task.access is AccessPath.TIMESTAMPS and (
             (runs := task.fragment.read_timestamps(task.columns, stats)) is not None
         ):
             assert self._shortcuts.from_times is not None

@@ -23,7 +23,7 @@ from loki_py.querier.exec.rows import fetch_rows
 from loki_py.querier.exec.task_queue import TaskQueue
 from loki_py.querier.plan.explain import TASKS_LISTED_MAX
 from loki_py.querier.plan.planner import LeafScan, Planner
-from loki_py.querier.plan.tasks import Access, ScanTask, UnopenedPacks, UnsplitRows
+from loki_py.querier.plan.tasks import AccessPath, ScanTask, UnopenedPacks, UnsplitRows
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.fragments import Fragment, FragmentGroup
 from loki_py.scan.spec import ReadStats
@@ -323,7 +323,7 @@ class LeafRun:
     def _fetch(self, started: StartedTask) -> None:
         """Get a task's rows from another machine; if it is REMOTE, its results."""
         task, stats, fragment = started.task, started.stats, started.task.fragment
-        if task.access is Access.REMOTE:
+        if task.access is AccessPath.REMOTE:
             assert isinstance(fragment, FragmentGroup)
             assert self.leaf.spec is not None
             members = cast("Sequence[PeerFragment]", fragment.members)
@@ -337,7 +337,7 @@ class LeafRun:
 
 
 def _is_of_peer(task: ScanTask) -> bool:
-    return task.access is Access.REMOTE or isinstance(task.fragment, PeerFragment)
+    return task.access is AccessPath.REMOTE or isinstance(task.fragment, PeerFragment)
 
 
 def _share_of(started: StartedTask) -> float:
@@ -345,14 +345,18 @@ def _share_of(started: StartedTask) -> float:
     task = started.task
     if _is_of_peer(task):
         return math.inf
-    line_bytes = task.fragment.line_bytes_max if task.access is Access.LINES else 0
+    line_bytes = task.fragment.line_bytes_max if task.access is AccessPath.LINES else 0
     size_share = (line_bytes + started.fetch_bytes) / GROUP_BYTES_MAX
     return max(size_share, task.fragment.rows_max / GROUP_ROWS_MAX)
 
 
 def _is_cheap(tasks: Sequence[ScanTask]) -> bool:
     """Return whether handing the tasks to a worker would cost more than they do."""
-    read = [t.fragment for t in tasks if t.access not in {Access.CACHED, Access.REMOTE}]
+    read = [
+        t.fragment
+        for t in tasks
+        if t.access not in {AccessPath.CACHED, AccessPath.REMOTE}
+    ]
     rows = sum(fragment.rows_max for fragment in read)
     return rows <= INLINE_ROWS_MAX and all(fragment.is_local for fragment in read)
 

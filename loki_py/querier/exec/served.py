@@ -58,7 +58,7 @@ class ServedLeaves:
 
         def scan(context: QueryContext) -> ReadStats:
             expr = parse(spec.query.text)
-            plan, samples = spec.query.plan(expr, series_max=0), _Samples(take)
+            plan, samples = spec.query.plan(expr, series_max=0), _SampleSender(take)
             planned = plan.leaves[spec.leaf]
             cache = self._results.of_leaf(spec.query, expr, spec.leaf)
             leaf = LeafScan(
@@ -81,7 +81,7 @@ class ServedLeaves:
         self._executor.close()
 
 
-class _Samples:
+class _SampleSender:
     """Sends the partial results of a range aggregation, many as one."""
 
     def __init__(self, take: Take) -> None:

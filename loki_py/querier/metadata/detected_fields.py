@@ -47,7 +47,7 @@ _NOT_IN_NAMES = re.compile(r"[^a-zA-Z0-9_]")
 
 
 @dataclass(slots=True)
-class Field:
+class DetectedField:
     """One field of a sample.
 
     Attributes:
@@ -63,9 +63,9 @@ class Field:
     json_path: Sequence[str] = ()
 
 
-def fields_of(sample: Streams, *, count_max: int) -> dict[str, Field]:
+def fields_of(sample: Streams, *, count_max: int) -> dict[str, DetectedField]:
     """Return up to `count_max` fields of a sample whose labels are categorised."""
-    found: dict[str, Field] = {}
+    found: dict[str, DetectedField] = {}
     is_json = pl.col("parser") == JSON
     for table in _tables_of(sample):
         summary = table.group_by("name", maintain_order=True).agg(
@@ -78,7 +78,7 @@ def fields_of(sample: Streams, *, count_max: int) -> dict[str, Field]:
         for name, values, last, parsers, json_row in summary.iter_rows():
             if name not in found and len(found) >= count_max:
                 continue
-            each = found.setdefault(name, Field())
+            each = found.setdefault(name, DetectedField())
             each.kind = kind_of(last)
             each.values |= dict.fromkeys(values)
             each.parsers += (p for p in parsers if p and p not in each.parsers)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from loki_py.base.runtime.clock import Clock
-from loki_py.cluster.protocols import Warned
+from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import QueryInvalid, RequestRejected
@@ -23,7 +23,7 @@ from loki_py.model.results import Matrix, Result, Streams, Vector
 from loki_py.querier import limits as rules
 from loki_py.querier.context import QueryContext
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.metadata.detected_fields import Field, fields_of, values_of
+from loki_py.querier.metadata.detected_fields import DetectedField, fields_of, values_of
 from loki_py.querier.metadata.volume import (
     VolumeCounter,
     Volumes,
@@ -117,7 +117,9 @@ class IndexQuerier:
         self._overrides = overrides
         self._clock = clock
 
-    async def stats(self, tenant: str, request: MetadataRequest) -> Warned[IndexStats]:
+    async def stats(
+        self, tenant: str, request: MetadataRequest
+    ) -> WithWarnings[IndexStats]:
         """Return the totals of the selected streams."""
         [matchers] = matcher_groups(request.selectors)
         edges_ns = np.array([request.start_ns])
@@ -130,7 +132,7 @@ class IndexQuerier:
             int(volumes.size_bytes.sum()),
             int(volumes.entries.sum()),
         )
-        return Warned(totals, warnings)
+        return WithWarnings(totals, warnings)
 
     async def volume(self, tenant: str, request: VolumeRequest) -> QueryResponse:
         """Return bytes by series, for the whole range or for each interval."""
@@ -171,33 +173,35 @@ class IndexQuerier:
 
     async def detected_labels(
         self, tenant: str, request: MetadataRequest
-    ) -> Warned[Mapping[str, int]]:
+    ) -> WithWarnings[Mapping[str, int]]:
         """Return how many values each label has that is useful for filtering."""
         series, warnings = await self._querier.series(tenant, request)
         counts = await self._executor.call(lambda: _counts_of(series), tenant=tenant)
-        return Warned(counts, warnings)
+        return WithWarnings(counts, warnings)
 
     async def detected_fields(
         self, tenant: str, request: FieldsRequest
-    ) -> Warned[Mapping[str, Field]]:
+    ) -> WithWarnings[Mapping[str, DetectedField]]:
         """Return the fields of the newest lines of a query."""
         sample, warnings = await self._sample(tenant, request)
         found = await self._executor.call(
             lambda: fields_of(sample, count_max=request.limit), tenant=tenant
         )
-        return Warned(found, warnings)
+        return WithWarnings(found, warnings)
 
     async def detected_field_values(
         self, tenant: str, name: str, request: FieldsRequest
-    ) -> Warned[Sequence[str]]:
+    ) -> WithWarnings[Sequence[str]]:
         """Return the values that a field has in the newest lines of a query."""
         sample, warnings = await self._sample(tenant, request)
         found = await self._executor.call(
             lambda: values_of(sample, name, count_max=request.limit), tenant=tenant
         )
-        return Warned(found, warnings)
+        return WithWarnings(found, warnings)
 
-    async def _sample(self, tenant: str, request: FieldsRequest) -> Warned[Streams]:
+    async def _sample(
+        self, tenant: str, request: FieldsRequest
+    ) -> WithWarnings[Streams]:
         if not isinstance(parse(request.query), ast.LogQuery):
             raise QueryInvalid("only log selector is supported")
         response = await self._querier.query_range(
@@ -212,7 +216,7 @@ class IndexQuerier:
             ),
         )
         assert isinstance(response.result.data, Streams)
-        return Warned(response.result.data, response.warnings)
+        return WithWarnings(response.result.data, response.warnings)
 
     async def _volumes(
         self,

@@ -17,7 +17,7 @@ from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.results import Labels
 from loki_py.model.rollups import Rollups
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.scan.evaluators import Shortcuts
 from loki_py.scan.fragments import Fragment
 from loki_py.scan.stream_numbers import StreamNumbers
@@ -50,7 +50,7 @@ class Volumes:
         return np.bincount(self.stream).nonzero()[0]
 
 
-class Part(NamedTuple):
+class VolumePartial(NamedTuple):
     """Bytes and entries by cell, which is `stream * intervals + interval`."""
 
     streams: Sequence[LabelSet]
@@ -58,18 +58,18 @@ class Part(NamedTuple):
     size_bytes: _Ints
     entries: _Ints | int
 
-    def folded(self) -> "Part":
+    def folded(self) -> "VolumePartial":
         """Return the same sums with each cell once."""
         cell, at = np.unique(self.cell, return_inverse=True)
-        sums = Part.zeros(self.streams, cell)
+        sums = VolumePartial.zeros(self.streams, cell)
         sums.add_at(at, self)
         return sums
 
     @classmethod
-    def zeros(cls, streams: Sequence[LabelSet], cell: _Ints) -> "Part":
+    def zeros(cls, streams: Sequence[LabelSet], cell: _Ints) -> "VolumePartial":
         return cls(streams, cell, *np.zeros((2, len(cell)), np.int64))
 
-    def add_at(self, at: _Ints, other: "Part") -> None:
+    def add_at(self, at: _Ints, other: "VolumePartial") -> None:
         np.add.at(self.size_bytes, at, other.size_bytes)
         if np.any(other.entries):
             np.add.at(np.asarray(self.entries), at, other.entries)
@@ -88,14 +88,14 @@ class VolumeCounter:
     def __init__(self, edges_ns: Timestamps) -> None:
         self.held_bytes = 0
         self._edges_ns = edges_ns
-        self._dense: dict[int, Part] = {}  # by identity of `streams`
-        self._sparse: list[Part] = []
+        self._dense: dict[int, VolumePartial] = {}  # by identity of `streams`
+        self._sparse: list[VolumePartial] = []
 
     @property
-    def shortcuts(self) -> Shortcuts[Part]:
+    def shortcuts(self) -> Shortcuts[VolumePartial]:
         return Shortcuts(from_runs=self.map_runs, from_rollups=self)
 
-    def map(self, batch: EntryBatch) -> Part:
+    def map(self, batch: EntryBatch) -> VolumePartial:
         """Return the volumes of a batch; line bytes count if lines were read."""
         sizes = batch.metadata_bytes()
         if batch.line is not None:
@@ -108,14 +108,16 @@ class VolumeCounter:
             return np.ones(len(min_ns), np.bool_)
         return np.equal(self._bucket_of(min_ns), self._bucket_of(max_ns))
 
-    def map_rollups(self, streams: Sequence[LabelSet], rollups: Rollups) -> Part:
+    def map_rollups(
+        self, streams: Sequence[LabelSet], rollups: Rollups
+    ) -> VolumePartial:
         """Return the volumes of the entries that the rollups count."""
         sizes = rollups.line_bytes + rollups.metadata_bytes
         return self._part(
             streams, rollups.stream, rollups.min_ns, sizes, rollups.entries
         )
 
-    def add(self, partial: Part) -> None:
+    def add(self, partial: VolumePartial) -> None:
         streams = partial.streams
         if not self._is_dense(streams):
             self._sparse.append(partial)
@@ -123,13 +125,13 @@ class VolumeCounter:
             return
         if id(streams) not in self._dense:
             cells = np.arange(len(streams) * len(self._edges_ns))
-            self._dense[id(streams)] = Part.zeros(streams, cells)
+            self._dense[id(streams)] = VolumePartial.zeros(streams, cells)
         self._dense[id(streams)].add_at(partial.cell, partial)
 
-    def bytes_of(self, partial: Part) -> int:
+    def bytes_of(self, partial: VolumePartial) -> int:
         return 3 * partial.cell.nbytes
 
-    def map_runs(self, fragment: Fragment) -> Part | None:
+    def map_runs(self, fragment: Fragment) -> VolumePartial | None:
         """Return a fragment's line bytes without reading lines; None if not known."""
         sizes, runs = fragment.run_bytes, fragment.runs
         if sizes is None or not self.are_alike(runs.min_ns, runs.max_ns).all():
@@ -141,7 +143,9 @@ class VolumeCounter:
         parts = self._sparse.copy()
         for streams, _, sizes, entries in self._dense.values():
             used = np.flatnonzero(entries)
-            parts.append(Part(streams, used, sizes[used], np.take(entries, used)))
+            parts.append(
+                VolumePartial(streams, used, sizes[used], np.take(entries, used))
+            )
         spans = len(self._edges_ns)
         whole = parts[0] if len(parts) == 1 else _joined(parts, spans).folded()
         stream, bucket = np.divmod(whole.cell, spans)
@@ -159,21 +163,21 @@ class VolumeCounter:
         timestamp_ns: Timestamps,
         sizes: _Ints,
         entries: _Ints | int,
-    ) -> Part:
+    ) -> VolumePartial:
         cell = stream.astype(np.int64)
         if len(self._edges_ns) > 1:
             cell = cell * len(self._edges_ns) + self._bucket_of(timestamp_ns)
-        part = Part(streams, cell, sizes, entries)
+        part = VolumePartial(streams, cell, sizes, entries)
         return part if self._is_dense(streams) else part.folded()
 
     def _bucket_of(self, timestamp_ns: Timestamps) -> _Ints:
         return self._edges_ns[1:].searchsorted(timestamp_ns, "right")
 
 
-def _joined(parts: Sequence[Part], spans: int) -> Part:
+def _joined(parts: Sequence[VolumePartial], spans: int) -> VolumePartial:
     """Return the cells of all parts, with the same numbers for the same streams."""
     if not parts:
-        return Part.zeros((), np.zeros(0, np.int64))
+        return VolumePartial.zeros((), np.zeros(0, np.int64))
     streams, cells = parts[0].streams, [part.cell for part in parts]
     if any(part.streams is not streams for part in parts):
         numbers = StreamNumbers()
@@ -185,11 +189,11 @@ def _joined(parts: Sequence[Part], spans: int) -> Part:
         streams = numbers.streams()
     sizes = np.concatenate([part.size_bytes for part in parts])
     entries = np.concatenate([part.entries for part in parts])
-    return Part(streams, np.concatenate(cells), sizes, entries)
+    return VolumePartial(streams, np.concatenate(cells), sizes, entries)
 
 
 @dataclass(frozen=True, slots=True)
-class Grouping:
+class VolumeGrouping:
     """How streams are grouped into the series of a response.
 
     Attributes:
@@ -203,7 +207,7 @@ class Grouping:
 
 def grouping_of(
     matchers: Sequence[Matcher], targets: Sequence[str], *, by_label: bool
-) -> tuple[Grouping, tuple[Matcher, ...]]:
+) -> tuple[VolumeGrouping, tuple[Matcher, ...]]:
     """Return how a request groups streams, and the matchers for them.
 
     Streams that lack a target label do not match.
@@ -215,11 +219,11 @@ def grouping_of(
             for name in dict.fromkeys(targets)
             if name not in named
         )
-        return Grouping(frozenset(targets), by_label), (*matchers, *added)
+        return VolumeGrouping(frozenset(targets), by_label), (*matchers, *added)
     if by_label or not matchers:
-        return Grouping(None, by_label), tuple(matchers)
+        return VolumeGrouping(None, by_label), tuple(matchers)
     names = frozenset(matcher.name for matcher in matchers)
-    return Grouping(names, by_label), tuple(matchers)
+    return VolumeGrouping(names, by_label), tuple(matchers)
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +239,7 @@ class SeriesVolumes:
 
 
 def series_volumes(
-    volumes: Volumes, grouping: Grouping, *, spans: int, series_max: int
+    volumes: Volumes, grouping: VolumeGrouping, *, spans: int, series_max: int
 ) -> SeriesVolumes:
     """Return the volumes by series; equal sums are sorted by labels.
 
@@ -247,7 +251,7 @@ def series_volumes(
         is_used = np.bincount(code) > 0
         count = np.count_nonzero(is_used)
         if 0 < series_max < len(names) + count:
-            raise LimitBroken(
+            raise QueryLimitExceeded(
                 "the query hit the max number of series limit "
                 f"(limit: {series_max} series)"
             )
@@ -262,7 +266,7 @@ def series_volumes(
 
 
 def _series_of(
-    volumes: Volumes, grouping: Grouping
+    volumes: Volumes, grouping: VolumeGrouping
 ) -> Iterator[tuple[Sequence[Labels], _Ints | slice, _Ints]]:
     """Yield some series, the rows that count for them, and the series of each row."""
     table, stream = StreamTable(volumes.streams), volumes.stream

@@ -4,7 +4,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 
 from loki_py.cluster.peer_fragments import PeerFragment
-from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import FragmentGroup
 
 LOCAL_ROWS = 50_000
@@ -27,15 +27,15 @@ def coalesced(tasks: Sequence[ScanTask], *, stops_early: bool) -> list[ScanTask]
     for task in tasks:
         fragment = task.fragment
         is_plain = fragment.is_local and not (task.has_filters or task.cache_key)
-        if task.access is Access.REMOTE:
+        if task.access is AccessPath.REMOTE:
             assert isinstance(fragment, PeerFragment)
             alike.setdefault(fragment.call_key, []).append(task)
-        elif task.access is Access.LINES and is_plain and not stops_early:
+        elif task.access is AccessPath.LINES and is_plain and not stops_early:
             alike.setdefault(id(fragment.streams), []).append(task)
         else:
             found.append(task)
     for first, *others in alike.values():
-        is_remote = first.access is Access.REMOTE
+        is_remote = first.access is AccessPath.REMOTE
         rows_max = SEARCHED_ROWS if first.columns.search else LOCAL_ROWS
         for group in _groups([first, *others], REMOTE_ROWS if is_remote else rows_max):
             members = FragmentGroup([task.fragment for task in group])

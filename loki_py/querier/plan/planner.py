@@ -30,14 +30,14 @@ from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.querier.plan.replicas import without_copies
 from loki_py.querier.plan.rollups import counted_together, rolled_up
 from loki_py.querier.plan.tasks import (
-    Access,
+    AccessPath,
     Planned,
     ScanTask,
     TenantFragments,
     UnopenedPacks,
     UnsplitRows,
 )
-from loki_py.querier.plan.tombstones import Tombstones
+from loki_py.querier.plan.tombstones import TombstoneFilter
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.evaluators import EarlyStop, Evaluator, RollupEvaluator
 from loki_py.scan.fragments import Fragment
@@ -124,7 +124,7 @@ class Planner:
         self._leaf, self._found = leaf, found
         self._columns = with_search(leaf.scan)
         self._shortcuts = leaf.evaluator.shortcuts
-        self._tombstones = Tombstones(found.tombstones)
+        self._tombstones = TombstoneFilter(found.tombstones)
         most = COMPARED_PACKS_EARLY_MAX if leaf.stops_early else COMPARED_PACKS_MAX
         in_order = leaf.sorted_packs(found.packs)
         self.packs = without_copies(in_order, stats, compared_max=most)
@@ -235,12 +235,14 @@ class Planner:
             columns = columns.whole()
         if relabel:
             columns = replace(columns, search=None)
-        access = Access.LINES if columns.line else Access.COLUMNS
+        access = AccessPath.LINES if columns.line else AccessPath.COLUMNS
         if not (tombstones or duplicates or relabel):
             if isinstance(fragment, PeerFragment):
-                access = Access.REMOTE if leaf.spec and fragment.call_key else access
+                access = (
+                    AccessPath.REMOTE if leaf.spec and fragment.call_key else access
+                )
             elif fragment.is_local and self._shortcuts.from_times:
-                access = Access.TIMESTAMPS
+                access = AccessPath.TIMESTAMPS
         return ScanTask(fragment, access, columns, duplicates, tombstones, relabel)
 
     def _overlaps(self, fragment: Fragment) -> bool:
@@ -277,8 +279,10 @@ class Planner:
         if sums is None:
             return [task]
         return [
-            ScanTask(task.fragment, Access.ROLLUP, partial=lambda: sums),
-            ScanTask(task.fragment, Access.COLUMNS, replace(task.columns, line=False)),
+            ScanTask(task.fragment, AccessPath.ROLLUP, partial=lambda: sums),
+            ScanTask(
+                task.fragment, AccessPath.COLUMNS, replace(task.columns, line=False)
+            ),
         ]
 
     @cached_property
@@ -313,7 +317,9 @@ class Planner:
         )
         return [
             ScanTask(
-                task.fragment, Access.CACHED, partial=partial(found.pop, task.cache_key)
+                task.fragment,
+                AccessPath.CACHED,
+                partial=partial(found.pop, task.cache_key),
             )
             if task.cache_key in found
             else task

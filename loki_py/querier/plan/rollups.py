@@ -10,7 +10,7 @@ import numpy.typing as npt
 from loki_py.chunks.pack.rollup_reader import PackRollups, blocks_for, counted
 from loki_py.model.runs import StreamRuns
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
-from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.evaluators import RollupEvaluator
 from loki_py.scan.fragments import FragmentGroup
 from loki_py.scan.spec import ReadStats
@@ -70,7 +70,7 @@ def rolled_up(
     shown = relabel(streams) if relabel else streams
     fragment = FragmentGroup([*found]) if len(found) > 1 else next(iter(found))
     mapped = partial(evaluator.map_rollups, shown, rollups)
-    return [ScanTask(fragment, Access.ROLLUP, partial=mapped)], left
+    return [ScanTask(fragment, AccessPath.ROLLUP, partial=mapped)], left
 
 
 def _needs_rows(task: ScanTask, runs: StreamRuns) -> npt.NDArray[np.bool_]:

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from loki_py.chunks.pack.byte_ranges import ByteRange
 from loki_py.model.labels import LabelSet
-from loki_py.model.tombstones import NO_REMOVALS, Removals, StreamRemovals
+from loki_py.model.tombstones import NO_TOMBSTONES, StreamTombstones, Tombstones
 from loki_py.querier.plan.pack_fragments import PackFragment, RowGroups
 from loki_py.scan.duplicates import DuplicateFilter
 from loki_py.scan.fragments import Fragment
@@ -28,12 +28,12 @@ class TenantFragments:
 
     recent: Sequence[Fragment] = ()
     packs: Sequence[PackFragment] = ()
-    tombstones: Removals = NO_REMOVALS
+    tombstones: Tombstones = NO_TOMBSTONES
     live_from_ns: int | None = None
     relabel: Relabel | None = None
 
 
-class Access(StrEnum):
+class AccessPath(StrEnum):
     """How a task gets its partial result, cheapest first."""
 
     CACHED = "cached"
@@ -64,10 +64,10 @@ class ScanTask:
     """
 
     fragment: Fragment
-    access: Access
+    access: AccessPath
     columns: Columns = field(default_factory=Columns)
     duplicates: DuplicateFilter | None = None
-    tombstones: StreamRemovals | None = None
+    tombstones: StreamTombstones | None = None
     relabel: Relabel | None = None
     cache_key: bytes = b""
     partial: Callable[[], object] | None = None

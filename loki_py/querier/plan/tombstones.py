@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from loki_py.model.labels import LabelSet
-from loki_py.model.tombstones import Removals, StreamRemovals
+from loki_py.model.tombstones import StreamTombstones, Tombstones
 from loki_py.querier.plan.pack_fragments import PackFragment
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.scan.fragments import Fragment
@@ -19,14 +19,14 @@ CHECKED_LINE_BYTES = 4 << 20
 """Lines of a pack that are read at a time to find out whether a stream has entries."""
 
 
-class Tombstones:
+class TombstoneFilter:
     """A tenant's removals, matched once with each list of streams. For any thread."""
 
-    def __init__(self, removals: Removals) -> None:
+    def __init__(self, removals: Tombstones) -> None:
         self.removals = removals
-        self._matched: dict[int, StreamRemovals] = {}
+        self._matched: dict[int, StreamTombstones] = {}
 
-    def touching(self, fragment: Fragment) -> StreamRemovals | None:
+    def touching(self, fragment: Fragment) -> StreamTombstones | None:
         """Return the filter for a fragment's rows; None if all of them are live."""
         if not self.removals:
             return None
@@ -57,9 +57,9 @@ class Tombstones:
 
 def live_streams(found: TenantFragments) -> set[LabelSet]:
     """Return the streams that still have entries. Reads rows only if in doubt."""
-    tombstones, stats = Tombstones(found.tombstones), ReadStats()
+    tombstones, stats = TombstoneFilter(found.tombstones), ReadStats()
     live: set[LabelSet] = set()
-    doubtful: list[tuple[Fragment, StreamRemovals]] = []
+    doubtful: list[tuple[Fragment, StreamTombstones]] = []
     for each in (*found.recent, *found.packs):
         if (fragment := tombstones.live(each, stats)) is not None:
             runs = fragment.runs

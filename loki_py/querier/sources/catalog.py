@@ -6,12 +6,17 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import TypeVar
 
-from loki_py.cluster.protocols import InstanceLost, LabelledSource, Warned, warnings_of
-from loki_py.deletion.in_force import RemovalsInForce
+from loki_py.cluster.protocols import (
+    InstanceLost,
+    LabelledSource,
+    WithWarnings,
+    warnings_of,
+)
+from loki_py.deletion.active import ActiveTombstones
 from loki_py.errors import DataUnreadable, PackGone
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
-from loki_py.model.tombstones import NO_REMOVALS, Removals
+from loki_py.model.tombstones import NO_TOMBSTONES, Tombstones
 from loki_py.querier.plan.tasks import TenantFragments
 from loki_py.querier.plan.tombstones import live_streams
 from loki_py.querier.sources.packs import StoreReader
@@ -70,7 +75,7 @@ class Sources:
     ingesters: Sequence[LabelledSource]
     store: StoreReader
     on_lost: Callable[[str], None] | None = None
-    removals: RemovalsInForce | None = None
+    removals: ActiveTombstones | None = None
     _series_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(SERIES_READ_MAX)
     )
@@ -86,7 +91,7 @@ class Sources:
             try:
                 return await read()
             except PackGone:
-                self.store.index.look_again()
+                self.store.index.refresh_listing()
             except InstanceLost as lost:
                 if self.on_lost is None:
                     raise
@@ -130,7 +135,7 @@ class Sources:
             if len(packs) == len(keys):
                 return replace(live, packs=packs)
             if not is_last:
-                self.store.index.look_again()
+                self.store.index.refresh_listing()
         raise PackGone(f"one of {len(keys)} packs is not in the index")
 
     async def _live(self, tenant: str, scan: Scan) -> tuple[TenantFragments, Scan]:
@@ -155,7 +160,7 @@ class Sources:
 
     async def _removals(
         self, tenant: str, start_ns: int, end_ns: int
-    ) -> tuple[Removals, int]:
+    ) -> tuple[Tombstones, int]:
         """Return what is deleted or expired in [start, end), and a start to read from.
 
         The time before that start holds no live entry.
@@ -163,18 +168,18 @@ class Sources:
         Raises: Unavailable.
         """
         if self.removals is None:
-            return NO_REMOVALS, start_ns
+            return NO_TOMBSTONES, start_ns
         if not self.removals.is_prepared(tenant):
             await asyncio.gather(
                 self.removals.prepare(tenant), self.store.index.get(tenant, start_ns)
             )
         removals = self.removals.of(tenant)
-        start_ns = max(start_ns, min(removals.kept_from_ns, end_ns - 1))
+        start_ns = max(start_ns, min(removals.retained_from_ns, end_ns - 1))
         return removals.within(start_ns=start_ns, end_ns=end_ns), start_ns
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[set[LabelSet]]:
+    ) -> WithWarnings[set[LabelSet]]:
         """Return the label sets of matching streams with entries in [start, end).
 
         Raises: Unavailable.
@@ -190,7 +195,9 @@ class Sources:
         stored = await self.store.series(
             tenant, matchers, start_ns=start_ns, end_ns=end_ns
         )
-        return Warned(set(stored).union(*(e.value for e in found)), warnings_of(found))
+        return WithWarnings(
+            set(stored).union(*(e.value for e in found)), warnings_of(found)
+        )
 
     async def labels(
         self,
@@ -200,7 +207,7 @@ class Sources:
         name: str | None,
         start_ns: int,
         end_ns: int,
-    ) -> Warned[list[str]]:
+    ) -> WithWarnings[list[str]]:
         """Return the label names of such streams, or the values of one label.
 
         Those of each source are sorted, and may repeat those of another.
@@ -210,18 +217,20 @@ class Sources:
         removals, start_ns = await self._removals(tenant, start_ns, end_ns)
         if removals:
             live = await self._live_series(tenant, matchers, start_ns, end_ns)
-            return Warned(labels_in(live.value, name), live.warnings)
+            return WithWarnings(labels_in(live.value, name), live.warnings)
         times = {"start_ns": start_ns, "end_ns": end_ns}
         calls = [
             each.labels(tenant, matchers, name=name, **times) for each in self.ingesters
         ]
         found = await _all_of(calls)
         stored = await self.store.labels(tenant, matchers, name=name, **times)
-        return Warned([*chain(stored, *(e.value for e in found))], warnings_of(found))
+        return WithWarnings(
+            [*chain(stored, *(e.value for e in found))], warnings_of(found)
+        )
 
     async def _live_series(
         self, tenant: str, matchers: Sequence[Matcher], start_ns: int, end_ns: int
-    ) -> Warned[set[LabelSet]]:
+    ) -> WithWarnings[set[LabelSet]]:
         """Return the label sets with entries that are neither deleted nor expired."""
         scan = Scan(tuple(matchers), start_ns, end_ns, TIMES_ONLY)
         found = await Sources.select(self, tenant, scan)
@@ -229,7 +238,7 @@ class Sources:
             raise DataUnreadable("; ".join(found.missing))
         async with self._series_slots:
             live = await asyncio.to_thread(live_streams, found.tenants[0])
-        return Warned(live, found.gone)
+        return WithWarnings(live, found.gone)
 
 
 async def _all_of(calls: Sequence[Awaitable[T]]) -> Sequence[T]:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from loki_py.cluster.protocols import Warned, warnings_of
+from loki_py.cluster.protocols import WithWarnings, warnings_of
 from loki_py.config.limits import Limits, Overrides
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher
@@ -102,7 +102,7 @@ class FederatedSources(Sources):
 
     async def series(
         self, tenant: str, matchers: Sequence[Matcher], *, start_ns: int, end_ns: int
-    ) -> Warned[set[LabelSet]]:
+    ) -> WithWarnings[set[LabelSet]]:
         if SEPARATOR not in tenant:
             return await Sources.series(
                 self, tenant, matchers, start_ns=start_ns, end_ns=end_ns
@@ -119,7 +119,7 @@ class FederatedSources(Sources):
             for one, each in zip(tenants, found, strict=True)
             for labels in each.value
         }
-        return Warned(series, warnings_of(found))
+        return WithWarnings(series, warnings_of(found))
 
     async def labels(
         self,
@@ -128,11 +128,11 @@ class FederatedSources(Sources):
         *,
         name: str | None,
         **times: int,
-    ) -> Warned[list[str]]:
+    ) -> WithWarnings[list[str]]:
         if SEPARATOR not in tenant:
             return await Sources.labels(self, tenant, matchers, name=name, **times)
         series, warnings = await self.series(tenant, matchers, **times)
-        return Warned(labels_in(series, name), warnings)
+        return WithWarnings(labels_in(series, name), warnings)
 
 
 @dataclass(frozen=True, slots=True)

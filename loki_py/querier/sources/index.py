@@ -188,7 +188,7 @@ class StoreIndex:
         if index is not None:
             index.add(key, data)
 
-    def look_again(self, tenant: str | None = None) -> None:
+    def refresh_listing(self, tenant: str | None = None) -> None:
         """Make the next read of a tenant, or of each, list its index files again."""
         chosen = [self._tenants.get(tenant)] if tenant else self._tenants.values()
         for index in filter(None, chosen):

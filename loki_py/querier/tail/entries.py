@@ -81,7 +81,7 @@ def frame_bounds(line_bytes: npt.NDArray[np.int64]) -> Iterator[tuple[int, int]]
         start = end
 
 
-class Overlap:
+class BacklogOverlap:
     """The stored entries of a tail, some of which arrive again as new ones."""
 
     def __init__(self, backlog: TailEntries) -> None:
@@ -118,7 +118,7 @@ HELD_BYTES_MAX = 16 << 20
 """Line bytes of delayed entries; beyond it, all are sent at once."""
 
 
-class Hold:
+class DelayBuffer:
     """Delays each entry until its timestamp is `delay_ns` ago.
 
     If the timestamp is in the future, the time of arrival counts instead.

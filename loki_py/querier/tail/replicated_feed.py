@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 
 from loki_py.base.runtime.logs import logger_of
-from loki_py.cluster.protocols import Arrivals, EntryFeed, Following, InstanceLost
+from loki_py.cluster.protocols import Arrivals, EntryFeed, InstanceLost, Subscription
 from loki_py.cluster.replicas.source import ReadRing
 from loki_py.errors import LokiError, QuorumNotReached
 from loki_py.model.batch import EntryBatch
@@ -26,7 +26,7 @@ from loki_py.ring.desc import InstanceDesc
 from loki_py.ring.replication import ReadOutcome, ReadTracker
 from loki_py.scan.digests import keys_of
 
-LOOK_S = 0.5
+POLL_S = 0.5
 """How often the ring is checked for ingesters that joined or left."""
 
 BEGIN_S_MAX = 5.0
@@ -51,8 +51,8 @@ class ReplicatedFeed:
     replication_factor: int
     zone_aware: bool
 
-    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Following:
-        return _ReplicatedFollowing(self, tenant, matchers)
+    def tail(self, tenant: str, matchers: Sequence[Matcher]) -> Subscription:
+        return _ReplicatedSubscription(self, tenant, matchers)
 
 
 class _Recent:
@@ -76,8 +76,8 @@ class _Recent:
         return batch
 
 
-class _ReplicatedFollowing:
-    """One tail over all ingesters; a `Following`."""
+class _ReplicatedSubscription:
+    """One tail over all ingesters; a `Subscription`."""
 
     def __init__(
         self, feed: ReplicatedFeed, tenant: str, matchers: Sequence[Matcher]
@@ -129,7 +129,7 @@ class _ReplicatedFollowing:
     async def _keep_following(self) -> None:
         """Follow new instances; end the tail if too few are followed."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             self._look_after()
             tracker = self._tracked()
             if tracker.outcome is ReadOutcome.LOST:

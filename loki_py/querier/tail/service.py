@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry
 
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.metrics import Metrics
-from loki_py.cluster.protocols import Arrivals, EntryFeed, Following
+from loki_py.cluster.protocols import Arrivals, EntryFeed, Subscription
 from loki_py.config.limits import Overrides
 from loki_py.config.units import NS_PER_S
 from loki_py.errors import LokiError
@@ -27,13 +27,13 @@ from loki_py.model.batch import EntryBatch
 from loki_py.model.results import Labels, Streams
 from loki_py.querier import limits as rules
 from loki_py.querier.exec.executor import QueryExecutor
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.requests import RangeRequest
 from loki_py.querier.service import Querier
 from loki_py.querier.tail.entries import (
     NOTHING,
-    Hold,
-    Overlap,
+    BacklogOverlap,
+    DelayBuffer,
     frame_bounds,
     in_order,
     joined,
@@ -55,7 +55,7 @@ class TailEnded(LokiError):
 
 
 @dataclass(frozen=True, slots=True)
-class TailRequest:
+class TailQuery:
     """What a tail shows.
 
     Attributes:
@@ -119,7 +119,7 @@ class TailQuerier:
     duration_ns_max: int
     _open: Counter[str] = field(default_factory=Counter)
 
-    def check(self, tenant: str, request: TailRequest) -> None:
+    def check(self, tenant: str, request: TailQuery) -> None:
         """Check a request before anything is opened.
 
         Raises: RequestRejected.
@@ -136,13 +136,13 @@ class TailQuerier:
         most = limits.tail_requests_max
         count = self._open[tenant] + 1
         if most and count > most:
-            raise LimitBroken(
+            raise QueryLimitExceeded(
                 "max concurrent tail requests limit exceeded, count > limit"
                 f" ({count} > {most})"
             )
 
     @contextmanager
-    def opened(self, tenant: str, request: TailRequest) -> Iterator["Tail"]:
+    def opened(self, tenant: str, request: TailQuery) -> Iterator["TailSession"]:
         """Return a tail, open until the end of the context.
 
         Raises: RequestRejected, see `check`.
@@ -151,7 +151,7 @@ class TailQuerier:
         self._open[tenant] += 1
         self.metrics.active.inc()
         try:
-            yield Tail(self, tenant, request)
+            yield TailSession(self, tenant, request)
         finally:
             self.metrics.active.dec()
             self._open[tenant] -= 1
@@ -160,12 +160,12 @@ class TailQuerier:
 
 
 @dataclass(slots=True)
-class Tail:
+class TailSession:
     """One tail of one reader."""
 
     _service: TailQuerier
     _tenant: str
-    _request: TailRequest
+    _request: TailQuery
 
     async def frames(self) -> AsyncGenerator[TailFrame, None]:
         """Yield frames; each is made when the reader has taken the one before.
@@ -182,11 +182,11 @@ class Tail:
         try:
             await following.begun()
             found = await self._backlog()
-            overlap = Overlap(found)
+            overlap = BacklogOverlap(found)
             overlap_end_ns = service.clock.monotonic_ns() + OVERLAP_NS
             for frame in self._framed(found, ()):
                 yield frame
-            hold = Hold(request.delay_ns)
+            hold = DelayBuffer(request.delay_ns)
             while True:
                 arrivals = await self._next(following, hold, deadline_ns)
                 due = hold.take_due(arrivals.batches, service.clock.now_ns())
@@ -200,7 +200,7 @@ class Tail:
             following.close()
 
     async def _next(
-        self, following: Following, hold: Hold, deadline_ns: int
+        self, following: Subscription, hold: DelayBuffer, deadline_ns: int
     ) -> Arrivals:
         """Return new entries, or nothing if delayed entries are due.
 

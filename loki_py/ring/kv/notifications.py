@@ -16,7 +16,7 @@ from loki_py.ring.kv.abc import KvStore, KvUnavailable
 _log = logger_of("news")
 
 
-class TenantNews(TaskService):
+class TenantNotifications(TaskService):
     """Sends and receives these messages.
 
     Args:

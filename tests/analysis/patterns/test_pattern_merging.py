@@ -7,11 +7,11 @@ from loki_py.analysis.patterns.querier import (
     merged_patterns,
     without_deleted,
 )
-from loki_py.deletion.requests import DeleteRequest, removal_of
+from loki_py.deletion.requests import DeleteRequest, tombstone_of
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
-from loki_py.model.pattern_rows import NO_ROWS, SPAN_NS, RowsBuilder, kept_rows
-from loki_py.model.tombstones import Removal, Removals, Retention
+from loki_py.model.pattern_rows import NO_ROWS, SPAN_NS, RowsBuilder, live_rows
+from loki_py.model.tombstones import Retention, Tombstone, Tombstones
 
 API, WEB = LabelSet.of({"app": "api"}), LabelSet.of({"app": "web"})
 
@@ -84,10 +84,10 @@ def test_lines_that_are_all_gone_do_not_count():
     """A filter may leave some of a span, so its lines do."""
     web = (Matcher("app", MatchType.EQUAL, "web"),)
     api = (Matcher("app", MatchType.EQUAL, "api"),)
-    removals = Removals(
+    removals = Tombstones(
         (
-            Removal(web, 0, 6 * SPAN_NS - 1),
-            Removal(api, 0, 9 * SPAN_NS, "filter", lambda _: None),
+            Tombstone(web, 0, 6 * SPAN_NS - 1),
+            Tombstone(api, 0, 9 * SPAN_NS, "filter", lambda _: None),
         ),
         Retention(5 * SPAN_NS),
         9 * SPAN_NS,
@@ -95,7 +95,7 @@ def test_lines_that_are_all_gone_do_not_count():
     samples = {3: 1, 4: 1, 5: 1, 6: 1}
     _, rows = part("a", (API, "x", samples), (WEB, "y", samples))
 
-    found = merged(("a", kept_rows(rows, removals)))
+    found = merged(("a", live_rows(rows, removals)))
 
     assert found == {"x": {4: 1, 5: 1, 6: 1}, "y": {5: 1, 6: 1}}
 
@@ -121,7 +121,7 @@ def test_patterns_that_a_line_filter_deletes_whatever_varies_do_not_count(query,
         id="00000001", query=query, start_ns=0, end_ns=3 * SPAN_NS, created_ns=0
     )
 
-    kept = without_deleted(rows, Removals((removal_of(request),)))
+    kept = without_deleted(rows, Tombstones((tombstone_of(request),)))
 
     found = merged(("a", kept))
     assert {text for text, samples in found.items() if 1 in samples} == (left or texts)

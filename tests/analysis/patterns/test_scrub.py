@@ -14,11 +14,11 @@ from loki_py.errors import Unavailable, UnknownVersion
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
 from loki_py.model.pattern_rows import SPAN_NS, RowsBuilder
-from loki_py.model.tombstones import Removal, Removals, Retention, StreamRetention
+from loki_py.model.tombstones import Retention, StreamRetention, Tombstone, Tombstones
 from loki_py.storage.removal import Reason
 
 API = (Matcher("app", MatchType.EQUAL, "api"),)
-FIRST_DAY = Removals((Removal(API, 0, DAY_NS, "filter", lambda _: None),))
+FIRST_DAY = Tombstones((Tombstone(API, 0, DAY_NS, "filter", lambda _: None),))
 EVERY = {f"{app} of day {day}" for app in ("api", "web") for day in range(3)}
 
 
@@ -65,12 +65,12 @@ def test_texts_that_earlier_releases_left_in_files_of_other_days_go(monkeypatch)
 def test_retention_and_size_limit_remove_whole_days():
     store = filled(MemoryStore())
     retention = Retention(3 * DAY_NS, (StreamRetention(API, 2 * DAY_NS),))
-    removals = Removals((), retention, 4 * DAY_NS + DAY_NS // 2)
+    removals = Tombstones((), retention, 4 * DAY_NS + DAY_NS // 2)
     scrubber = PatternScrubber(store)
 
     scrubber.scrub("t", removals)
     assert texts_in(store) == ["api of day 2", "web of day 1", "web of day 2"]
-    [(_, reason)] = scrubber.plan("t", Removals(), before_ns=2 * DAY_NS)
+    [(_, reason)] = scrubber.plan("t", Tombstones(), before_ns=2 * DAY_NS)
     assert reason is Reason.SIZE_LIMIT
 
 
@@ -99,7 +99,7 @@ def test_foreign_files_and_newer_formats_stay(monkeypatch):
     with pytest.raises(UnknownVersion, match=keys[0]):
         PatternScrubber(store).scrub("t", FIRST_DAY)
     assert list(store.list("")) == keys
-    PatternScrubber(store).scrub("t", Removals(), before_ns=9 * DAY_NS)
+    PatternScrubber(store).scrub("t", Tombstones(), before_ns=9 * DAY_NS)
     assert list(store.list("")) == ["t/patterns/1970-01-01/notes.parquet"]
 
 
@@ -116,6 +116,6 @@ async def test_evicted_patterns_are_in_the_bucket_only():
     assert (await patterns.found())[0] == [("request <_> took 5ms", "info", [(0, 5)])]
     assert list(patterns.disk.list("")) == []
     assert len(patterns.service._table) == 0
-    PatternScrubber(patterns.objects).scrub("t", Removals((Removal(API, 0, S),)))
+    PatternScrubber(patterns.objects).scrub("t", Tombstones((Tombstone(API, 0, S),)))
     assert (await patterns.found())[0] == []
     await patterns.stop()

@@ -13,7 +13,7 @@ from loki_py.api.auth.access import (
     access_of,
 )
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.api.auth.tokens import TokenBook
+from loki_py.api.auth.tokens import TokenRegistry
 from loki_py.config.security_schema import TokenConfig
 from loki_py.errors import AccessDenied, TenantInvalid
 
@@ -31,7 +31,7 @@ def guard_of(*, tenancy=True):
         token_of("half", "a", scopes=["admin"]),
         token_of("prometheus", scopes=["metrics"]),
     ]
-    return Guard(Tenancy(tenancy), TokenBook(tokens).find)
+    return Guard(Tenancy(tenancy), TokenRegistry(tokens).find)
 
 
 def admit(secret, access, *, org_id="", has_tenant=True, guard=None):
@@ -93,7 +93,7 @@ def test_a_question_about_several_tenants_needs_a_token_for_each(
         token_of("pair", "a", "b", scopes=["read"]),
         token_of("reader", "a", scopes=["read"]),
     ]
-    guard = Guard(Tenancy(enabled=True, takes_several=True), TokenBook(tokens).find)
+    guard = Guard(Tenancy(enabled=True, takes_several=True), TokenRegistry(tokens).find)
     asked = f"Bearer {secret}", org_id, Gate(Access.READ, takes_several=True)
 
     if not denied:

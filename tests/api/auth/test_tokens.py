@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from loki_py.api.auth.access import Access, Gate, Guard
 from loki_py.api.auth.tenants import Tenancy
-from loki_py.api.auth.tokens import JwtVerifier, TokenBook
+from loki_py.api.auth.tokens import JwtVerifier, TokenRegistry
 from loki_py.base.runtime.clock import SystemClock
 from loki_py.config.security_schema import JwtConfig
 from loki_py.errors import AccessDenied, ConfigInvalid
@@ -66,7 +66,9 @@ def test_signed_token_says_who_and_what(provider):
 
 
 def test_guard_takes_signed_tokens_beside_its_own(provider):
-    guard = Guard(Tenancy(enabled=True), TokenBook(()).find, provider.verifier().verify)
+    guard = Guard(
+        Tenancy(enabled=True), TokenRegistry(()).find, provider.verifier().verify
+    )
     header = f"Bearer {provider.token(tenants='team')}"
 
     principal, tenant = guard.admit(header, "", Gate(Access.READ))

@@ -21,7 +21,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord, ResourceLogs, ScopeL
 from structlog.testing import capture_logs
 
 from loki_py.api.auth.access import Guard
-from loki_py.api.auth.tokens import TokenBook
+from loki_py.api.auth.tokens import TokenRegistry
 from loki_py.api.context import ApiContext, Tenancy
 from loki_py.api.http.bodies import BytesInFlight
 from loki_py.api.push import otlp_grpc_server
@@ -297,7 +297,7 @@ async def test_tokens_are_asked_for_as_over_http(metadata, code):
         )
         for name, scope in (("reader", "read"), ("writer", "write"))
     ]
-    guard = Guard(Tenancy(enabled=True), TokenBook(tokens).find)
+    guard = Guard(Tenancy(enabled=True), TokenRegistry(tokens).find)
     with capture_logs() as events:
         async with served(Pushes(), guard=guard) as address:
             answer = await export(address, request_of("a"), metadata=metadata)

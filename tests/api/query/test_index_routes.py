@@ -7,15 +7,15 @@ import numpy as np
 import pytest
 from fakes.listener import new_server
 
-from loki_py.analysis.patterns.querier import Pattern, PatternAnswer
+from loki_py.analysis.patterns.querier import Pattern, PatternResult
 from loki_py.api.context import ApiContext, Tenancy
 from loki_py.api.query import index as module
 from loki_py.base.runtime.clock import ManualClock
 from loki_py.base.runtime.metrics import RequestMetrics, new_registry
-from loki_py.cluster.protocols import Warned
+from loki_py.cluster.protocols import WithWarnings
 from loki_py.config.limits import Limits, StaticOverrides
 from loki_py.model.results import Result, Vector
-from loki_py.querier.metadata.detected_fields import Field
+from loki_py.querier.metadata.detected_fields import DetectedField
 from loki_py.querier.metadata.service import FieldsRequest, IndexStats, VolumeRequest
 from loki_py.querier.requests import MetadataRequest, QueryCost, QueryResponse
 
@@ -31,7 +31,7 @@ class FakeIndex:
 
     async def stats(self, tenant, request):
         self.asked.append((tenant, request))
-        return Warned(IndexStats(1, 2, 3, 4))
+        return WithWarnings(IndexStats(1, 2, 3, 4))
 
     async def volume(self, tenant, request):
         self.asked.append((tenant, request))
@@ -41,19 +41,19 @@ class FakeIndex:
 
     async def detected_labels(self, tenant, request):
         self.asked.append((tenant, request))
-        return Warned({"b": 2, "a": 1})
+        return WithWarnings({"b": 2, "a": 1})
 
     async def detected_fields(self, tenant, request):
         self.asked.append((tenant, request))
         fields = {
-            "m": Field("int", [], {"1": None}),
-            "j": Field("string", ["json"], {"x": None, "y": None}, ("a", "b")),
+            "m": DetectedField("int", [], {"1": None}),
+            "j": DetectedField("string", ["json"], {"x": None, "y": None}, ("a", "b")),
         }
-        return Warned(fields)
+        return WithWarnings(fields)
 
     async def detected_field_values(self, tenant, name, request):
         self.asked.append((tenant, request))
-        return Warned([name])
+        return WithWarnings([name])
 
 
 class Asked:
@@ -207,7 +207,7 @@ def test_patterns_are_told_with_their_samples_and_what_is_missing(missing):
     class Found:
         async def select(self, tenant, matchers, **how):
             found = [Pattern("a <_>", "info", [(20 * S, 3), (30 * S, 1)])]
-            return PatternAnswer(found, missing)
+            return PatternResult(found, missing)
 
     answer = Asked("patterns", patterns=Found(), query='{a="b"}').answer
 

@@ -18,7 +18,7 @@ from loki_py.base.runtime.metrics import RequestMetrics, new_registry
 from loki_py.errors import DataUnreadable, QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEntries
 from loki_py.model.results import Categories
-from loki_py.querier.limits import LimitBroken
+from loki_py.querier.limits import QueryLimitExceeded
 from loki_py.querier.tail.service import Dropped, TailEnded, TailFrame
 
 T = 1_700_000_000_000_000_000
@@ -153,7 +153,7 @@ def closed(reason):
     ("error", "text"),
     [
         (QueryInvalid("parse error : syntax error"), b"parse error : syntax error"),
-        (LimitBroken("count > limit (11 > 10)"), b"count > limit (11 > 10)"),
+        (QueryLimitExceeded("count > limit (11 > 10)"), b"count > limit (11 > 10)"),
     ],
 )
 async def test_bad_request_is_answered_before_the_upgrade(cell, error, text):

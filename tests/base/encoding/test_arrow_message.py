@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from loki_py.base.encoding.arrow_message import message_of, pieces_of
+from loki_py.base.encoding.arrow_message import buffers_of, message_of
 
 
 @pytest.mark.parametrize("count", [0, 3, 50_000])
@@ -14,5 +14,5 @@ def test_pieces_put_together_are_the_message(count, start):
     )
     rows = pa.record_batch([pa.array(range(count)), lines], ["n", "line"])[start:]
 
-    for pieces in (pieces_of(rows), message_of(rows)):
+    for pieces in (buffers_of(rows), message_of(rows)):
         assert b"".join(pieces) == rows.serialize().to_pybytes()

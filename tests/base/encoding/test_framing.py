@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from loki_py.base.encoding import framing
 from loki_py.base.encoding.framing import (
     FRAME_HEADER_BYTES,
-    Damaged,
-    Frame,
+    DamagedRange,
+    ValidFrame,
     decode_frame,
     encode_frame,
     find_frame,
@@ -37,7 +37,7 @@ def frames_of(*payloads, seed=SEED):
 
 def payloads_in(data, *, seed=SEED):
     items = iter_frames_or_damage(data, seed=seed)
-    return [bytes(item.payload) for item in items if isinstance(item, Frame)]
+    return [bytes(item.payload) for item in items if isinstance(item, ValidFrame)]
 
 
 def first_of(data):
@@ -109,12 +109,12 @@ def test_flipped_bit_costs_its_own_frame_only():
     for _, changed in bit_flips(THREE, start=SECOND_AT, end=THIRD_AT):
         items = list(iter_frames_or_damage(changed, seed=SEED))
 
-        assert [bytes(f.payload) for f in items if isinstance(f, Frame)] == [
+        assert [bytes(f.payload) for f in items if isinstance(f, ValidFrame)] == [
             FIRST,
             THIRD,
         ]
         damage = items[1]
-        assert isinstance(damage, Damaged)
+        assert isinstance(damage, DamagedRange)
         assert (damage.offset, damage.end, damage.torn) == (SECOND_AT, THIRD_AT, False)
 
 
@@ -132,7 +132,7 @@ def test_cut_in_the_last_frame_is_torn_not_damaged():
     for length, data in cuts(THREE, start=THIRD_AT + 1):
         last = list(iter_frames_or_damage(data, seed=SEED))[-1]
 
-        assert isinstance(last, Damaged)
+        assert isinstance(last, DamagedRange)
         assert (last.offset, last.end, last.torn) == (THIRD_AT, length, True)
 
 

@@ -48,7 +48,7 @@ def leave_the_memory():
 
 
 def test_a_large_memory_is_given_back_once_its_outputs_are(monkeypatch):
-    monkeypatch.setattr(module, "KEPT_BYTES_MAX", 4 << 20)
+    monkeypatch.setattr(module, "RETAINED_BYTES_MAX", 4 << 20)
     count = number_of(b"2", spare_bytes=8 << 20)
 
     number_of(b"3")

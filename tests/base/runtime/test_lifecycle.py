@@ -2,7 +2,7 @@
 
 import pytest
 
-from loki_py.base.runtime.lifecycle import Lifecycle, State
+from loki_py.base.runtime.lifecycle import Lifecycle, ServiceState
 
 
 class Recorder:
@@ -47,7 +47,7 @@ async def test_services_stop_in_reverse_order():
         "stop b",
         "stop a",
     ]
-    assert set(lifecycle.states.values()) == {State.TERMINATED}
+    assert set(lifecycle.states.values()) == {ServiceState.TERMINATED}
 
 
 async def test_failed_start_stops_only_what_had_started():
@@ -59,8 +59,8 @@ async def test_failed_start_stops_only_what_had_started():
     await lifecycle.stop()
 
     assert events == ["start a", "start b", "stop a"]
-    assert lifecycle.states["b"] is State.FAILED
-    assert lifecycle.states["c"] is State.NEW
+    assert lifecycle.states["b"] is ServiceState.FAILED
+    assert lifecycle.states["c"] is ServiceState.NEW
 
 
 async def test_failed_stop_does_not_keep_others_running():

@@ -7,12 +7,12 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from loki_py.cli.query.live import LiveScreen, level_of
-from loki_py.cli.query.printing import Look, Row
+from loki_py.cli.query.printing import EntryStyle, Row
 from loki_py.cli.times import UTC
 from loki_py.client.answers import DroppedEntry
 
 T = 1_767_225_600_123_000_000
-LOOK = Look(zone=UTC)
+LOOK = EntryStyle(zone=UTC)
 DROPPED = DroppedEntry(str(T), {"app": "a"})
 
 

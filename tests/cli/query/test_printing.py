@@ -5,7 +5,7 @@ from datetime import UTC
 import pytest
 
 from loki_py.cli.query.printing import (
-    Look,
+    EntryStyle,
     Row,
     common_labels,
     lines_of,
@@ -22,7 +22,7 @@ ROWS = [
 
 
 def lines(**look):
-    wanted = Look(zone=UTC, **look)
+    wanted = EntryStyle(zone=UTC, **look)
     common = common_labels(ROWS)
     return list(lines_of(ROWS, wanted, common)), list(notes_of(wanted, common))
 
@@ -87,7 +87,7 @@ def test_colours_stand_around_time_and_labels():
 
 def test_nothing_is_common_to_no_rows():
     assert common_labels([]) == ()
-    assert list(lines_of([], Look(), ())) == []
+    assert list(lines_of([], EntryStyle(), ())) == []
 
 
 def test_samples_are_indented_json():
@@ -97,7 +97,7 @@ def test_samples_are_indented_json():
 def test_stats_are_named_by_their_path():
     cost = {"summary": {"execTime": 0.5, "shards": 0, "splits": 2}}
 
-    shown = list(stats_lines(cost, Look()))
+    shown = list(stats_lines(cost, EntryStyle()))
 
     assert shown == ["Summary.ExecTime\t0.5", "Summary.Splits\t2"]
 

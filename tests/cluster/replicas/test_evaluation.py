@@ -19,13 +19,13 @@ from loki_py.cluster.replicas.partials import (
 from loki_py.cluster.replicas.serving import Scoped, scope_of
 from loki_py.errors import CorruptData, QueryInvalid
 from loki_py.logql.exec.range_leaf import RangePartial
-from loki_py.logql.exec.summaries import Block
+from loki_py.logql.exec.summaries import SampleBlock
 from loki_py.logql.parser import parse
 from loki_py.logql.query_spec import LeafSpec, QuerySpec
 from loki_py.model.results import Streams
 from loki_py.querier.exec.served import ServedLeaves
 from loki_py.querier.plan.coalesce import REMOTE_ROWS, coalesced
-from loki_py.querier.plan.tasks import Access, ScanTask
+from loki_py.querier.plan.tasks import AccessPath, ScanTask
 from loki_py.scan.fragments import BatchFragment
 from loki_py.scan.scopes import ALWAYS, Scope
 from loki_py.scan.spec import ReadStats
@@ -190,7 +190,7 @@ def test_share_that_can_be_none_is_refused(spans, bits):
 
 
 def grouped(fragments):
-    tasks = [ScanTask(each, Access.REMOTE) for each in fragments]
+    tasks = [ScanTask(each, AccessPath.REMOTE) for each in fragments]
     return [task.fragment for task in coalesced(tasks, stops_early=False)]
 
 
@@ -262,7 +262,9 @@ def test_numbers_come_back_exactly(values):
     field = np.array(values)
     series = np.arange(len(values))
     when = series * 2**33 - 5
-    partial = (RangePartial([()] * len(values), Block(series, when, (field,)), 3),)
+    partial = (
+        RangePartial([()] * len(values), SampleBlock(series, when, (field,)), 3),
+    )
     headers, payload = encoded(partial)
     (found,) = decode_partials(MapResponse(headers), memoryview(b"".join(payload)), ())
 
@@ -274,7 +276,9 @@ def test_numbers_come_back_exactly(values):
 @pytest.mark.parametrize("cut", [1, 8, 30])
 def test_cut_numbers_are_refused(cut):
     series = np.arange(20)
-    partial = (RangePartial([()] * 20, Block(series, series * 2**40, (series,)), 3),)
+    partial = (
+        RangePartial([()] * 20, SampleBlock(series, series * 2**40, (series,)), 3),
+    )
     headers, payload = encoded(partial)
     data = memoryview(b"".join(payload))[:-cut]
 
@@ -283,7 +287,7 @@ def test_cut_numbers_are_refused(cut):
 
 
 def test_series_that_is_not_there_is_refused():
-    partial = (RangePartial([()], Block(np.array([1]), np.array([1]), ()), 1),)
+    partial = (RangePartial([()], SampleBlock(np.array([1]), np.array([1]), ()), 1),)
     headers, payload = encoded(partial)
 
     with pytest.raises(CorruptData, match="series 1"):

@@ -16,16 +16,16 @@ from fakes.wires import Wire
 
 from loki_py.base.runtime.clock import ManualClock, SystemClock
 from loki_py.base.runtime.tasks import end_task
-from loki_py.cluster.protocols import Discard, InstanceLost, PushAnswer
+from loki_py.cluster.protocols import Discard, InstanceLost, PushResult
 from loki_py.cluster.replicas.partials import counts_of
 from loki_py.cluster.transport import grpc_names as names
 from loki_py.cluster.transport import pool as pool_module
 from loki_py.cluster.transport.grpc_calls import error_of_call
-from loki_py.cluster.transport.grpc_client import Caller
+from loki_py.cluster.transport.grpc_client import CallerIdentity
 from loki_py.cluster.transport.grpc_names import RECONNECT_MS_MIN
 from loki_py.cluster.transport.ingester_calls import IngesterCalls
 from loki_py.cluster.transport.network import TcpNetwork
-from loki_py.cluster.transport.pool import LOOK_NS, IngesterPool
+from loki_py.cluster.transport.pool import POLL_NS, IngesterPool
 from loki_py.config.grpc_schema import IngesterClientConfig, ServerTlsConfig
 from loki_py.errors import (
     LimitExceeded,
@@ -74,7 +74,7 @@ async def test_pushed_batch_arrives_as_it_was_sent():
 async def test_refusals_come_back_at_the_positions_of_the_push():
     """A stream that was refused is told by its place in the sender's batch."""
     ingester = FakeIngester()
-    ingester.answer = PushAnswer(
+    ingester.answer = PushResult(
         {0: LimitExceeded("too fast")}, [Discard("rate_limited", 2, 20, 0)]
     )
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
@@ -90,7 +90,7 @@ async def test_refusals_come_back_at_the_positions_of_the_push():
 async def test_chunks_of_a_leaving_ingester_arrive_like_a_push():
     """Refusals come back at the positions of the sender here too."""
     ingester = FakeIngester()
-    ingester.answer = PushAnswer({0: LimitExceeded("too many streams")})
+    ingester.answer = PushResult({0: LimitExceeded("too many streams")})
     rows = batch_of([(A, 1, "a"), (B, 2, "b")]).take(pa.array([1]).to_numpy())
     async with served(ingester) as (client, _):
         answer = await client.take_over("t", rows)
@@ -135,7 +135,7 @@ async def test_ingester_that_is_slow_to_say_hello_is_reached():
             IngesterClientConfig(),
             network=TcpNetwork(),
             clock=SystemClock(),
-            caller=Caller(Placement(3)),
+            caller=CallerIdentity(Placement(3)),
         )
         address = f"127.0.0.1:{wire.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))
@@ -309,7 +309,7 @@ async def test_instance_that_is_not_there_is_lost_at_once():
         IngesterClientConfig(),
         network=TcpNetwork(),
         clock=SystemClock(),
-        caller=Caller(Placement(3)),
+        caller=CallerIdentity(Placement(3)),
     )
     await pool.start()
     gone = InstanceDesc("i-9", "127.0.0.1:1", InstanceState.ACTIVE)
@@ -325,7 +325,7 @@ async def test_of_too_many_clients_the_longest_unused_are_closed(monkeypatch):
         IngesterClientConfig(),
         network=TcpNetwork(),
         clock=SystemClock(),
-        caller=Caller(Placement(3)),
+        caller=CallerIdentity(Placement(3)),
     )
     await pool.start()
     members = [
@@ -498,7 +498,10 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
     settings = IngesterClientConfig.model_validate(known)
     async with served(ingester, tls=server_tls) as (_, server):
         pool = IngesterPool(
-            settings, network=TcpNetwork(), clock=clock, caller=Caller(Placement(3))
+            settings,
+            network=TcpNetwork(),
+            clock=clock,
+            caller=CallerIdentity(Placement(3)),
         )
         await pool.start()
         address = f"127.0.0.1:{server.port}"
@@ -507,15 +510,15 @@ async def test_peers_see_the_newest_certificates_of_both_sides(tls_files):
         await first.push("t", batch_of([(A, 1, "a")]))
 
         shutil.copy(strange["tls_cert_path"], shown["tls_cert_path"])
-        clock.advance(LOOK_NS)
+        clock.advance(POLL_NS)
         assert pool.client_of(instance) is first
         shutil.copy(strange["tls_key_path"], shown["tls_key_path"])
-        clock.advance(LOOK_NS)
+        clock.advance(POLL_NS)
         with pytest.raises(InstanceLost):
             await pool.client_of(instance).push("t", batch_of([(A, 2, "b")]))
 
         trust_too(Path(server_tls.client_ca_file), "theirs.pem")
-        clock.advance(LOOK_NS)
+        clock.advance(POLL_NS)
         await pool.client_of(instance).push("t", batch_of([(A, 3, "c")]))
         await pool.stop()
 
@@ -530,7 +533,7 @@ async def replaced(ingester):
             IngesterClientConfig(),
             network=TcpNetwork(),
             clock=SystemClock(),
-            caller=Caller(Placement(3)),
+            caller=CallerIdentity(Placement(3)),
         )
         address = f"127.0.0.1:{server.port}"
         client = pool.client_of(InstanceDesc("i-1", address, InstanceState.ACTIVE))

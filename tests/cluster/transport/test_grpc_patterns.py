@@ -4,7 +4,7 @@ import pytest
 from fakes.ingesters import FakeIngester
 from fakes.served import served
 
-from loki_py.cluster.protocols import HeldPatterns, InstanceLost
+from loki_py.cluster.protocols import InstanceLost, PatternsInMemory
 from loki_py.errors import TenantInvalid
 from loki_py.model.labels import LabelSet
 from loki_py.model.matchers import Matcher, MatchType
@@ -31,7 +31,7 @@ async def test_rows_and_keys_arrive_as_they_were_told(samples):
     built = RowsBuilder()
     built.add(LabelSet.of({"app": 'a"b'}), "info", "x <_>", samples)
     rows = built.rows() if samples else NO_ROWS
-    ingester = Counting(HeldPatterns("i-1", rows, ("t/patterns/d/k",)))
+    ingester = Counting(PatternsInMemory("i-1", rows, ("t/patterns/d/k",)))
     async with served(ingester) as (client, _):
         found = await client.patterns("t", ANY, start_ns=1, end_ns=9)
 
@@ -41,14 +41,14 @@ async def test_rows_and_keys_arrive_as_they_were_told(samples):
 
 
 async def test_tenant_that_can_be_none_is_refused():
-    async with served(Counting(HeldPatterns("i-1"))) as (client, _):
+    async with served(Counting(PatternsInMemory("i-1"))) as (client, _):
         with pytest.raises(TenantInvalid):
             await client.patterns("../up", ANY, start_ns=0, end_ns=1)
 
 
 async def test_answer_that_is_no_rows_is_an_instance_lost():
     """Another program's columns are never taken for patterns."""
-    ingester = Counting(HeldPatterns("i-1", NO_ROWS.drop_columns("lines")))
+    ingester = Counting(PatternsInMemory("i-1", NO_ROWS.drop_columns("lines")))
     async with served(ingester) as (client, _):
         with pytest.raises(InstanceLost, match="rows of patterns have the columns"):
             await client.patterns("t", ANY, start_ns=0, end_ns=1)

@@ -6,7 +6,7 @@ import pytest
 from fakes.ingesters import FakeIngester, batch_of, rows_of
 from fakes.served import served
 
-from loki_py.cluster.protocols import InstanceLost, PushAnswer
+from loki_py.cluster.protocols import InstanceLost, PushResult
 from loki_py.cluster.transport import push_calls
 from loki_py.errors import RequestRejected, Unavailable
 from loki_py.wire import messages as wire
@@ -31,7 +31,7 @@ class Picky(FakeIngester):
             case "broken":
                 raise ValueError("secret")
             case "partly":
-                return PushAnswer({0: RequestRejected("too old")})
+                return PushResult({0: RequestRejected("too old")})
         return await super().push(tenant, batch)
 
 

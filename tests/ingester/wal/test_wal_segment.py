@@ -6,7 +6,7 @@ from fakes.attack import bit_flips, byte_flips, cuts
 from fakes.entry_batches import batch_of
 
 from loki_py.base.encoding.checksum import crc32c
-from loki_py.base.encoding.framing import Damaged, Frame, encode_frame
+from loki_py.base.encoding.framing import DamagedRange, ValidFrame, encode_frame
 from loki_py.errors import (
     BadMagic,
     UnknownVersion,
@@ -49,7 +49,7 @@ def lines_in(items):
     """Return the lines of the good records, and assert that all can be placed."""
     known, lines = set(), []
     for item in items:
-        if isinstance(item, Frame):
+        if isinstance(item, ValidFrame):
             record = decode(item)
             if hasattr(record, "labels"):
                 known |= set(record.ref.tolist())
@@ -95,7 +95,7 @@ def test_flipped_byte_costs_one_record_of_entries_at_most():
         ]
 
         assert lines_in(items) == wanted
-        damage = [item for item in items if isinstance(item, Damaged)]
+        damage = [item for item in items if isinstance(item, DamagedRange)]
         assert len(damage) == 1
         assert damage[0].offset <= position < damage[0].end
         assert not damage[0].torn

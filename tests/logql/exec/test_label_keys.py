@@ -11,7 +11,7 @@ from naive.stream_hash import stream_hash, xxh64
 from loki_py.api.query.encode import encode_result
 from loki_py.logql.exec import series
 from loki_py.logql.exec.label_keys import (
-    Part,
+    LabelPart,
     hashes_of,
     key_of,
     labels_of,
@@ -28,7 +28,7 @@ ROWS = st.lists(st.dictionaries(st.sampled_from(NAMES), VALUES), max_size=6)
 
 def columns_of(rows):
     joined = pl.Series([row.get(n) for n in NAMES for row in rows], dtype=pl.String)
-    return len(rows), [Part.of_columns(NAMES, joined)]
+    return len(rows), [LabelPart.of_columns(NAMES, joined)]
 
 
 @settings(max_examples=100, deadline=None)

@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from logql.engine import SECOND_NS, ask, batch, lines, units_of
+from logql.engine import SECOND_NS, ask, batch, fragment_source_of, lines
 
 from loki_py.errors import QueryInvalid
 from loki_py.logql.exec.tail_leaf import TailEvaluator
@@ -68,7 +68,7 @@ def test_plan_stops_when_unread_units_cannot_contribute(forward):
             return super().read(columns, stats)
 
     def find(scan):
-        return [Noting(unit.batch) for unit in units_of(batches)(scan)]
+        return [Noting(unit.batch) for unit in fragment_source_of(batches)(scan)]
 
     plan = plan_of(
         parse(ALL), start_ns=0, end_ns=100 * SECOND_NS, limit=7, forward=forward

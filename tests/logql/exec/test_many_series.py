@@ -6,7 +6,7 @@ import tracemalloc
 import numpy as np
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from logql.engine import SECOND_NS, ask, batch, points
@@ -20,7 +20,7 @@ from loki_py.logql.exec import range_leaf, series, summaries
 from loki_py.logql.exec.grid import Grid
 from loki_py.logql.exec.label_keys import key_of
 from loki_py.logql.exec.range_plan import ranges_of, with_pushed_groupings
-from loki_py.logql.exec.table import VALUES_MAX, SlicedTable, Table
+from loki_py.logql.exec.table import VALUES_MAX, SlicedTable, StepTable
 from loki_py.logql.exec.tree import data_of
 from loki_py.logql.parser import parse
 from loki_py.logql.plan import plan_of
@@ -72,7 +72,9 @@ def table_of(rows):
     cells = [value for _, row in rows for value in row]
     present = np.flatnonzero([value is not None for value in cells])
     values = np.array([cells[i] for i in present], float)
-    return Table.of_points([key_of(one) for one, _ in rows], POINTS, present, values)
+    return StepTable.of_points(
+        [key_of(one) for one, _ in rows], POINTS, present, values
+    )
 
 
 def sliced(rows, *, by_one):
@@ -201,12 +203,12 @@ def test_projected_series_agree_with_the_naive_evaluator(inner, monkeypatch):
         query = outer.replace("X", inner.replace("W", rng.choice(["7s", "30s", "53s"])))
         if rng.random() < 0.5:
             query = query.replace("logfmt", "logfmt --keep-empty")
-        question = evaluate.Question(
+        question = evaluate.QueryCase(
             parse(query), 0, 120 * SECOND_NS, step_ns=10 * SECOND_NS
         )
         want = evaluate.answer(question, entries)
 
-        assert alike(engine_answer(question, batches), want), query
+        assert alike(engine_result(question, batches), want), query
 
 
 @pytest.mark.parametrize(
@@ -276,7 +278,7 @@ def many(count, points):
     for first in range(0, count, 100):
         keys = [key_of((("n", f"{i:06}"),)) for i in range(first, first + 100)]
         start, length = np.zeros(100, np.int64), np.full(100, points)
-        yield Table(keys, points, np.arange(100), start, length, np.ones(100))
+        yield StepTable(keys, points, np.arange(100), start, length, np.ones(100))
 
 
 def test_a_result_of_too_many_points_is_refused_with_its_size():

@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 from naive.cases import (
@@ -17,7 +17,7 @@ from naive.cases import (
     some,
 )
 from naive.compare import alike, without_details
-from naive.evaluate import QueryFailed, Question, answer
+from naive.evaluate import QueryCase, QueryFailed, answer
 
 from loki_py.errors import QueryInvalid, RequestRejected
 from loki_py.logql import ast
@@ -54,7 +54,7 @@ def parsed(query):
 def agree(rng, query, question, entries):
     note(query)
     want = outcome(answer, question, entries)
-    got = outcome(engine_answer, question, batches_of(rng, entries))
+    got = outcome(engine_result, question, batches_of(rng, entries))
     if isinstance(question.expr, ast.LogQuery):
         want, got = without_details(want), without_details(got)
     assert alike(got, want), f"{query}\n got {got}\nwant {want}"
@@ -66,7 +66,7 @@ def check_log_query(rng):
     expr = parsed(query)
     if expr is None:
         return
-    question = Question(
+    question = QueryCase(
         expr,
         rng.randrange(0, 40) * SECOND_NS,
         rng.randrange(60, 130) * SECOND_NS,
@@ -84,7 +84,7 @@ def check_metric_query(rng):
     expr = parsed(query)
     if expr is None:
         return
-    question = Question(
+    question = QueryCase(
         expr,
         rng.randrange(0, 60) * SECOND_NS,
         rng.randrange(60, 130) * SECOND_NS,

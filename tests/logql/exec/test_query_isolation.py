@@ -10,12 +10,12 @@ from itertools import pairwise
 
 import pytest
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 from naive.cases import chance, some
 from naive.compare import alike
-from naive.evaluate import Question
+from naive.evaluate import QueryCase
 from naive.stages import label_passes
 
 from loki_py.errors import RequestRejected
@@ -97,9 +97,9 @@ def text_filter(rng):
 
 def asked(query, rows, cuts, **more):
     """Return the answer to a query of the rows in batches, or that there is none."""
-    question = Question(parse(query), 0, 60 * SECOND_NS, limit=1000, **more)
+    question = QueryCase(parse(query), 0, 60 * SECOND_NS, limit=1000, **more)
     try:
-        return engine_answer(question, [batch_of(rows[a:b]) for a, b in pairwise(cuts)])
+        return engine_result(question, [batch_of(rows[a:b]) for a, b in pairwise(cuts)])
     except RequestRejected:
         return "refused"
 

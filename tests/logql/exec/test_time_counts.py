@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from naive.cases import STREAMS as LABELS
 from naive.cases import some
 from naive.compare import alike
-from naive.evaluate import Question, answer
+from naive.evaluate import QueryCase, answer
 from naive.rows import Entry
 
 from loki_py.logql.parser import parse
@@ -135,7 +135,7 @@ def test_counts_of_runs_are_those_of_the_naive_evaluator(rng):
     query = f"sum{by} ({function}({selector}{span}{offset}))"
     note(query)
     low, high = rng.randrange(0, 60) * unit_ns, rng.randrange(60, 130) * unit_ns
-    question = Question(parse(query), low, high, step_ns=step * unit_ns)
+    question = QueryCase(parse(query), low, high, step_ns=step * unit_ns)
     runs_plan = plan_of(
         question.expr, start_ns=low, end_ns=high, step_ns=question.step_ns
     )

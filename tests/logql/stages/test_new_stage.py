@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 from typing import get_args
 
 import pytest
-from fakes.logql_engine import units_of
+from fakes.logql_engine import fragment_source_of
 from logql.engine import SECOND_NS, batch, lines
 
 from loki_py.logql import ast
@@ -78,8 +78,8 @@ def counting(query):
 def test_later_filters_see_what_an_undeclared_stage_did(before, apply, after, count):
     query = log_query(before, apply, after)
 
-    entries = run(planned(query), units_of([ROWS])).data
-    total = run(planned(counting(query), instant=True), units_of([ROWS])).data
+    entries = run(planned(query), fragment_source_of([ROWS])).data
+    total = run(planned(counting(query), instant=True), fragment_source_of([ROWS])).data
 
     assert len(entries) == count
     assert total.values.tolist() == [count]
@@ -89,7 +89,9 @@ def test_later_filters_see_what_an_undeclared_stage_did(before, apply, after, co
 def test_limit_counts_the_rows_that_an_undeclared_stage_lets_through():
     query = log_query("", first_three, "")
 
-    (found,) = lines(run(planned(query, limit=2), units_of([ROWS])).data).values()
+    (found,) = lines(
+        run(planned(query, limit=2), fragment_source_of([ROWS])).data
+    ).values()
 
     assert [seconds for seconds, _ in found] == [2, 1]
 

@@ -5,10 +5,10 @@ import random
 import pytest
 from fakes import parser_lines
 from fakes.entry_batches import batch_of
-from fakes.logql_engine import engine_answer
+from fakes.logql_engine import engine_result
 from logql.engine import SECOND_NS, ask, batch
 from naive.compare import alike
-from naive.evaluate import Question, answer
+from naive.evaluate import QueryCase, answer
 from naive.rows import Entry
 
 from loki_py.logql.parser import parse
@@ -57,8 +57,8 @@ def test_wanted_and_all_fields_become_the_same_labels(pipeline, monkeypatch):
     queries.append(f"sum without (b) (bytes_over_time({logs} | {NO_ERRORS} [9s]))")
 
     for query in queries:
-        question = Question(parse(query), 0, SECOND_NS, SECOND_NS, limit=1_000)
-        assert alike(engine_answer(question, [rows]), answer(question, entries)), query
+        question = QueryCase(parse(query), 0, SECOND_NS, SECOND_NS, limit=1_000)
+        assert alike(engine_result(question, [rows]), answer(question, entries)), query
 
 
 def test_a_second_parser_reads_only_the_wanted_field_of_lines_that_lack_it(monkeypatch):

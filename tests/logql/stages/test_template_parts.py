@@ -10,7 +10,7 @@ from logql.engine import ask, batch, lines
 
 from loki_py.logql.exec.frame import Frame
 from loki_py.logql.exec.stream_table import StreamTable
-from loki_py.logql.stages.formats import Filling
+from loki_py.logql.stages.formats import FrameTemplate
 from loki_py.logql.template.errors import TemplateError, TemplateInvalid
 from loki_py.logql.template.template import compile_template
 
@@ -79,7 +79,7 @@ def test_columns_are_filled_like_single_entries(source):
     except TemplateInvalid:
         return
 
-    filled = Filling(source, name="line").fill(frame_of_entries())
+    filled = FrameTemplate(source, name="line").fill(frame_of_entries())
 
     details = filled.details.to_list()
     details = details if len(details) == len(ENTRIES) else details * len(ENTRIES)
@@ -98,6 +98,6 @@ def test_columns_are_filled_like_single_entries(source):
 )
 def test_template_is_cut_where_parts_know_nothing_of_each_other(source, parts):
     """Variables and all labels make it one."""
-    found = [part.names for part in Filling(source, name="line")._parts]
+    found = [part.names for part in FrameTemplate(source, name="line")._parts]
 
     assert [names if names is None else sorted(names) for names in found] == parts

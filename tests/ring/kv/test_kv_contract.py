@@ -14,7 +14,7 @@ from loki_py.ring.kv.abc import LeaseGone, RevisionCompacted, RevisionConflict
 from loki_py.ring.kv.etcd import EtcdKv
 
 NS_PER_S = 1_000_000_000
-ANSWER_S_MAX = 10
+RESPONSE_S_MAX = 10
 
 
 class MemoryCase:
@@ -71,7 +71,7 @@ async def case(request):
 
 
 async def next_of(watch):
-    return await asyncio.wait_for(anext(watch), ANSWER_S_MAX)
+    return await asyncio.wait_for(anext(watch), RESPONSE_S_MAX)
 
 
 async def drained(watch):

@@ -123,13 +123,13 @@ class BucketClient:
     network: Network
     objects: MemoryStore
     reads_wait: bool = True
-    answered_at_start: bool = False
+    was_reachable: bool = False
     is_silent: bool = False
     _gives_up: bool = False
 
     def start(self) -> None:
         with contextlib.suppress(Unavailable):
-            self.answered_at_start = self._call("list", lambda: True)
+            self.was_reachable = self._call("list", lambda: True)
 
     def give_up_if_silent(self) -> None:
         self._gives_up = True

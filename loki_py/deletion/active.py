@@ -11,10 +11,10 @@ from functools import lru_cache
 from loki_py.base.runtime.clock import Clock
 from loki_py.base.runtime.lru import Lru
 from loki_py.config.limits import Overrides
-from loki_py.deletion.requests import removal_of
+from loki_py.deletion.requests import tombstone_of
 from loki_py.deletion.retention import retention_of
 from loki_py.deletion.store import DeleteStore
-from loki_py.model.tombstones import FOR_EVER, NO_REMOVALS, Removal, Removals
+from loki_py.model.tombstones import FOR_EVER, NO_TOMBSTONES, Tombstone, Tombstones
 
 REFRESH_NS = 30_000_000_000
 """How old a listing may be. Only requests made by another process whose message was
@@ -36,7 +36,7 @@ class _Known:
         changes: how often they changed.
     """
 
-    removals: tuple[Removal, ...] = ()
+    removals: tuple[Tombstone, ...] = ()
     listed_ns: int | None = None
     changes: int = 0
     listing: asyncio.Lock = field(default_factory=asyncio.Lock)
@@ -46,7 +46,7 @@ class _Known:
         self.changes += 1
 
 
-class RemovalsInForce:
+class ActiveTombstones:
     """Serves all tenants; used on one event loop."""
 
     def __init__(self, store: DeleteStore, overrides: Overrides, clock: Clock) -> None:
@@ -56,7 +56,7 @@ class RemovalsInForce:
         self._tenants = Lru[_Known](TENANTS_MAX)
         self._retention_of = lru_cache(TENANTS_MAX)(retention_of)
 
-    def of(self, tenant: str) -> Removals:
+    def of(self, tenant: str) -> Tombstones:
         """Return what queries of the tenant must omit; call `prepare` first."""
         limits = self._overrides.limits_of(tenant)
         known = self._tenants.get(tenant)
@@ -64,8 +64,8 @@ class RemovalsInForce:
         requests = () if known is None or is_off else known.removals
         retention = self._retention_of(limits)
         if not requests and retention is FOR_EVER:
-            return NO_REMOVALS
-        return Removals(requests, retention, self._clock.now_ns())
+            return NO_TOMBSTONES
+        return Tombstones(requests, retention, self._clock.now_ns())
 
     def is_prepared(self, tenant: str) -> bool:
         """Return whether the tenant's requests are known."""
@@ -86,7 +86,7 @@ class RemovalsInForce:
                 return
             changes, now_ns = known.changes, self._clock.monotonic_ns()
             listed = await asyncio.to_thread(self._store.list, tenant)
-            known.removals = tuple(removal_of(each.request) for each in listed)
+            known.removals = tuple(tombstone_of(each.request) for each in listed)
             if changes == known.changes:
                 known.listed_ns = now_ns
 

@@ -14,10 +14,12 @@ POINTS_MAX = 11_000
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "ms": 0.001}
 
 
-def answer(whole, units_of, path, params):
+def answer(whole, fragment_source_of, path, params):
     """Return (status, body) of a query."""
     try:
-        result = run(planned(path, params), lambda scan: units_of(whole, scan))
+        result = run(
+            planned(path, params), lambda scan: fragment_source_of(whole, scan)
+        )
     except RequestRejected as error:
         return error.status, str(error)
     return 200, {"status": "success", "data": data_of(result.data)}
