@@ -1,4 +1,4 @@
-"""What all tests share: the nightly switch and the sizes of random tests."""
+"""Shared by all tests: the --nightly option and the Hypothesis profiles."""
 
 import gc
 
@@ -7,7 +7,7 @@ import pytest
 from fakes.required import summary
 
 NIGHTLY_PROPERTY_S_MAX = 1_800
-"""10,000 examples take longer than other tests may."""
+"""10,000 examples need more time than the usual timeout allows."""
 
 hypothesis.settings.register_profile("default", deadline=None, derandomize=True)
 hypothesis.settings.register_profile(
@@ -30,7 +30,7 @@ def pytest_configure(config):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection():
-    """Look for garbage neither while tests are collected, nor in them later."""
+    """Disable the garbage collector during collection, then freeze what was loaded."""
     gc.disable()
     try:
         return (yield)
@@ -60,5 +60,5 @@ def pytest_terminal_summary(terminalreporter):
 
 @pytest.fixture
 def nightly(request):
-    """Whether this is the long run."""
+    """Whether the tests run with --nightly."""
     return request.config.getoption("--nightly")

@@ -31,9 +31,9 @@ def script_of(page):
     """Return the page's blocks and table rows as one script."""
     parts = re.findall(r"```logql\n(.*?)```", page, re.DOTALL)
     rows = [row.groups() for row in map(ROW.fullmatch, page.split("\n")) if row]
-    for example, answer in rows:
+    for example, result in rows:
         if not example.startswith("{{"):
-            lines = answer.replace("; ", "\n")
+            lines = result.replace("; ", "\n")
             parts.append(f"{unescaped(example)}\n----\n{lines}")
     return "\n\n".join(parts)
 
@@ -48,9 +48,9 @@ def templates_of(page):
             yield unescaped(row[1]), unescaped(row[2])
 
 
-def without_lines(answer):
-    """Return the seconds of the lines that a table's query answers."""
-    return [re.sub(r".*\} ([0-9.]+s) .*", r"\1", line) for line in answer]
+def without_lines(result):
+    """Reduce each log entry of a result to its timestamp, as the tables show it."""
+    return [re.sub(r".*\} ([0-9.]+s) .*", r"\1", line) for line in result]
 
 
 CASES = list(cases_of(script_of(PAGE)))
@@ -59,8 +59,7 @@ CASES = list(cases_of(script_of(PAGE)))
 @pytest.mark.parametrize(
     ("entries", "numbers", "query", "expected"), CASES, ids=[case[2] for case in CASES]
 )
-def test_example_has_the_answer_on_the_page(entries, numbers, query, expected):
-    """What the page says is what the engine answers."""
+def test_example_returns_the_documented_result(entries, numbers, query, expected):
     batch = batch_of([(e.stream, e.timestamp_ns, e.line, e.metadata) for e in entries])
     try:
         got = shown(engine_result(leaf_spec_of(numbers, query, QueryCase), [batch]))
@@ -71,28 +70,27 @@ def test_example_has_the_answer_on_the_page(entries, numbers, query, expected):
 
 
 @pytest.mark.parametrize(("template", "expected"), list(templates_of(PAGE)))
-def test_template_makes_what_the_page_says(template, expected):
-    """Every template of the table is filled in."""
+def test_template_renders_the_documented_output(template, expected):
     at_ns = 1767323045 * 10**9
-    made = made_by(template, LABELS, "one line", at_ns, now_ns=at_ns)
+    rendered = made_by(template, LABELS, "one line", at_ns, now_ns=at_ns)
 
-    assert made == expected
+    assert rendered == expected
 
 
-def parts_of(node):
+def nodes_of(node):
     """Yield all nodes of a syntax tree."""
     yield node
     if isinstance(node, tuple):
-        for one in node:
-            yield from parts_of(one)
+        for child in node:
+            yield from nodes_of(child)
     elif dataclasses.is_dataclass(node):
         for field in dataclasses.fields(node):
-            yield from parts_of(getattr(node, field.name))
+            yield from nodes_of(getattr(node, field.name))
 
 
 def test_every_part_of_the_language_has_an_example():
     """No stage, function or operator is left out of the page."""
-    nodes = [node for case in CASES for node in parts_of(parse(case[2]))]
+    nodes = [node for case in CASES for node in nodes_of(parse(case[2]))]
 
     assert {kind.node for kind in STAGES} <= {type(node) for node in nodes}
     for enum in (ast.RangeFunction, ast.VectorFunction, ast.UnwrapConversion):

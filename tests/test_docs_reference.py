@@ -1,4 +1,4 @@
-"""The pages for users: complete, and true to the program."""
+"""The user documentation is complete and agrees with the program."""
 
 import asyncio
 import itertools
@@ -24,8 +24,8 @@ GRAFANA = DOCS / "grafana"
 LIMITS = "limits_config."
 SUFFIXES = {"counter": "_total", "info": "_info"}
 
-# Everything that can be counted is counted by one of these.
-ALONE = ()
+# Together, these two configurations register every metric.
+SINGLE_PROCESS = ()
 CLUSTERED = (
     "common.ring.kvstore.store=etcd",
     "common.ring.kvstore.etcd.endpoints=[127.0.0.1:1]",
@@ -61,15 +61,15 @@ def metrics(tmp_path_factory):
     """Return every metric as (type, labels, help), by its name."""
     folder = tmp_path_factory.mktemp("data")
     registries = []
-    made = wiring.new_registry
+    original = wiring.new_registry
 
-    def kept(version):
-        registries.append(made(version))
+    def recording_new_registry(version):
+        registries.append(original(version))
         return registries[-1]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(wiring, "new_registry", kept)
-        for assignments in (ALONE, CLUSTERED):
+        patch.setattr(wiring, "new_registry", recording_new_registry)
+        for assignments in (SINGLE_PROCESS, CLUSTERED):
             wiring.wire(config_of(folder, *assignments), LogLevel())
     return {
         each._name + SUFFIXES.get(each._type, ""): (
@@ -85,13 +85,15 @@ def metrics(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def described(tmp_path_factory):
-    """Return the paths of the API's description."""
+    """Return the paths of the OpenAPI description."""
     app = wiring.wire(config_of(tmp_path_factory.mktemp("data")), LogLevel()).app
 
     async def get():
         transport = httpx.ASGITransport(app)
-        async with httpx.AsyncClient(transport=transport, base_url="http://t") as one:
-            return (await one.get("/openapi.json")).json()["paths"]
+        async with httpx.AsyncClient(
+            transport=transport, base_url="http://t"
+        ) as client:
+            return (await client.get("/openapi.json")).json()["paths"]
 
     return asyncio.run(get())
 
@@ -107,7 +109,7 @@ def shown(value):
     return '""' if value == "" else str(value)
 
 
-def test_every_key_stands_with_its_default_and_meaning():
+def test_every_setting_is_documented_with_its_default_and_meaning():
     defaults = yaml.safe_load(print_config(Config(), mode="defaults"))
     expected = []
     for key in known_keys():
@@ -136,7 +138,7 @@ def test_every_limit_is_used():
     }
 
 
-def test_every_metric_stands_with_its_labels_and_meaning(metrics):
+def test_every_metric_is_documented_with_its_labels_and_meaning(metrics):
     expected = [
         [f"`{name}`", kind, ", ".join(f"`{label}`" for label in labels), text]
         for name, (kind, labels, text) in metrics.items()
@@ -145,7 +147,7 @@ def test_every_metric_stands_with_its_labels_and_meaning(metrics):
     assert sorted(rows_of("metrics.md")) == sorted(expected)
 
 
-def test_every_route_stands_with_its_methods(described):
+def test_every_route_is_documented_with_its_methods(described):
     headings = re.findall(r"^### (.+)$", (DOCS / "api.md").read_text(), re.MULTILINE)
     expected = [
         " ".join([*(method.upper() for method in methods), path])
@@ -155,7 +157,7 @@ def test_every_route_stands_with_its_methods(described):
     assert sorted(headings) == sorted(expected)
 
 
-def test_every_route_stands_with_its_parameters_and_scope(described):
+def test_every_route_is_documented_with_its_parameters_and_scope(described):
     parts = re.split(r"^### ", (DOCS / "api.md").read_text(), flags=re.MULTILINE)
     for part in parts[1:]:
         path = part.partition("\n")[0].split()[-1]
@@ -170,31 +172,33 @@ def test_every_route_stands_with_its_parameters_and_scope(described):
         scope = "write" if is_push else access
 
         table = part.partition("| parameter | meaning |\n")[2].partition("\n\n")[0]
-        told = re.findall(r"^\| `(.+?)` \| (.+) \|$", table, re.MULTILINE)
-        assert sorted(told) == sorted(expected.items()), path
+        documented = re.findall(r"^\| `(.+?)` \| (.+) \|$", table, re.MULTILINE)
+        assert sorted(documented) == sorted(expected.items()), path
         assert re.search(rf"Needs (the scope `{scope}`|{scope})\.", part), path
 
 
 def names_in(text):
-    """Return the metrics that an expression asks for."""
+    """Return the names of the metrics that a PromQL expression uses."""
     found = re.findall(r"\b(loki_[a-z0-9_]+)", re.sub(r'"[^"]*"', "", text))
     return {re.sub(r"_(bucket|count|sum)$", "", name) for name in found}
 
 
-def test_alerts_and_dashboard_use_metrics_that_are_there(metrics):
+def test_alerts_and_dashboard_use_only_existing_metrics(metrics):
     alerts = yaml.safe_load((GRAFANA / "alerts.yaml").read_text())
     dashboard = json.loads((GRAFANA / "dashboard.json").read_text())
-    asked = [rule["expr"] for group in alerts["groups"] for rule in group["rules"]]
+    expressions = [
+        rule["expr"] for group in alerts["groups"] for rule in group["rules"]
+    ]
     for panel in dashboard["panels"]:
-        asked += [target["expr"] for target in panel.get("targets", ())]
+        expressions += [target["expr"] for target in panel.get("targets", ())]
 
-    names = set().union(*map(names_in, asked))
+    names = set().union(*map(names_in, expressions))
 
     assert len(names) > 10
     assert names <= set(metrics)
 
 
-def test_labels_of_alerts_and_dashboard_are_there(metrics):
+def test_alerts_and_dashboard_group_only_by_existing_labels(metrics):
     """A label that no metric has would make an expression silently empty."""
     known = {label for _, labels, _ in metrics.values() for label in labels}
     known |= {"le", "instance", "job"}
@@ -209,14 +213,14 @@ def test_labels_of_alerts_and_dashboard_are_there(metrics):
     assert grouped <= known
 
 
-def test_data_source_is_one_for_loki():
+def test_grafana_data_source_has_the_type_loki():
     [source] = yaml.safe_load((GRAFANA / "datasource.yaml").read_text())["datasources"]
 
     assert source["type"] == "loki"
     assert source["url"] == "http://localhost:3100"
 
 
-def test_examples_of_the_security_page_are_read():
+def test_examples_in_the_security_docs_are_valid_configurations():
     text = (DOCS / "security.md").read_text()
     numbers = itertools.count(1)
     blocks = re.findall(r"```yaml\n(.+?)```", text, re.DOTALL)
@@ -226,8 +230,7 @@ def test_examples_of_the_security_page_are_read():
         parse_config(config)
 
 
-def test_every_limit_of_loki_stands_in_one_place():
-    """Those without an effect are listed together."""
+def test_loki_limits_without_an_effect_are_listed_together():
     text = (DOCS / "configuration.md").read_text()
     listed = re.search(r"Loki's other limits are read.*?\n\n", text, re.DOTALL).group()
     moved = {"per_tenant_override_config", "per_tenant_override_period"}

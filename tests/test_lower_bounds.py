@@ -1,4 +1,4 @@
-"""The oldest versions that `pyproject.toml` allows run the store."""
+"""The store works with the oldest dependency versions that `pyproject.toml` allows."""
 
 import re
 import subprocess
@@ -54,7 +54,7 @@ def test_store_works_with_the_lower_bounds(tmp_path):
     install = [python, "-m", "pip", "install", "--quiet", "--no-compile"]
     subprocess.run([*install, *lowest, *TEST_TOOLS, "--editable", ROOT], check=True)
 
-    # Old libraries use what their newest dependencies have deprecated.
+    # Old libraries use features that their newer dependencies have deprecated.
     options = ["--tb=short", "-p", "no:cacheprovider", "-Wignore::DeprecationWarning"]
     done = subprocess.run(
         [python, "-m", "pytest", *options, *TESTS],

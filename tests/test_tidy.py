@@ -10,8 +10,8 @@ import pytest
 
 ROOT = Path(__file__).parent.parent / "loki_py"
 
-# The children of a package, from low to high. Each imports only lower ones; those that
-# share a row do not know each other.
+# The children of a package, from low to high. Each imports only lower ones; children in
+# the same row do not import each other.
 LAYERS = {
     "": [
         ["errors"],
@@ -110,7 +110,7 @@ FUNCTION_LINES_MAX = 50
 
 
 def read_modules():
-    """Every module of ours by its name below the package, with its syntax tree."""
+    """Yield the name (without `loki_py.`) and the syntax tree of every module."""
     for path in sorted(ROOT.rglob("*.py")):
         name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
         yield name.removesuffix(".__init__"), ast.parse(path.read_text())
@@ -208,30 +208,30 @@ def test_functions_fit_on_a_screen():
     assert long == []
 
 
-def test_every_module_says_what_it_is():
+def test_every_module_has_a_docstring():
     """A file has one job, and its first sentence names it."""
-    silent = [
+    undocumented = [
         n for n, tree in modules().items() if tree.body and not ast.get_docstring(tree)
     ]
 
-    assert silent == []
+    assert undocumented == []
 
 
-def test_packages_say_in_which_order_their_modules_are_read():
-    """All of them have their place there."""
+def test_package_docstring_names_every_module():
+    """The docstring gives the order in which to read the modules."""
     missing = []
     for package in sorted(ROOT.glob("*/**/__init__.py")):
         named = re.findall(
             r"`(\w+)`", ast.get_docstring(ast.parse(package.read_text()))
         )
-        there = {path.stem for path in package.parent.glob("*.py")} - {"__init__"}
-        missing += [f"{package.parent}: {n}" for n in there - set(named)]
+        present = {path.stem for path in package.parent.glob("*.py")} - {"__init__"}
+        missing += [f"{package.parent}: {n}" for n in present - set(named)]
 
     assert missing == []
 
 
-def test_one_module_deletes_objects():
-    """So each deletion has a reason, and is logged with it."""
+def test_only_the_storage_package_deletes_objects():
+    """This ensures that every deletion has a reason and is logged with it."""
     stores = re.compile(r"(?i)(store|disk|bucket|objects)\w*\.delete$")
     wrong = [
         f"{name}:{node.lineno}"

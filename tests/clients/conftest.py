@@ -1,4 +1,4 @@
-"""A running store, programs that log to it, and what it then has."""
+"""Fixtures: a running store, programs that log to it, and the stored entries."""
 
 import json
 import shutil
@@ -49,7 +49,7 @@ def server():
 
 @pytest.fixture
 def fresh_server():
-    """A store that holds nothing but what the test pushes."""
+    """A store that contains only the entries that the test pushes."""
     with Server() as server:
         server.start()
         yield server
@@ -69,7 +69,7 @@ def app(request):
 
 @pytest.fixture
 def run(server, app):
-    """Run a client program with the store's address and what it has to log."""
+    """Run a client program with the store's address and the messages to log."""
 
     def run(*command, arguments=(), messages=MESSAGES):
         done = subprocess.run(
@@ -132,7 +132,7 @@ def run_node(run, node_folder):
 
 @pytest.fixture
 def stored(api):
-    """Wait until a selector has so many entries, and return them by time.
+    """Wait until a selector matches an entry per message; return them oldest first.
 
     Each is (labels, line, structured metadata).
     """
@@ -140,7 +140,7 @@ def stored(api):
     def stored(selector):
         def found():
             now_ns = time.time_ns()
-            answer = api.request(
+            response = api.request(
                 "GET",
                 "/loki/api/v1/query_range",
                 headers=CATEGORIZED,
@@ -153,7 +153,7 @@ def stored(api):
             )
             entries = [
                 (int(ns), stream["stream"], line, extra.get("structuredMetadata", {}))
-                for stream in answer.data()["result"]
+                for stream in response.data()["result"]
                 for ns, line, extra in stream["values"]
             ]
             if len(entries) >= len(MESSAGES):

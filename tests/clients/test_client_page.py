@@ -1,4 +1,4 @@
-"""`docs/client.md`: every example runs and gives what the page says."""
+"""`docs/client.md`: every example runs and returns the documented result."""
 
 import ast
 import logging
@@ -13,7 +13,7 @@ ARROW = re.compile(r"#\s*→\s*(.*)$")
 
 
 @pytest.fixture(autouse=True)
-def no_handlers_stay():
+def remove_handlers():
     yield
     for name in ("shop", "billing"):
         for handler in logging.getLogger(name).handlers[:]:
@@ -26,23 +26,23 @@ def blocks():
 
 
 def run(block, names):
-    """Run a block; expressions before an arrow give what is behind it."""
+    """Run a block; check each `expression  # → result` and return their number."""
     lines = block.splitlines()
     checked = 0
     for statement in ast.parse(block).body:
-        promise = ARROW.search(lines[statement.end_lineno - 1])
+        documented = ARROW.search(lines[statement.end_lineno - 1])
         module = ast.Module([statement], [])
-        if promise is None:
+        if documented is None:
             exec(compile(module, PAGE.name, "exec"), names)
             continue
         assert isinstance(statement, ast.Expr), lines[statement.lineno - 1]
         expression = compile(ast.Expression(statement.value), PAGE.name, "eval")
-        assert repr(eval(expression, names)) == promise[1], ast.unparse(statement)
+        assert repr(eval(expression, names)) == documented[1], ast.unparse(statement)
         checked += 1
     return checked
 
 
-def test_every_example_gives_what_the_page_says(fresh_server):
+def test_every_example_returns_the_documented_result(fresh_server):
     names = {}
     imports = re.search(r"(?m)^    (from loki_py.client .*)$", PAGE.read_text())
     exec(imports[1], names)

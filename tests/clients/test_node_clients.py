@@ -1,11 +1,11 @@
-"""Log transports of Node.js, unchanged: what each sent is what comes back."""
+"""Unmodified Node.js log transports: queries return exactly what each one sent."""
 
 import pytest
 from clients.conftest import MESSAGES
 
 
 def test_pino_loki(run_node, stored, app):
-    """Batches from its worker thread, labels of properties, structured metadata."""
+    """Covers batches from its worker thread, properties as labels, and metadata."""
     run_node("pino")
 
     entries = stored(f'{{app="{app}"}}')

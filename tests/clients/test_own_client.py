@@ -1,4 +1,4 @@
-"""The client of this package against a store that runs, stops and comes back."""
+"""This package's client against a store that runs, stops and restarts."""
 
 import asyncio
 import logging
@@ -22,7 +22,7 @@ def client(server):
         yield client
 
 
-def test_every_text_comes_back_as_it_was_pushed(client, app):
+def test_every_line_is_returned_as_it_was_pushed(client, app):
     entries = [
         Entry({"app": app}, message, time.time_ns() + number, {"number": str(number)})
         for number, message in enumerate(MESSAGES)
@@ -38,8 +38,8 @@ def test_every_text_comes_back_as_it_was_pushed(client, app):
 
 
 @pytest.mark.parametrize("direction", ["forward", "backward"])
-def test_pages_lose_and_double_nothing_where_times_are_equal(client, app, direction):
-    """Groups of 7 entries share a nanosecond, pages have 10: no edge is clean."""
+def test_paging_over_equal_timestamps_returns_each_entry_once(client, app, direction):
+    """Groups of 7 entries share a timestamp and pages have 10, so pages cut groups."""
     now_ns = time.time_ns()
     lines = [f"line {number:04}" for number in range(1000)]
     times = [now_ns + number // 7 for number in range(1000)]
@@ -64,7 +64,7 @@ def test_pushing_again_stores_nothing_twice(client, app):
 
 
 def test_a_handler_outlives_an_outage_of_the_store(fresh_server):
-    """What is logged while the store is away is delivered when it is back."""
+    """Records logged while the store is down are delivered after it restarts."""
     handler = LokiHandler(
         fresh_server.url, {"app": "shop"}, bounds=Bounds(batch_s=0.05)
     )
@@ -90,7 +90,7 @@ def test_a_handler_outlives_an_outage_of_the_store(fresh_server):
     assert handler.counts.dropped == 0
 
 
-def test_logging_does_not_wait_for_a_store_that_is_away(capsys, monkeypatch):
+def test_logging_does_not_block_while_the_store_is_unreachable(capsys, monkeypatch):
     """All records are logged while the first attempt to connect still hangs."""
     logged, connect, in_time = threading.Event(), socket.socket.connect, []
 
@@ -113,8 +113,8 @@ def test_logging_does_not_wait_for_a_store_that_is_away(capsys, monkeypatch):
     assert "no response from http://127.0.0.1:1" in capsys.readouterr().err
 
 
-async def test_a_tail_follows_what_is_pushed(client, app):
-    """First what is there, then what comes, in order, with labels and metadata."""
+async def test_tail_yields_stored_entries_and_then_new_ones(client, app):
+    """They arrive in order, with labels and metadata."""
     client.push([Entry({"app": app}, "before", metadata={"trace": "t1"})])
     found = []
 
@@ -136,8 +136,8 @@ async def test_a_tail_follows_what_is_pushed(client, app):
     assert "trace" not in found[0].labels
 
 
-async def test_a_tail_goes_on_after_the_store_was_killed(fresh_server):
-    """Nothing is missing and nothing comes twice, whatever happens in between."""
+async def test_tail_resumes_after_the_store_was_killed(fresh_server):
+    """No line is missing or duplicated across the restart."""
     lines = [f"line {number}" for number in range(400)]
 
     def write_and_restart(client):
@@ -153,7 +153,7 @@ async def test_a_tail_goes_on_after_the_store_was_killed(fresh_server):
         client.push([Entry({"app": "shop"}, lines[0])])
         async with asyncio.timeout(WAIT_S_MAX), client.tail('{app="shop"}') as tail:
             async for entry in tail:
-                if not found:  # of lines before it connects, a tail shows only `limit`
+                if not found:  # a tail shows only `limit` lines from before it connects
                     writer.start()
                 found.append(entry.line)
                 if found[-1] == lines[-1]:

@@ -1,4 +1,4 @@
-"""Log handlers of Python, unchanged: what each sent is what comes back."""
+"""Unmodified Python log handlers: queries return exactly what each one sent."""
 
 import json
 
@@ -46,7 +46,7 @@ def test_opentelemetry_sdk(run_python, server, stored, app, program, compression
 
 @pytest.mark.parametrize("version", ["0", "1"])
 def test_python_logging_loki(run_python, stored, app, version):
-    """The pushes of today, and those of Loki before 0.4."""
+    """Covers the current push format and the format of Loki before 0.4."""
     run_python("logging_loki_queue", version)
 
     entries = stored(f'{{app="{app}"}}')
@@ -78,7 +78,7 @@ def test_loki_logger_handler(run_python, stored, app, compression):
 
 
 def test_the_handler_of_this_package(run_python, stored, app):
-    """What was logged just before the program ended is there as well."""
+    """Records logged just before the program exits are delivered too."""
     done = run_python("own_handler")
 
     assert done.stderr == ""

@@ -1,4 +1,4 @@
-"""The nginx configuration of docs/clients.md, before a real store."""
+"""The nginx configuration of docs/clients.md, in front of a real store."""
 
 import json
 import ssl
@@ -16,7 +16,7 @@ from bench.server import Server
 CONFIG = (Path(__file__).parent / "nginx.conf").read_text()
 
 
-def test_users_push_query_and_tail_as_their_own_tenant_and_administer_nothing(tmp_path):
+def test_proxy_confines_users_to_their_tenant_and_blocks_admin_routes(tmp_path):
     authority, port = Authority(tmp_path), free_port()
     certificate, key = authority.issue("proxy")
     (tmp_path / "users").write_text("team-a:{PLAIN}secret\nteam-b:{PLAIN}secret\n")

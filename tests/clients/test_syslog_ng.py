@@ -1,4 +1,4 @@
-"""syslog-ng of Debian posting to the push API: what it took is what comes back."""
+"""Debian's syslog-ng posts to the push API: queries return every message it got."""
 
 import contextlib
 import os
@@ -33,9 +33,9 @@ def running(program, folder, settings):
         f"--control={folder / 'control'}",
     ]
     log = folder / "log"
-    with log.open("wb") as said:
+    with log.open("wb") as output:
         process = subprocess.Popen(
-            command, env={**os.environ, **settings}, stdout=said, stderr=said
+            command, env={**os.environ, **settings}, stdout=output, stderr=output
         )
     try:
         yield process, log
@@ -57,7 +57,7 @@ def connected(port, process, log):
 
 
 def frame_of(number, message, *, at_ns):
-    """Return one RFC 5424 message with its length before it (RFC 6587)."""
+    """Return one RFC 5424 message with a length prefix (RFC 6587)."""
     severity = WARNING if number % 2 else INFO
     at = datetime.fromtimestamp(at_ns / 1e9, UTC).isoformat(timespec="microseconds")
     text = f"<{FACILITY_USER | severity}>1 {at} web-1 shop 42 ID{number} - {message}"

@@ -1,4 +1,4 @@
-"""Query parameters to plans, results to the JSON that a client would see."""
+"""Convert query parameters to plans, and results to the JSON that a client sees."""
 
 import re
 from decimal import Decimal
@@ -14,11 +14,11 @@ POINTS_MAX = 11_000
 UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "ms": 0.001}
 
 
-def answer(whole, fragment_source_of, path, params):
+def answer(batch, fragment_source_of, path, params):
     """Return (status, body) of a query."""
     try:
         result = run(
-            planned(path, params), lambda scan: fragment_source_of(whole, scan)
+            planned(path, params), lambda scan: fragment_source_of(batch, scan)
         )
     except RequestRejected as error:
         return error.status, str(error)

@@ -1,4 +1,4 @@
-"""The corpus read naively: push bodies to batches, cases to requests."""
+"""A naive reader of the corpus: push bodies become batches, cases become requests."""
 
 import json
 import re
@@ -14,7 +14,7 @@ from loki_py.scan.fragments import BatchFragment
 
 HERE = Path(__file__).parent
 MORE = HERE / "more"
-"""The second corpus: odd data, and questions that were found by comparing."""
+"""The second corpus: unusual data, and queries found by differential testing."""
 
 SERVICE_NAME_FROM = (
     "service", "app", "application", "app_name", "name", "app_kubernetes_io_name",
@@ -26,7 +26,7 @@ LEVEL_FIELDS = (
     "SeverityText", "lvl", "LVL", "Lvl", "severity_text", "Severity_Text",
     "SEVERITY_TEXT",
 )  # fmt: skip
-NORMAL = {
+NORMALIZED_LEVELS = {
     "trace": "trace", "trc": "trace", "debug": "debug", "dbg": "debug",
     "info": "info", "inf": "info", "information": "info", "warn": "warn",
     "wrn": "warn", "warning": "warn", "error": "error", "err": "error",
@@ -79,16 +79,16 @@ def with_service_name(labels):
 def level(labels, line, metadata):
     if "detected_level" in metadata:
         found = metadata["detected_level"]
-        return NORMAL.get(found.lower(), found)
+        return NORMALIZED_LEVELS.get(found.lower(), found)
     for source in (labels, metadata):
         for name in LEVEL_FIELDS:
             if name in source:
-                return NORMAL.get(source[name].lower(), source[name])
+                return NORMALIZED_LEVELS.get(source[name].lower(), source[name])
     value = json_level(line) if is_object(line) else logfmt_level(line)
-    if value and NORMAL.get(value.lower()):
-        return NORMAL[value.lower()]
+    if value and NORMALIZED_LEVELS.get(value.lower()):
+        return NORMALIZED_LEVELS[value.lower()]
     found = WORDS.search(line.lower())
-    return NORMAL[found[1]] if found else "unknown"
+    return NORMALIZED_LEVELS[found[1]] if found else "unknown"
 
 
 def is_object(line):
@@ -146,13 +146,13 @@ def batch(folder=HERE):
     )
 
 
-def fragment_source_of(whole, scan, *, rows_max=1000):
-    """Return what a reader would find for the scan, in units of some rows."""
-    rows = np.flatnonzero(selected(whole, scan))
-    units = [
-        BatchFragment(whole.take(rows[at : at + rows_max]))
+def fragment_source_of(corpus_batch, scan, *, rows_max=1000):
+    """Return the rows that match the scan, as fragments of at most `rows_max` rows."""
+    rows = np.flatnonzero(selected(corpus_batch, scan))
+    fragments = [
+        BatchFragment(corpus_batch.take(rows[at : at + rows_max]))
         for at in range(0, len(rows), rows_max)
     ]
     if scan.newest_first:
-        return sorted(units, key=lambda unit: -unit.max_ns)
-    return sorted(units, key=lambda unit: unit.min_ns)
+        return sorted(fragments, key=lambda fragment: -fragment.max_ns)
+    return sorted(fragments, key=lambda fragment: fragment.min_ns)

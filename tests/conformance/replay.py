@@ -1,14 +1,14 @@
 #!/usr/bin/env python3
-"""Replays recorded answers of the reference implementation against a running server.
+"""Replays recorded responses of the reference implementation against a running server.
 
     replay.py BASE_URL [--cases DIR_OR_FILE ...] [--no-push] [--category NAME] [--show N] [--json FILE] [--tenant ID]
 
-It pushes every file of push/ in order (JSON push bodies; *.otlp.json goes to /otlp/v1/logs), asks each recorded query and
+It pushes every file of push/ in order (JSON push bodies; *.otlp.json goes to /otlp/v1/logs), sends each recorded query and
 compares status and body. Exit status 0 when all agree, 1 otherwise. Standard library only.
 
 Compared: the HTTP status always; on success the whole `data` (without `stats`); streams and series as sets (unless the query
-sorts), values in order, numbers to 1e-7 relative; of volumes the series alone (the reference estimates the bytes, and differently from
-run to run; ours are the true bytes of lines and structured metadata); detected fields and labels without cardinalities; of an error the status alone, with its text counted separately.
+sorts), values in order, numbers to 1e-7 relative; for volumes only the series (the reference estimates the bytes, differently from
+run to run; ours are the true bytes of lines and structured metadata); detected fields and labels without cardinalities; for errors only the status (matching messages are counted separately).
 """
 
 import argparse, json, math, sys, urllib.error, urllib.parse, urllib.request
@@ -141,7 +141,7 @@ def without_estimates(x):
 
 
 def same(expected, got, query="", path=""):
-    """None where they agree, else what differs."""
+    """Return None if the responses agree, else a description of the difference."""
     (es, eb), (gs, gb) = expected, got
     if es != gs:
         return f"status {es} expected, got {gs}: {str(gb)[:200]}"

@@ -1,4 +1,4 @@
-"""Asks recorded steps of an application in this process."""
+"""Send recorded steps to an application that runs in this process."""
 
 import json
 from contextlib import asynccontextmanager
@@ -13,7 +13,7 @@ from loki_py.config.loader import parse_config
 
 @asynccontextmanager
 async def served(folder, overrides, *assignments):
-    """Yield a client of an application of several tenants, with their overrides."""
+    """Yield a client of a multi-tenant application with the given overrides."""
     path = folder / "overrides.yaml"
     path.write_text(overrides)
     common = [
@@ -31,19 +31,19 @@ async def served(folder, overrides, *assignments):
 
 
 async def response_to(client, step, scenario):
-    """Return what came back, with marks for what differs from run to run."""
-    answer = await client.request(
+    """Return the response, with placeholders for values that differ between runs."""
+    response = await client.request(
         step["method"],
-        # Loki can flush one tenant alone.
+        # Loki can flush a single tenant; we flush all.
         scenario.fill(step["path"]).replace("/flush/tenant", "/flush"),
         content=scenario.fill(step.get("body", "")).encode(),
         headers=step.get("headers", {}),
     )
-    scenario.remember_id(answer.headers.get("X-Delete-Request-ID"))
+    scenario.remember_id(response.headers.get("X-Delete-Request-ID"))
     return {
-        "status": answer.status_code,
-        "content_type": answer.headers.get("Content-Type", ""),
-        "response": scenario.mark(answer.text),
+        "status": response.status_code,
+        "content_type": response.headers.get("Content-Type", ""),
+        "response": scenario.mark(response.text),
     }
 
 

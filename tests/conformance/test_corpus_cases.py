@@ -1,4 +1,4 @@
-"""The recorded corpus, answered by the engine alone: parse, plan, run."""
+"""The recorded corpus, evaluated by the engine alone: parse, plan, run."""
 
 import functools
 
@@ -15,7 +15,7 @@ NOT_QUERIES = (
 CASES = [
     case
     for case in corpus.cases(without=NOT_QUERIES)
-    # What was pushed by OTLP is read by the tests of the whole server.
+    # Data pushed by OTLP is covered by the tests of the whole server.
     if "otlp" not in case["params"].get("query", "")
 ]
 
@@ -24,17 +24,17 @@ MORE = list(corpus.cases(corpus.MORE))
 
 
 @functools.cache
-def whole(folder=corpus.HERE):
+def corpus_batch(folder=corpus.HERE):
     return corpus.batch(folder)
 
 
 @pytest.mark.parametrize(
     "case", CASES, ids=lambda case: f"{case['category']}-{case['id']}"
 )
-def test_answer_is_the_recorded_one(case):
+def test_result_matches_the_recording(case):
     """Status, labels, lines and numbers are those of the reference."""
     got = comparison.answer(
-        whole(), corpus.fragment_source_of, case["path"], case["params"]
+        corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
     )
 
     expected = (case["status"], case["body"])
@@ -44,9 +44,9 @@ def test_answer_is_the_recorded_one(case):
 @pytest.mark.parametrize(
     "case", MORE, ids=lambda case: f"{case['category']}-{case['id']}"
 )
-def test_answer_to_odd_data_is_the_recorded_one(case):
-    """Of the second corpus, whose data has escapes, empty values, NaN, equal times."""
-    data = whole(corpus.MORE)
+def test_result_on_unusual_data_matches_the_recording(case):
+    """The second corpus has escapes, empty values, NaN and equal timestamps."""
+    data = corpus_batch(corpus.MORE)
     got = comparison.answer(
         data, corpus.fragment_source_of, case["path"], case["params"]
     )
@@ -55,13 +55,13 @@ def test_answer_to_odd_data_is_the_recorded_one(case):
     assert same(expected, got, case["params"].get("query", ""), case["path"]) is None
 
 
-def test_error_texts_are_the_recorded_ones():
-    """At least 95 % of error texts are byte for byte the reference's."""
+def test_error_messages_match_the_recording():
+    """At least 95 % of the messages equal the reference's byte for byte."""
     wrong = []
     errors = [case for case in CASES if case["status"] >= 400]
     for case in errors:
         got = comparison.answer(
-            whole(), corpus.fragment_source_of, case["path"], case["params"]
+            corpus_batch(), corpus.fragment_source_of, case["path"], case["params"]
         )
         if error_text(case["body"]) != error_text(got[1]):
             wrong.append((case["params"]["query"], error_text(got[1])))

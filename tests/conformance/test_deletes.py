@@ -1,4 +1,4 @@
-"""Loki's recorded answers about deletions and retention, asked of our routes."""
+"""Our routes against Loki's recorded responses for deletions and retention."""
 
 import json
 from pathlib import Path
@@ -31,19 +31,19 @@ async def client(tmp_path):
         yield client
 
 
-def unordered(answer):
-    """Return an answer whose streams come in any order."""
-    content = replay_steps.content(answer["response"])
+def unordered(response):
+    """Return the response with its streams sorted, because their order is arbitrary."""
+    content = replay_steps.content(response["response"])
     if isinstance(content, dict) and isinstance(content.get("data"), dict):
         content["data"]["result"].sort(key=json.dumps)
-    return {**answer, "response": json.dumps(content)}
+    return {**response, "response": json.dumps(content)}
 
 
 @pytest.mark.parametrize(
     "name", ["api", "bounds", "filter-only", "lookback", "retention"]
 )
-async def test_answers_are_those_of_loki(client, name):
-    """Where ours is another on purpose, the step has it as `also`."""
+async def test_responses_match_loki(client, name):
+    """Where our response differs on purpose, the step lists it under `also`."""
     scenario, steps = steps_in(STEPS / f"{name}.jsonl")
     for number, step in enumerate(steps, 1):
         got = await response_to(client, step, scenario)

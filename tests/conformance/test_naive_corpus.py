@@ -12,9 +12,9 @@ from loki_py.logql import ast
 from loki_py.logql.parser import parse
 
 WRONG_RATIO_MAX = 0.05
-"""It has no words for errors of values, and orders no ties across streams."""
+"""It has no messages for invalid values, and does not order ties across streams."""
 
-REFUSED_BEFORE = (
+REJECTED_BEFORE_EVALUATION = (
     "parse error",
     "log queries are not supported",
     "maximum number of series",
@@ -24,7 +24,7 @@ REFUSED_BEFORE = (
 )
 
 
-def leaf_spec_of(path, params):
+def query_case_of(path, params):
     expr = parse(params["query"])
     if path.endswith("/query"):
         return QueryCase(expr, 0, int(params["time"]), instant=True)
@@ -41,51 +41,52 @@ def leaf_spec_of(path, params):
     )
 
 
-def body_of(question, found):
+def body_of(query_case, found):
     """Return the JSON that a client would see."""
     if isinstance(found, float):
-        value = [question.end_ns / 1e9, comparison.number(found)]
+        value = [query_case.end_ns / 1e9, comparison.number(found)]
         return {"resultType": "scalar", "result": value}
     result = []
     for labels, value in found.items():
         name = {"metric": dict(labels)}
-        if isinstance(question.expr, ast.LogQuery):
+        if isinstance(query_case.expr, ast.LogQuery):
             values = [[str(when), line] for when, line in value]
             result.append({"stream": dict(labels), "values": values})
-        elif question.instant:
-            point = [question.end_ns / 1e9, comparison.number(value)]
+        elif query_case.instant:
+            point = [query_case.end_ns / 1e9, comparison.number(value)]
             result.append({**name, "value": point})
         else:
             points = [[t / 1e9, comparison.number(v)] for t, v in value.items()]
             result.append({**name, "values": points})
-    kind = "vector" if question.instant else "matrix"
-    kind = "streams" if isinstance(question.expr, ast.LogQuery) else kind
+    kind = "vector" if query_case.instant else "matrix"
+    kind = "streams" if isinstance(query_case.expr, ast.LogQuery) else kind
     return {"resultType": kind, "result": result}
 
 
 @pytest.mark.nightly
 @pytest.mark.timeout(3600)
-def test_naive_answers_are_the_recorded_ones():
-    """What line by line reading answers is what the reference answered."""
+def test_naive_results_match_the_recording():
+    """Evaluating line by line gives the same results as the reference."""
     entries = [Entry(*entry) for entry in corpus.entries()]
-    asked = [
+    cases = [
         case
         for case in CASES
-        if case["status"] < 400 or not str(case["body"]).startswith(REFUSED_BEFORE)
+        if case["status"] < 400
+        or not str(case["body"]).startswith(REJECTED_BEFORE_EVALUATION)
     ]
     wrong = []
-    for case in asked:
-        question = leaf_spec_of(case["path"], case["params"])
+    for case in cases:
+        query_case = query_case_of(case["path"], case["params"])
         try:
-            found = body_of(question, answer(question, entries))
+            found = body_of(query_case, answer(query_case, entries))
             got = 200, {"status": "success", "data": found}
         except QueryFailed as error:
             got = 400, str(error)
         query = case["params"]["query"]
-        # The reference's status for matching that is not unique is 500.
+        # The reference returns 500 if a vector match is not unique.
         expected = min(case["status"], 400), case["body"]
         difference = same(expected, got, query, case["path"])
         if difference is not None:
             wrong.append((query, difference))
 
-    assert len(wrong) <= len(asked) * WRONG_RATIO_MAX, wrong
+    assert len(wrong) <= len(cases) * WRONG_RATIO_MAX, wrong

@@ -1,8 +1,8 @@
-"""Loki's recorded answers about rules, asked of our routes.
+"""Our routes against Loki's recorded responses for rules.
 
-Where ours is another on purpose, the step has it as `also`: a body is read whatever its
-type is, groups can be replaced at the limit of groups, GET routes answer HEAD, and
-`keep_firing_for` is kept.
+Where our response differs on purpose, the step lists it under `also`: we parse a body
+of any content type, allow replacing a group at the limit of groups, support HEAD on GET
+routes, and store `keep_firing_for`.
 """
 
 import asyncio
@@ -27,11 +27,11 @@ async def client(tmp_path):
 
 
 async def differences(client, name):
-    """Return which steps of a scenario are answered otherwise."""
+    """Return the steps of a scenario whose responses differ from the recording."""
     scenario, steps = steps_in(STEPS / f"{name}.jsonl")
     found = []
     for number, step in enumerate(steps, 1):
-        # What takes effect with an evaluation is asked until it has.
+        # Retry steps whose response depends on the next rule evaluation.
         for _ in range(1 + int(step.get("within_s", 0) / 0.2)):
             got = await response_to(client, step, scenario)
             wrong = replay_steps.differences(step, got, exact=False)
@@ -42,7 +42,7 @@ async def differences(client, name):
     return found
 
 
-async def test_groups_are_kept_and_told_as_by_loki(client):
+async def test_rule_groups_are_stored_and_listed_as_in_loki(client):
     names = [path.stem for path in STEPS.glob("*.jsonl") if path.stem not in EVALUATED]
 
     assert len(names) == 8
@@ -50,7 +50,7 @@ async def test_groups_are_kept_and_told_as_by_loki(client):
 
 
 @pytest.mark.slow
-async def test_evaluated_rules_are_told_as_by_loki(client):
+async def test_evaluated_rules_are_reported_as_in_loki(client):
     found = await asyncio.gather(*(differences(client, name) for name in EVALUATED))
 
     assert found == [[]] * len(EVALUATED)

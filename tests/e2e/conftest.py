@@ -1,4 +1,4 @@
-"""Everything here starts real processes: marked slow, with time to do so."""
+"""These tests start real processes, so they are marked slow and get a long timeout."""
 
 from pathlib import Path
 

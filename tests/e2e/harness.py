@@ -1,6 +1,6 @@
-"""Push to and ask a real server over plain HTTP, and write from several threads.
+"""Push to and query a real server over plain HTTP, and write from several threads.
 
-No client library stands between: what the server sent is what a test sees.
+No client library is used, so a test sees exactly what the server sent.
 """
 
 import http.client
@@ -26,7 +26,7 @@ WRITERS = 4
 
 @dataclass(frozen=True)
 class Response:
-    """What came back."""
+    """An HTTP response."""
 
     status: int
     body: bytes
@@ -37,13 +37,13 @@ class Response:
         return self.body.decode()
 
     def data(self):
-        """Return `data` of a successful JSON answer."""
+        """Return `data` of a successful JSON response."""
         assert self.status == 200, self
         return json.loads(self.body)["data"]
 
 
 class Api:
-    """The HTTP API of one server, over one connection that is kept."""
+    """The HTTP API of one server, over one persistent connection."""
 
     def __init__(self, port: int, tenant: str | None = None) -> None:
         self._connection = http.client.HTTPConnection(
@@ -62,7 +62,7 @@ class Api:
     ) -> Response:
         """Send one request.
 
-        Raises: OSError, HTTPException where the server goes away; the next
+        Raises: OSError, HTTPException if the server disconnects; the next
             request opens a new connection.
         """
         target = path
@@ -72,8 +72,10 @@ class Api:
         sent |= headers or {}
         try:
             self._connection.request(method, target, body=body, headers=sent)
-            answer = self._connection.getresponse()
-            return Response(answer.status, answer.read(), dict(answer.getheaders()))
+            response = self._connection.getresponse()
+            return Response(
+                response.status, response.read(), dict(response.getheaders())
+            )
         except (OSError, http.client.HTTPException):
             self._connection.close()
             raise
@@ -91,33 +93,33 @@ class Api:
         )
 
     def flush(self) -> None:
-        answer = self.request("POST", "/flush")
-        assert answer.status in {200, 204}, answer
+        response = self.request("POST", "/flush")
+        assert response.status in {200, 204}, response
 
     def query_range(self, query, **params) -> Response:
         return self.get("/loki/api/v1/query_range", query=query, **params)
 
     def lines(self, query, *, start_ns, end_ns, limit=LINES_MAX):
         """Return the (timestamp ns, line) pairs of all streams, oldest first."""
-        answer = self.query_range(
+        response = self.query_range(
             query, start=start_ns, end=end_ns, limit=limit, direction="forward"
         )
         found = sorted(
             (int(ns), line)
-            for stream in answer.data()["result"]
+            for stream in response.data()["result"]
             for ns, line in stream["values"]
         )
-        # As many as the limit may not be all: nothing would be known of the others.
+        # A result that reaches the default limit may be truncated.
         assert len(found) < limit or limit < LINES_MAX
         return found
 
     def total(self, query, **params) -> float:
-        """Return the sum of an instant metric query's values; 0 where none."""
-        answer = self.get("/loki/api/v1/query", query=query, **params)
-        return sum(float(sample["value"][1]) for sample in answer.data()["result"])
+        """Return the sum of an instant metric query's values; 0 if there are none."""
+        response = self.get("/loki/api/v1/query", query=query, **params)
+        return sum(float(sample["value"][1]) for sample in response.data()["result"])
 
     def metric(self, name: str) -> float:
-        """Return the sum of a metric over its label sets; 0 where it is missing."""
+        """Return the sum of a metric over its label sets; 0 if it is missing."""
         total = 0.0
         for line in self.get("/metrics").text.splitlines():
             series, _, value = line.rpartition(" ")
@@ -136,7 +138,7 @@ def push_body(streams):
 
 
 def until(fact: Callable[[], object], *, seconds: float = 30):
-    """Return what `fact` returns once it is true; fail when it stays false."""
+    """Poll `fact` until its result is true and return it; fail on a timeout."""
     deadline = time.monotonic() + seconds
     while True:
         found = fact()
@@ -148,12 +150,12 @@ def until(fact: Callable[[], object], *, seconds: float = 30):
 
 @dataclass
 class Ledger:
-    """What was pushed, and what was promised.
+    """A record of the entries that were pushed and acknowledged.
 
     Attributes:
         sent: every (timestamp ns, line) that was ever sent.
-        acked: those that were answered 204.
-        refused: statuses of answers that were not 204.
+        acked: the entries whose push returned 204.
+        refused: counts of the other response statuses.
     """
 
     sent: set[tuple[int, str]] = field(default_factory=set)
@@ -161,9 +163,9 @@ class Ledger:
     refused: Counter[int] = field(default_factory=Counter)
 
     def check(self, found: list[tuple[int, str]]) -> None:
-        """Fail unless what was acknowledged is found once, and nothing else.
+        """Assert that every acknowledged entry is found once, and no unsent entry is.
 
-        What was sent and not answered may be there or not.
+        Entries that were sent but not acknowledged may be present or absent.
         """
         counts = Counter(found)
         assert [pair for pair, count in counts.items() if count > 1] == []
@@ -172,7 +174,7 @@ class Ledger:
 
 
 class Writers:
-    """Threads that push lines that no other push has, until told to stop."""
+    """Threads that push unique lines until they are stopped."""
 
     def __init__(self, port: int, ledger: Ledger, *, seed: object = 0) -> None:
         self._port = port
@@ -190,7 +192,7 @@ class Writers:
         return self
 
     def join(self) -> "Writers":
-        """Stop, and wait for the answers that are still to come."""
+        """Stop the threads and wait for the outstanding responses."""
         self._stopping.set()
         for thread in self._threads:
             thread.join(RESPONSE_S_MAX)
@@ -205,20 +207,20 @@ class Writers:
                 pairs = {pair for _, found in streams for pair in found}
                 self._ledger.sent.update(pairs)
                 try:
-                    answer = api.push(streams)
+                    response = api.push(streams)
                 except (OSError, http.client.HTTPException):
                     return
-                if answer.status == 204:
+                if response.status == 204:
                     self._ledger.acked.update(pairs)
                 else:
-                    self._ledger.refused[answer.status] += 1
+                    self._ledger.refused[response.status] += 1
 
 
-ODD_PIECES = ("", "ü€😀", '"quoted\\"', "\t\r\n", "\x00\x1f", "{a=b}", " ", "<&>")
+ODD_STRINGS = ("", "ü€😀", '"quoted\\"', "\t\r\n", "\x00\x1f", "{a=b}", " ", "<&>")
 
 
 def _random_streams(rng: random.Random, writer: int):
-    """Return one push of a few streams; every line in it is unlike any other."""
+    """Return one push of a few streams; every line is unique."""
     now_ns = time.time_ns()
     streams = []
     for number in range(rng.randint(1, 3)):
@@ -227,7 +229,7 @@ def _random_streams(rng: random.Random, writer: int):
             (
                 now_ns + position,
                 f"{writer}/{number}/{position} {rng.getrandbits(64):016x} "
-                + rng.choice(ODD_PIECES) * rng.randint(0, 40),
+                + rng.choice(ODD_STRINGS) * rng.randint(0, 40),
             )
             for position in range(rng.randint(1, 50))
         ]

@@ -1,11 +1,11 @@
-"""Write a small data directory with the program of this checkout, and its answers.
+"""Write a small data directory with this checkout, and record its query results.
 
     cd tests/e2e && PYTHONPATH=../.. ../../.venv/bin/python stored.py NAME
 
 The archive `tests/stored/NAME.tar.gz` has every kind of file that a single process
 keeps: packs, index files, flush records, patterns, block files that were not flushed,
-and a write-ahead log that a kill left behind; `answers.json` in it has what the program
-said about them. `stored_formats.py` writes archives that also have the later formats.
+and a write-ahead log that a kill left behind; `results_file.json` in it has the query
+results. `stored_formats.py` writes archives that also have the later formats.
 """
 
 import json
@@ -50,14 +50,14 @@ def push(server, part):
         with Api(server.port, tenant) as api:
             body = json.dumps({"streams": streams_of(part)}).encode()
             headers = {"Content-Type": "application/json"}
-            answer = api.request(
+            response = api.request(
                 "POST", "/loki/api/v1/push", body=body, headers=headers
             )
-            assert answer.status == 204, answer
+            assert response.status == 204, response
 
 
-def questions():
-    """Return (path, parameters) of what is asked of every tenant."""
+def requests():
+    """Return (path, parameters) of the requests that are sent for every tenant."""
     span = {"start": START_NS, "end": START_NS + 3600 * NS_PER_S}
     ranged = "/loki/api/v1/query_range"
     newest = {**span, "limit": 5000, "direction": "backward"}
@@ -83,11 +83,11 @@ def questions():
 
 
 def responses_of(server):
-    """Return what the server says to all questions, without its statistics."""
+    """Return the results of all requests, without statistics."""
     found = {}
     for tenant in TENANTS:
         with Api(server.port, tenant) as api:
-            for path, params in questions():
+            for path, params in requests():
                 data = api.get(path, **params).data()
                 rows = data["result"] if isinstance(data, dict) else data
                 rows.sort(key=json.dumps)
@@ -107,12 +107,12 @@ def write(name):
         server.settings["ingester.head_max_age"] = "1h"
         server.start()
         push(server, 2)
-        answers = server.directory / "answers.json"
-        answers.write_text(json.dumps(responses_of(server)), encoding="utf-8")
+        results_file = server.directory / "answers.json"
+        results_file.write_text(json.dumps(responses_of(server)), encoding="utf-8")
         server.kill()
         with tarfile.open(ARCHIVES / f"{name}.tar.gz", "w:gz") as archive:
             archive.add(server.data, arcname="data")
-            archive.add(answers, arcname="answers.json")
+            archive.add(results_file, arcname="answers.json")
 
 
 if __name__ == "__main__":

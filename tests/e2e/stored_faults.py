@@ -114,7 +114,7 @@ def write_packs(server):
 
 
 def write_stale_record(server):
-    """Have the newest block files deleted, while another tenant keeps the oldest."""
+    """Get the newest block files deleted while another tenant retains the oldest."""
     push(server, "quiet", QUIET)
     for entries in HISTORY:
         push(server, "busy", entries)

@@ -123,9 +123,9 @@ def push(server, tenant, start_ns, lines):
 def send(server, tenant, method, path, body=None, **params):
     headers = {"Content-Type": "application/json"}
     with Api(server.port, tenant) as api:
-        answer = api.request(method, path, body=body, headers=headers, params=params)
-    assert 200 <= answer.status < 300, answer
-    return answer
+        response = api.request(method, path, body=body, headers=headers, params=params)
+    assert 200 <= response.status < 300, response
+    return response
 
 
 def compact(server):
@@ -142,7 +142,7 @@ def delete_requests(server, tenant):
 
 
 def requests():
-    """Return (path, parameters) of what is requested of every tenant."""
+    """Return (path, parameters) of the requests that are sent for every tenant."""
     span = {"start": START_NS, "end": END_NS}
     logs = [
         '{app=~".+"}',
@@ -223,7 +223,7 @@ def write_flushed(server, clock):
 
 
 def write_unflushed(server, clock):
-    """Leave a hot tier, a block file that is not flushed, a WAL, and the ruler's."""
+    """Leave a hot tier, an unflushed block file, a WAL, and the ruler's files."""
     server.settings["ingester.hot_tier_size"] = "2GB"
     server.restart()
     push(server, "shop", START_NS + 34 * HOUR_NS, 100)

@@ -31,7 +31,7 @@ def test_smallest_accepted_limit_is_enough_to_push_query_and_merge():
             assert api.total(query) == 20_000
 
 
-def test_smaller_limit_is_refused_with_what_is_needed():
+def test_smaller_limit_is_rejected_with_the_required_size():
     needs = r"ulimit -v .* is 921600 KiB, but the server needs \d+ KiB"
     with limited(900 << 20) as server, pytest.raises(RuntimeError, match=needs):
         server.start()

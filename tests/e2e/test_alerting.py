@@ -1,6 +1,6 @@
-"""A line goes in, an alert comes out: with a real Alertmanager and a real Prometheus.
+"""From a pushed line to an alert, with a real Alertmanager and a real Prometheus.
 
-Everything is killed once and comes back.
+Every process is killed and restarted once.
 """
 
 import time
@@ -59,7 +59,7 @@ def server(folder, alertmanager, prometheus):
 
 
 class Rules:
-    """Puts groups where the server finds them."""
+    """Writes rule groups directly to the server's object store."""
 
     def __init__(self, server):
         store = FilesystemStore(server.data / "chunks")
@@ -81,11 +81,11 @@ def rules(server):
 
 def push(server, line, app="shop"):
     with Api(server.port) as api:
-        answer = api.push([({"app": app}, [(time.time_ns(), line)])])
-        assert answer.status == 204
+        response = api.push([({"app": app}, [(time.time_ns(), line)])])
+        assert response.status == 204
 
 
-def test_line_makes_an_alert_that_is_resolved_later(server, rules, alertmanager):
+def test_line_fires_an_alert_that_resolves_later(server, rules, alertmanager):
     rules.put(
         "errors",
         Rule(
@@ -117,14 +117,12 @@ def test_recorded_series_are_in_prometheus(server, rules, prometheus):
     assert found == {'{"__name__": "app:lines", "app": "pay"}': 1.0}
 
     rules.delete("lines")
-    # Its end is told: nobody waits five minutes.
+    # The series is marked stale, so it ends before the five-minute lookback does.
     until(lambda: not prometheus.series("app:lines"))
 
 
-def test_nothing_is_lost_while_something_is_killed(
-    server, rules, alertmanager, prometheus
-):
-    """First the server, between two evaluations; then who listens to it."""
+def test_alerts_and_samples_survive_kills(server, rules, alertmanager, prometheus):
+    """The server is killed between two evaluations, then both of its receivers."""
     rules.put(
         "kept",
         Rule(alert="Kept", expr="vector(1)", for_ns=2 * NS_PER_S),
@@ -150,7 +148,7 @@ def test_nothing_is_lost_while_something_is_killed(
         until(lambda: prometheus.series("clock"))
         refused = "loki_ruler_wal_prometheus_remote_storage_samples_failed_total"
         assert api.metric(refused) == 0
-    # The alert has gone on all the time, without another `for`, under one name.
+    # The alert stayed active throughout, as one series, without a second `for`.
     assert list(prometheus.series(since).values()) == [before]
     assert set(prometheus.points(since)) == {before}
     assert (

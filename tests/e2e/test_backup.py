@@ -1,4 +1,4 @@
-"""A copy of a running store's files, in the order that the manual says, is a backup."""
+"""Copying a running store's files in the documented order gives a valid backup."""
 
 import subprocess
 import time
@@ -9,15 +9,15 @@ from harness import Api, Ledger, Server, Writers, until
 from test_kill import BUSY, everything
 
 PARTS = ("wal", "blocks", "chunks")
-"""As in docs/one-process.md: where entries go next is copied later."""
+"""The order of docs/one-process.md, which is the order in which entries move."""
 ACKED_MIN = 5_000
 
 
 def copy(server, target: Path, *, flushed_after: str) -> None:
-    """Copy part after part; after one of them everything moves on to the next."""
+    """Copy the folders in order, and flush after copying `flushed_after`."""
     target.mkdir()
     for part in PARTS:
-        # A file that goes away meanwhile is in a later part; cp says so and goes on.
+        # If a file vanishes, its entries are in a later folder; cp warns and continues.
         subprocess.run(["cp", "-a", server.data / part, target], check=False)
         if part == flushed_after:
             with Api(server.port) as api:
@@ -25,8 +25,8 @@ def copy(server, target: Path, *, flushed_after: str) -> None:
 
 
 @pytest.mark.parametrize("flushed_after", PARTS[:2])
-def test_copy_of_a_busy_store_has_every_line_acknowledged(tmp_path, flushed_after):
-    """While heads are cut, blocks flushed and both deleted."""
+def test_copy_of_a_busy_store_has_every_acknowledged_line(tmp_path, flushed_after):
+    """During the copy, heads are cut, blocks are flushed, and files are deleted."""
     start_ns = time.time_ns()
     ledger = Ledger()
     with Server(BUSY) as server:

@@ -1,6 +1,6 @@
-"""Bad pushes: Loki's status and text, nothing stored, the server unharmed.
+"""Bad pushes get Loki's status and message, store nothing and do not harm the server.
 
-Source of texts: Loki 65e30f8488, pkg/loghttp/push, pkg/validation, observed.
+Source of the messages: Loki 65e30f8488, pkg/loghttp/push, pkg/validation, observed.
 """
 
 import gzip
@@ -46,7 +46,7 @@ def api(server, request):
 
 
 def check_nothing_stored(api):
-    """A good line goes in, and it is the only one that comes out."""
+    """Push a valid line and assert that it is the only one stored."""
     stored = api.push([({"good": "1"}, [(NOW_NS, "good")])])
     found = api.lines(
         '{service_name=~".+"}', start_ns=NOW_NS - 10**16, end_ns=NOW_NS + 10**15
@@ -86,20 +86,22 @@ NOT_PUSHES = {
 
 
 @pytest.mark.parametrize("body", NOT_PUSHES.values(), ids=NOT_PUSHES)
-def test_what_is_not_a_push_is_refused(api, body):
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+def test_malformed_json_push_is_refused(api, body):
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 400, answer
-    assert answer.text.endswith("\n")
+    assert response.status == 400, response
+    assert response.text.endswith("\n")
     check_nothing_stored(api)
 
 
 @pytest.mark.parametrize("body", [b"{}", b'{"streams":[]}'])
 def test_push_without_streams_is_refused(api, body):
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 422, answer
-    assert answer.text == "error at least one valid stream is required for ingestion\n"
+    assert response.status == 422, response
+    assert (
+        response.text == "error at least one valid stream is required for ingestion\n"
+    )
 
 
 BAD_TIMESTAMPS = {
@@ -129,9 +131,9 @@ BAD_TIMESTAMPS = {
 def test_timestamp_that_is_not_whole_nanoseconds_is_refused(api, timestamp):
     body = json.dumps(stream([timestamp, "x"])).encode()
 
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 400, answer
+    assert response.status == 400, response
     check_nothing_stored(api)
 
 
@@ -140,9 +142,9 @@ def test_one_bad_timestamp_among_good_ones_refuses_all(api):
     values[1234][0] = "12a4567890123456789"
     body = {"streams": [{"stream": {"app": "a"}, "values": values}]}
 
-    answer = api.request("POST", PUSH, body=json.dumps(body).encode(), headers=JSON)
+    response = api.request("POST", PUSH, body=json.dumps(body).encode(), headers=JSON)
 
-    assert answer.status == 400, answer
+    assert response.status == 400, response
     check_nothing_stored(api)
 
 
@@ -156,12 +158,12 @@ BAD_METADATA = {
 
 
 @pytest.mark.parametrize("metadata", BAD_METADATA.values(), ids=BAD_METADATA)
-def test_metadata_that_is_not_text_to_text_is_refused(api, metadata):
+def test_metadata_that_is_not_a_string_map_is_refused(api, metadata):
     body = json.dumps(stream([str(NOW_NS), "x", metadata])).encode()
 
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 400, answer
+    assert response.status == 400, response
     check_nothing_stored(api)
 
 
@@ -218,18 +220,18 @@ REFUSED_ENTRIES = {
     ("labels", "entry", "text"), REFUSED_ENTRIES.values(), ids=REFUSED_ENTRIES
 )
 def test_entry_that_breaks_a_rule_is_refused(api, labels, entry, text):
-    answer = api.push([(labels, [entry])])
+    response = api.push([(labels, [entry])])
 
-    assert answer.status == 400, answer
-    assert text in answer.text
+    assert response.status == 400, response
+    assert text in response.text
     check_nothing_stored(api)
 
 
 def test_good_entries_beside_a_refused_one_are_stored(api):
-    answer = api.push([({"app": "a"}, [(NOW_NS, "x" * 300_000), (NOW_NS, "kept")])])
+    response = api.push([({"app": "a"}, [(NOW_NS, "x" * 300_000), (NOW_NS, "kept")])])
     found = api.lines('{app="a"}', start_ns=NOW_NS, end_ns=NOW_NS + 1)
 
-    assert answer.status == 400
+    assert response.status == 400
     assert found == [(NOW_NS, "kept")]
 
 
@@ -245,63 +247,63 @@ BAD_TENANTS = {
 
 
 @pytest.mark.parametrize(("tenant", "text"), BAD_TENANTS.items())
-def test_tenant_that_may_not_be_is_refused(server, tenant, text):
+def test_invalid_tenant_id_is_refused(server, tenant, text):
     files = set(server.data.rglob("*"))
     with Api(server.port, tenant) as api:
-        answer = api.push([({"app": "a"}, [(NOW_NS, "x")])])
+        response = api.push([({"app": "a"}, [(NOW_NS, "x")])])
 
-    assert answer.status == 400, answer
-    assert answer.text == f"{text}\n"
+    assert response.status == 400, response
+    assert response.text == f"{text}\n"
     assert set(server.data.rglob("*")) == files
 
 
 @pytest.mark.parametrize("path", [PUSH, "/api/prom/push"])
 def test_missing_tenant_is_refused(server, path):
     with Api(server.port) as api:
-        answer = api.request("POST", path, body=b"{}", headers=JSON)
+        response = api.request("POST", path, body=b"{}", headers=JSON)
 
-    assert (answer.status, answer.text) == (401, "no org id\n")
+    assert (response.status, response.text) == (401, "no org id\n")
 
 
 # Encodings and sizes
 
 
 def json_of(count_bytes):
-    """Return a valid push body with one label value of this many bytes."""
+    """Return a valid push body with one line of this many bytes."""
     return json.dumps(stream([str(NOW_NS), "x" * count_bytes])).encode()
 
 
 def test_body_over_its_limit_is_refused(api):
     body = json_of(BODY_BYTES_MAX)
 
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 413, answer
-    assert answer.text.startswith("request body too large: ")
-    assert answer.text.endswith(f" bytes, limit: {BODY_BYTES_MAX} bytes\n")
+    assert response.status == 413, response
+    assert response.text.startswith("request body too large: ")
+    assert response.text.endswith(f" bytes, limit: {BODY_BYTES_MAX} bytes\n")
     check_nothing_stored(api)
 
 
 def test_chunked_body_over_its_limit_is_refused(server):
-    """Without a Content-Length the limit holds while the body comes in."""
+    """Without a Content-Length the limit is enforced while the body is received."""
     import socket
 
     head = (
         f"POST {PUSH} HTTP/1.1\r\nHost: x\r\nX-Scope-OrgID: chunked\r\n"
         "Content-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
     )
-    piece = b"%x\r\n%b\r\n" % (MIB, b" " * MIB)
+    chunk = b"%x\r\n%b\r\n" % (MIB, b" " * MIB)
     with socket.create_connection(("127.0.0.1", server.port), timeout=20) as client:
         client.sendall(head.encode())
         try:
             for _ in range(1000):
-                client.sendall(piece)
+                client.sendall(chunk)
             client.sendall(b"0\r\n\r\n")
         except OSError:
-            pass  # refused while we still sent
-        answer = client.recv(65_536)
+            pass  # refused while we were still sending
+        response = client.recv(65_536)
 
-    assert answer.startswith(b"HTTP/1.1 413 ")
+    assert response.startswith(b"HTTP/1.1 413 ")
     assert memory_of(server.pid)["resident_mib"] < 1000
 
 
@@ -316,20 +318,20 @@ def test_chunked_body_over_its_limit_is_refused(server):
     ],
     ids=["no type", "brotli"],
 )
-def test_unknown_form_of_body_is_refused(api, headers, text):
-    answer = api.request("POST", PUSH, body=json_of(1), headers=headers)
+def test_missing_content_type_or_unknown_encoding_is_refused(api, headers, text):
+    response = api.request("POST", PUSH, body=json_of(1), headers=headers)
 
-    assert (answer.status, answer.text) == (400, text)
+    assert (response.status, response.text) == (400, text)
     check_nothing_stored(api)
 
 
-def test_json_that_says_it_is_text_is_not_snappy(api):
+def test_json_sent_as_text_plain_is_refused_as_corrupt_snappy(api):
     headers = {"Content-Type": "text/plain"}
 
-    answer = api.request("POST", PUSH, body=json_of(1), headers=headers)
+    response = api.request("POST", PUSH, body=json_of(1), headers=headers)
 
-    assert answer.status == 400
-    assert "snappy: corrupt input" in answer.text
+    assert response.status == 400
+    assert "snappy: corrupt input" in response.text
     check_nothing_stored(api)
 
 
@@ -356,12 +358,12 @@ BAD_SNAPPY = {
 
 
 @pytest.mark.parametrize("body", BAD_SNAPPY.values(), ids=BAD_SNAPPY)
-def test_snappy_that_lies_is_refused(server, api, body):
+def test_corrupt_snappy_is_refused_without_a_large_allocation(server, api, body):
     before = memory_of(server.pid)["resident_mib_highest"]
 
-    answer = api.request("POST", PUSH, body=body, headers=SNAPPY)
+    response = api.request("POST", PUSH, body=body, headers=SNAPPY)
 
-    assert answer.status in {400, 413}, answer
+    assert response.status in {400, 413}, response
     assert memory_of(server.pid)["resident_mib_highest"] - before < 100
     check_nothing_stored(api)
 
@@ -392,19 +394,19 @@ BAD_PROTOBUF = {
 
 
 @pytest.mark.parametrize("request_", BAD_PROTOBUF.values(), ids=BAD_PROTOBUF)
-def test_protobuf_that_is_wrong_is_refused(api, request_):
+def test_invalid_protobuf_is_refused(api, request_):
     body = bytes(cramjam.snappy.compress_raw(request_))
 
-    answer = api.request("POST", PUSH, body=body, headers=SNAPPY)
+    response = api.request("POST", PUSH, body=body, headers=SNAPPY)
 
-    assert answer.status == 400, answer
+    assert response.status == 400, response
     check_nothing_stored(api)
 
 
 def zeros(count, compress):
     """Return `count` MiB of spaces, compressed."""
-    piece = b" " * MIB
-    return b"".join(compress.compress(piece) for _ in range(count)) + compress.flush()
+    chunk = b" " * MIB
+    return b"".join(compress.compress(chunk) for _ in range(count)) + compress.flush()
 
 
 BOMB_MIB = 1024
@@ -422,14 +424,14 @@ def test_decompression_bomb_stops_at_the_cap(server, api, encoding, kind):
     body = BOMBS[encoding]()
     before = memory_of(server.pid)["resident_mib_highest"]
 
-    answer = api.request(
+    response = api.request(
         "POST", PUSH, body=body, headers={**kind, "Content-Encoding": encoding}
     )
 
     grown = memory_of(server.pid)["resident_mib_highest"] - before
     assert len(body) < BODY_BYTES_MAX
-    assert answer.status == 413, answer
-    assert answer.text.startswith("request body too large: ")
+    assert response.status == 413, response
+    assert response.text.startswith("request body too large: ")
     assert grown < 3 * DECODED_BYTES_MAX / MIB
     check_nothing_stored(api)
 
@@ -438,10 +440,10 @@ def test_snappy_bomb_stops_at_the_cap(server, api):
     body = bytes(cramjam.snappy.compress_raw(b" " * (128 * MIB)))
     before = memory_of(server.pid)["resident_mib_highest"]
 
-    answer = api.request("POST", PUSH, body=body, headers=SNAPPY)
+    response = api.request("POST", PUSH, body=body, headers=SNAPPY)
 
     assert len(body) < BODY_BYTES_MAX
-    assert answer.status == 413, answer
+    assert response.status == 413, response
     assert memory_of(server.pid)["resident_mib_highest"] - before < 64
     check_nothing_stored(api)
 
@@ -452,9 +454,9 @@ def test_broken_compression_is_refused(api, encoding):
     for body in (b"", b"hello", whole[:-20], whole[:40] + b"\x00" * 40):
         headers = {**JSON, "Content-Encoding": encoding}
 
-        answer = api.request("POST", PUSH, body=body, headers=headers)
+        response = api.request("POST", PUSH, body=body, headers=headers)
 
-        assert answer.status == 400, (body[:20], answer)
+        assert response.status == 400, (body[:20], response)
     check_nothing_stored(api)
 
 
@@ -493,30 +495,30 @@ def ten_million_keys():
 def test_object_of_ten_million_keys_costs_a_few_copies_of_its_bytes(
     ten_million_keys, status, form
 ):
-    """140 MB of JSON, and no tower of objects."""
+    """The 140 MB of JSON must not be decoded into a Python object for each key."""
     body = zlib.compress(form % ten_million_keys, 1, wbits=31)
     with Server() as server, Api(server.port) as api:
         server.start()
 
-        answer = api.request(
+        response = api.request(
             "POST", PUSH, body=body, headers={**JSON, "Content-Encoding": "gzip"}
         )
 
-        assert answer.status == status
-        assert len(answer.body) < 10_000
+        assert response.status == status
+        assert len(response.body) < 10_000
         assert memory_of(server.pid)["resident_mib_highest"] < 1024
         check_nothing_stored(api)
 
 
 def test_bytes_that_are_not_utf8_become_replacement_characters(api):
-    """The line is taken, as in Loki; no bad byte ever comes back."""
+    """The line is accepted, as in Loki; invalid bytes are never returned."""
     body = json.dumps(stream([str(NOW_NS), "AB"])).encode()
     body = body.replace(b"AB", b"A\xff\xc3(\xed\xa0\x80B")
 
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
     found = api.lines('{app="a"}', start_ns=NOW_NS, end_ns=NOW_NS + 1)
 
-    assert answer.status == 204, answer
+    assert response.status == 204, response
     assert found == [(NOW_NS, "A\ufffd\ufffd(\ufffd\ufffd\ufffdB")]
 
 
@@ -524,8 +526,8 @@ def test_label_name_that_is_not_utf8_is_refused(api):
     body = json.dumps(stream([str(NOW_NS), "x"])).encode()
     body = body.replace(b'"app"', b'"a\xffp"')
 
-    answer = api.request("POST", PUSH, body=body, headers=JSON)
+    response = api.request("POST", PUSH, body=body, headers=JSON)
 
-    assert answer.status == 400, answer
-    assert answer.text.startswith("couldn't parse labels: ")
+    assert response.status == 400, response
+    assert response.text.startswith("couldn't parse labels: ")
     check_nothing_stored(api)

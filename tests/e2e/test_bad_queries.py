@@ -1,6 +1,7 @@
-"""Bad questions: 400 with Loki's text, and the server goes on.
+"""Bad queries get a 400 with Loki's message, and the server keeps running.
 
-Source of texts: Loki 65e30f8488, pkg/loghttp/params.go and pkg/logql/syntax, observed.
+Source of the messages: Loki 65e30f8488, pkg/loghttp/params.go and pkg/logql/syntax,
+observed.
 """
 
 import pytest
@@ -141,28 +142,28 @@ def api():
 
 
 @pytest.mark.parametrize(("path", "params", "text"), BAD.values(), ids=BAD)
-def test_bad_question_is_answered_with_its_fault(api, path, params, text):
-    answer = api.get(path, **params)
+def test_bad_query_returns_400_with_its_error_message(api, path, params, text):
+    response = api.get(path, **params)
 
-    assert answer.status == 400, answer
-    assert text in answer.text
-    assert not answer.text.endswith("\n")
+    assert response.status == 400, response
+    assert text in response.text
+    assert not response.text.endswith("\n")
     assert api.get("/ready").status == 200
 
 
-def test_question_of_unlimited_size_is_refused(api):
-    answer = api.request(
+def test_oversized_query_is_refused(api):
+    response = api.request(
         "POST",
         RANGE,
         body=b"query=%7B" + b"a" * 140_000,
         headers={"Content-Type": "application/x-www-form-urlencoded"},
     )
 
-    assert answer.status == 400
-    assert answer.text.startswith("parse error : input size too long (")
+    assert response.status == 400
+    assert response.text.startswith("parse error : input size too long (")
 
 
-def test_unknown_path_and_wrong_method_are_told_apart(api):
+def test_unknown_path_returns_404_and_wrong_method_405(api):
     assert api.get("/loki/api/v1/nothing").text == "404 page not found\n"
     assert api.get("/loki/api/v1/nothing").status == 404
     assert api.request("DELETE", RANGE).status == 405

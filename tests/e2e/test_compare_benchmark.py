@@ -1,4 +1,4 @@
-"""The comparison of two installations lists what became slower, and nothing else."""
+"""`bench/compare.py` lists the regressions between two installations, and no more."""
 
 import argparse
 import json
@@ -22,7 +22,7 @@ def slower(old, new):
     return {each["case"]: each.get("ratio", "wrong") for each in found}
 
 
-def test_only_more_than_a_quarter_and_more_than_noise_counts():
+def test_slowdown_counts_only_above_25_percent_and_above_noise():
     old = [query("a", 1), query("b", 1), query("c", 0.002), query("d", 1)]
     new = [query("a", 1.25), query("b", 1.3), query("c", 0.006), query("d", 0.1)]
 
@@ -53,7 +53,7 @@ def test_one_lucky_round_of_the_old_program_lists_nothing():
 
 
 @pytest.mark.parametrize(("new_s", "rounds"), [([1], 1), ([3, 1], 2), ([3, 2, 3], 3)])
-def test_what_seems_slower_is_measured_again(monkeypatch, capsys, new_s, rounds):
+def test_suspected_slowdown_is_measured_again(monkeypatch, capsys, new_s, rounds):
     times = {"old": iter([1] * rounds), "new": iter(new_s)}
     monkeypatch.setattr(
         compare,

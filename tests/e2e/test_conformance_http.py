@@ -1,10 +1,10 @@
-"""The recorded corpora over HTTP: the same answers wherever the lines are.
+"""The recorded corpora over HTTP: results do not depend on where lines are stored.
 
-They are in memory, flushed, or merged by the compactor after a restart.
+The lines are in memory, flushed, or merged by the compactor after a restart.
 
-Each is the data of a tenant of its own.
+Each corpus is pushed as its own tenant.
 
-The corpus and what counts as the same answer: tests/conformance/README.md.
+tests/conformance/README.md describes the corpus; `replay.py` compares the responses.
 """
 
 import json
@@ -17,7 +17,7 @@ from harness import Api, Server
 
 FOLDER = Path(replay.__file__).parent
 CORPORA = {replay.TENANT: FOLDER, "more": FOLDER / "more"}
-TEXTS_ALIKE_MIN = 0.95
+EQUAL_MESSAGES_RATIO_MIN = 0.95
 SETTINGS = {
     "auth_enabled": "true",
     "ingester.max_chunk_age": "4h",
@@ -75,14 +75,14 @@ def url(request):
 
 def merge(server):
     with Api(server.port, replay.TENANT) as api:
-        answer = api.request("POST", "/compactor/run", params={"closed": "true"})
-    days = json.loads(answer.body)["days"]
+        response = api.request("POST", "/compactor/run", params={"closed": "true"})
+    days = json.loads(response.body)["days"]
     assert {day["tenant"] for day in days} == set(CORPORA)
     assert {day["problem"] for day in days} == {""}
 
 
 def ask(url, tenant, case, monkeypatch):
-    """Return the answer, and why it is not the recorded one."""
+    """Return the response and how it differs from the recording (None if equal)."""
     monkeypatch.setattr(replay, "TENANT", tenant)
     got = replay.ask(url, case["path"], case["params"])
     recorded = (case["status"], case["body"])
@@ -91,7 +91,7 @@ def ask(url, tenant, case, monkeypatch):
 
 
 @pytest.mark.parametrize(("tenant", "category"), CASES)
-def test_answers_are_the_recorded_ones(url, tenant, category, monkeypatch):
+def test_responses_match_the_recording(url, tenant, category, monkeypatch):
     cases = CASES[tenant, category]
     differences = [
         f"{case['id']} {case['params']}: {why}"
@@ -105,7 +105,7 @@ def test_answers_are_the_recorded_ones(url, tenant, category, monkeypatch):
 
 
 @pytest.mark.parametrize("tenant", [replay.TENANT])
-def test_error_texts_are_the_recorded_ones(url, tenant, monkeypatch):
+def test_error_messages_match_the_recording(url, tenant, monkeypatch):
     cases = [case for (of, _), some in CASES.items() if of == tenant for case in some]
     failed = [case for case in cases if case["status"] >= 400]
     different = []
@@ -115,5 +115,7 @@ def test_error_texts_are_the_recorded_ones(url, tenant, monkeypatch):
         if text != recorded:
             different.append(f"{case['params']}\n  {recorded}\n  {text}")
 
-    alike = 1 - len(different) / len(failed)
-    assert alike >= TEXTS_ALIKE_MIN, "\n".join([f"{alike:.1%}", *different[:10]])
+    equal_ratio = 1 - len(different) / len(failed)
+    assert equal_ratio >= EQUAL_MESSAGES_RATIO_MIN, "\n".join(
+        [f"{equal_ratio:.1%}", *different[:10]]
+    )

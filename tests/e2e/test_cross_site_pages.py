@@ -1,4 +1,4 @@
-"""What a page of another site can make Chromium send to a store on localhost.
+"""Requests that a page of another site can make Chromium send to a local store.
 
 The headers are those that Chromium 141 sends, in its order.
 """
@@ -27,20 +27,20 @@ def server():
 
 
 def response_to(server, line, headers, body=b"", *, host="localhost"):
-    """Return the status and text of an answer."""
+    """Send a raw request; return the status and the body of the response."""
     request = (
         f"{line} HTTP/1.1\r\nHost: {host}:{server.port}\r\n{headers}{AGENT}{END}\r\n"
     )
     with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
         client.sendall(request.encode() + body)
-        answer = http.client.HTTPResponse(client)
-        answer.begin()
-        return answer.status, answer.read().decode()
+        response = http.client.HTTPResponse(client)
+        response.begin()
+        return response.status, response.read().decode()
 
 
-def fetched(site, mode, dest):
-    told = {"Site": site, "Mode": mode, "Dest": dest}
-    return "".join(f"Sec-Fetch-{name}: {value}\r\n" for name, value in told.items())
+def sec_fetch_headers(site, mode, dest):
+    values = {"Site": site, "Mode": mode, "Dest": dest}
+    return "".join(f"Sec-Fetch-{name}: {value}\r\n" for name, value in values.items())
 
 
 def handshake(server, origin):
@@ -54,10 +54,10 @@ def handshake(server, origin):
     return response_to(server, f"GET {path}", headers)
 
 
-def test_a_frame_does_not_stop_the_store(server):
+def test_cross_site_iframe_or_link_cannot_stop_or_flush_the_store(server):
     for path in ("/ingester/shutdown", "//ingester/shutdown", "/flush"):
-        frame = fetched("cross-site", "navigate", "iframe")
-        link = fetched("cross-site", "navigate", "document")
+        frame = sec_fetch_headers("cross-site", "navigate", "iframe")
+        link = sec_fetch_headers("cross-site", "navigate", "document")
         assert response_to(server, f"GET {path}", frame)[0] == 403
         assert response_to(server, f"GET {path}", link)[0] in {301, 403}
 
@@ -66,13 +66,15 @@ def test_a_frame_does_not_stop_the_store(server):
 
 
 def test_a_push_without_a_preflight_is_not_stored(server):
-    """Any page may send text/plain, though it can not read the answer."""
+    """Any page may send text/plain, though it cannot read the response."""
     body = proto_body([('{app="page"}', [(time.time_ns(), "x")])])
     length = (
         f"Content-Type: text/plain;charset=UTF-8\r\nContent-Length: {len(body)}\r\n"
     )
-    foreign = f"{length}Origin: {EVIL}\r\n" + fetched("cross-site", "no-cors", "empty")
-    own = f"{length}Origin: http://localhost:{server.port}\r\n" + fetched(
+    foreign = f"{length}Origin: {EVIL}\r\n" + sec_fetch_headers(
+        "cross-site", "no-cors", "empty"
+    )
+    own = f"{length}Origin: http://localhost:{server.port}\r\n" + sec_fetch_headers(
         "same-origin", "cors", "empty"
     )
 
@@ -87,7 +89,7 @@ def test_a_push_without_a_preflight_is_not_stored(server):
     assert response_to(server, f"POST {PUSH}", own, body)[0] == 204
 
 
-def test_a_tail_is_shown_to_our_own_pages_alone(server):
+def test_tail_accepts_only_same_origin_pages(server):
     status, text = handshake(server, EVIL)
 
     assert status == 403
@@ -96,8 +98,8 @@ def test_a_tail_is_shown_to_our_own_pages_alone(server):
     assert handshake(server, f"http://localhost:{server.port}")[0] == 101
 
 
-def test_a_page_that_gives_its_name_our_address_reads_nothing(server):
-    """Browsers send no `Sec-Fetch-Site` there, and no `Origin` with a GET."""
+def test_dns_rebinding_is_rejected_by_the_host_header(server):
+    """In this case browsers send no `Sec-Fetch-Site`, and no `Origin` with a GET."""
     accept = "Accept: */*\r\n"
     labels = "GET /loki/api/v1/labels"
 
@@ -108,8 +110,8 @@ def test_a_page_that_gives_its_name_our_address_reads_nothing(server):
     assert response_to(server, labels, accept, host="host.docker.internal")[0] == 200
 
 
-def test_programs_go_on_working(server):
-    """Scripts flush by GET; Grafana passes on what a browser sent, but no origin."""
+def test_non_browser_clients_are_still_accepted(server):
+    """Scripts flush by GET; Grafana forwards the browser's headers, but no `Origin`."""
     with Api(server.port) as api:
         grafana = {
             "Accept-Language": "en",

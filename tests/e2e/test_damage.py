@@ -1,4 +1,4 @@
-"""Damaged files: noticed, the rest is served, and nothing wrong is returned."""
+"""Damaged files are detected, the rest is served, and no wrong data is returned."""
 
 import json
 import random
@@ -25,8 +25,8 @@ SETTINGS = {
     "blocks": {"ingester.head_size": "1MB", "ingester.block_size": "256KB"},
     "packs": {"ingester.hot_tier_size": "0B"},
 }
-# Which files are damaged; the folder that they are in is shut down cleanly, or
-# killed where a clean stop would leave nothing to damage.
+# The files to damage, as (key of SETTINGS, glob). The server that wrote them is stopped
+# cleanly, or killed if a clean stop would leave nothing to damage.
 KINDS = {
     "wal segment": ("log", "wal/*"),
     "block file": ("blocks", "blocks/*.blocks"),
@@ -36,7 +36,7 @@ KINDS = {
 
 
 def lines_of(stream, push):
-    """Return what one push holds; lines that do not compress well."""
+    """Return the entries of one push; the lines do not compress well."""
     rng = random.Random(f"{stream}{push}")
     return [
         (NOW_NS + k, f"{stream} {k} {rng.getrandbits(2048):x}")
@@ -53,7 +53,7 @@ WRITTEN = {
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
-    """Data directories as they are left behind, by kind of what they hold."""
+    """Data directories that a server left behind, one for each key of SETTINGS."""
     return {
         name: left_behind(name, tmp_path_factory.mktemp(name) / "left")
         for name in SETTINGS
@@ -87,7 +87,7 @@ def flipped(path, position, bit):
 
 
 def positions_of(path, rng, count):
-    """Return where to damage a file: its ends, and anywhere."""
+    """Return byte offsets to damage: near both ends of the file, then random ones."""
     size = path.stat().st_size
     ends = [0, 9, size - 1, size - 9]
     return [*ends, *(rng.randrange(size) for _ in range(count - len(ends)))]
@@ -99,10 +99,10 @@ def test_flipped_bit_is_noticed_and_the_rest_is_served(
 ):
     name, pattern = KINDS[kind]
     rng = random.Random(kind)
-    whole = [p for p in sorted((folders[name] / "data").glob(pattern)) if p.is_file()]
-    assert whole, f"nothing matches {pattern}"
+    intact = [p for p in sorted((folders[name] / "data").glob(pattern)) if p.is_file()]
+    assert intact, f"nothing matches {pattern}"
     for number in range(FLIPS_NIGHTLY if nightly else FLIPS):
-        path = rng.choice(whole)
+        path = rng.choice(intact)
         position = positions_of(path, rng, number + 5)[number]
         bit = rng.randrange(8)
         copy = tmp_path / f"copy{number}"
@@ -114,50 +114,50 @@ def test_flipped_bit_is_noticed_and_the_rest_is_served(
         shutil.rmtree(copy)
 
 
-def check_served(folder, settings, what):
-    """Start on the folder; what it serves is right, what is missing is told."""
+def check_served(folder, settings, case):
+    """Start a server on the folder; results must be correct, and losses reported."""
     with Server(settings, directory=folder) as server:
         server.start()
         with Api(server.port) as api:
-            answers = {key: answer_of(api, *key) for key in WRITTEN}
-            told = server.log_tail()
+            responses = {key: response_of(api, *key) for key in WRITTEN}
+            log = server.log_tail()
     lost = 0
-    for key, answer in answers.items():
-        if answer.status == 200:
-            found = pairs_of(answer)
-            assert len(found) == len(set(found)), what
-            assert set(found) <= set(WRITTEN[key]), what
+    for key, response in responses.items():
+        if response.status == 200:
+            found = pairs_of(response)
+            assert len(found) == len(set(found)), case
+            assert set(found) <= set(WRITTEN[key]), case
             missing = len(WRITTEN[key]) - len(found)
-            assert not missing or DAMAGE.search(told), f"{what}: {missing} lines"
+            assert not missing or DAMAGE.search(log), f"{case}: {missing} lines"
         else:
-            assert answer.status == 500, (what, answer)
-            assert DAMAGE.search(answer.text), (what, answer)
+            assert response.status == 500, (case, response)
+            assert DAMAGE.search(response.text), (case, response)
             missing = len(WRITTEN[key])
         lost += missing
     total = sum(map(len, WRITTEN.values()))
-    assert lost <= 0.6 * total, f"{lost} of {total} lines are gone: {what}"
+    assert lost <= 0.6 * total, f"{lost} of {total} lines are gone: {case}"
 
 
-def answer_of(api, stream, push):
-    """Ask for the lines of one push."""
+def response_of(api, stream, push):
+    """Query the lines of one push."""
     start_ns = NOW_NS + push * LINES
     return api.query_range(
         f'{{test="{stream}"}}', start=start_ns, end=start_ns + LINES, limit=10_000
     )
 
 
-def pairs_of(answer):
+def pairs_of(response):
     return [
         (int(ns), line)
-        for series in answer.data()["result"]
+        for series in response.data()["result"]
         for ns, line in series["values"]
     ]
 
 
-def test_log_cut_anywhere_in_its_last_record_keeps_the_others(
+def test_wal_truncated_in_its_last_record_keeps_earlier_records(
     folders, tmp_path, nightly
 ):
-    """A torn tail is what a crash leaves: the server starts and says nothing."""
+    """A crash leaves such a torn tail, so the server starts and reports no damage."""
     rng = random.Random(1)
     segment = max((folders["log"] / "data/wal").glob("*"), key=last_written)
     size = segment.stat().st_size
@@ -173,7 +173,9 @@ def test_log_cut_anywhere_in_its_last_record_keeps_the_others(
         with Server(SETTINGS["log"], directory=copy) as server:
             server.start()
             with Api(server.port) as api:
-                found = {key: sorted(pairs_of(answer_of(api, *key))) for key in WRITTEN}
+                found = {
+                    key: sorted(pairs_of(response_of(api, *key))) for key in WRITTEN
+                }
 
         assert found == {**WRITTEN, (STREAMS[-1], PUSHES - 1): []}, f"cut by {cut}"
         shutil.rmtree(copy)
@@ -184,7 +186,7 @@ def last_written(path: Path):
 
 
 def last_record_bytes():
-    """Return a length that the last push's record surely has."""
+    """Return a lower bound for the size of the last push's WAL record."""
     return sum(len(line) for _, line in WRITTEN[STREAMS[-1], PUSHES - 1])
 
 

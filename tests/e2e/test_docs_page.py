@@ -9,7 +9,7 @@ from harness import Server
 
 PAGE_S_MAX = 300
 SCRIPTS_MS_MAX = 20_000
-"""By the page's own clock, which stands still while it waits for the store."""
+"""In the page's virtual time, which pauses while it waits for the store."""
 
 FLAGS = (
     "--headless",
@@ -19,7 +19,7 @@ FLAGS = (
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
-    # What Chromium itself would look up fails here, as on a machine that is offline.
+    # Chromium's own DNS lookups fail, as on a machine that is offline.
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--enable-logging=stderr",
     f"--virtual-time-budget={SCRIPTS_MS_MAX}",
@@ -28,14 +28,14 @@ FLAGS = (
 
 
 def opened(url, folder):
-    """Return the page after its scripts ran, its console, and what it requested."""
+    """Return the DOM after the scripts ran, the console log, and the requested URLs."""
     program = require("chromium")
     log = folder / "requests.json"
     # As root, Chromium does not start with its sandbox.
-    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    no_sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
     folders = [f"--user-data-dir={folder / 'profile'}", f"--log-net-log={log}"]
     done = subprocess.run(
-        [program, *FLAGS, *unboxed, *folders, url],
+        [program, *FLAGS, *no_sandbox, *folders, url],
         capture_output=True,
         text=True,
         timeout=PAGE_S_MAX,

@@ -1,4 +1,4 @@
-"""What was flushed and merged is all there after the local disk is lost."""
+"""Flushed and merged entries survive the loss of the local disk."""
 
 import json
 import shutil

@@ -35,17 +35,17 @@ def check_order(api, lines, end_ns):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_source_that_stamps_whole_seconds_is_flushed_within_them(server, seed):
-    """Flushes differ in size, some lie within one second, and one spans midnight."""
-    dice, lines = random.Random(seed), []
+def test_order_is_stable_when_flushes_split_entries_of_one_second(server, seed):
+    """Timestamps are whole seconds. Flushes differ in size, and one spans midnight."""
+    rng, lines = random.Random(seed), []
     at_ns = time.time_ns() // DAY_NS * DAY_NS - DAY_NS - 4 * NS_PER_S
     with Api(server.port, f"tenant{seed}") as api:
         for number in range(FLUSHES):
             pairs = []
-            for second in range(dice.choice([1, 1, 2, 3])):
+            for second in range(rng.choice([1, 1, 2, 3])):
                 at_ns += bool(second) * NS_PER_S
-                for _ in range(dice.choice([2, 2, 300])):
-                    lines.append(f"n={len(lines)} noise={dice.getrandbits(256):x}")
+                for _ in range(rng.choice([2, 2, 300])):
+                    lines.append(f"n={len(lines)} noise={rng.getrandbits(256):x}")
                     pairs.append((at_ns, lines[-1]))
             assert api.push([({"app": "a"}, pairs)]).status == 204
             check_order(api, lines, at_ns + 1)

@@ -1,4 +1,4 @@
-"""Tokens of a real server that end: by their time, and by being taken out."""
+"""Tokens that expire or are revoked while a real server runs."""
 
 import contextlib
 import http.client
@@ -21,7 +21,7 @@ LINES, LINE_BYTES = 1_500, 20_000
 
 
 class Guarded:
-    """A server that asks for tokens, which may be taken out while it runs."""
+    """A server that requires tokens, which can be revoked while it runs."""
 
     def __init__(self, folder):
         self.tokens, self.keys = folder / "tokens.yaml", folder / "keys.json"
@@ -29,7 +29,7 @@ class Guarded:
         self.key = ec.generate_private_key(ec.SECP256R1())
         public = jwt.algorithms.ECAlgorithm.to_jwk(self.key.public_key(), as_dict=True)
         self.keys.write_text(json.dumps({"keys": [public]}))
-        self.let_in(*NAMES)
+        self.allow(*NAMES)
         self.server = Server(
             {
                 "security.enabled": "true",
@@ -42,8 +42,8 @@ class Guarded:
             }
         )
 
-    def let_in(self, *names):
-        """Write the file of tokens."""
+    def allow(self, *names):
+        """Write the tokens file with only these tokens."""
         self.tokens.write_text(
             json.dumps(
                 [
@@ -59,8 +59,8 @@ class Guarded:
         )
 
     @contextlib.contextmanager
-    def ask(self, method, path, token, *, body=None, **params):
-        """Give the answer to a request, whose body is not read yet."""
+    def send(self, method, path, token, *, body=None, **params):
+        """Send a request and yield the response with its body still unread."""
         connection = http.client.HTTPConnection(
             "127.0.0.1", self.server.port, timeout=60
         )
@@ -71,12 +71,12 @@ class Guarded:
         target = f"{path}?{urllib.parse.urlencode(params)}"
         with contextlib.closing(connection):
             connection.request(method, target, body=body, headers=headers)
-            with connection.getresponse() as answer:
-                yield answer
+            with connection.getresponse() as response:
+                yield response
 
-    def status_of(self, *asked, **params):
-        with self.ask(*asked, **params) as answer:
-            return answer.status
+    def status_of(self, *arguments, **params):
+        with self.send(*arguments, **params) as response:
+            return response.status
 
     def push(self, lines):
         now_ns = time.time_ns()
@@ -85,9 +85,9 @@ class Guarded:
         assert self.status_of("POST", PUSH, "writer", body=body) == 204
 
     def tail(self, token):
-        asked = urllib.parse.urlencode({"query": '{app="a"}'})
+        query = urllib.parse.urlencode({"query": '{app="a"}'})
         return connect(
-            f"ws://127.0.0.1:{self.server.port}{TAIL}?{asked}",
+            f"ws://127.0.0.1:{self.server.port}{TAIL}?{query}",
             additional_headers={"Authorization": f"Bearer {token}"},
         )
 
@@ -102,12 +102,12 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def guarded(running):
-    running.let_in(*NAMES)
+    running.allow(*NAMES)
     until(lambda: running.status_of("GET", RANGE, "lost") != 401)
     return running
 
 
-def reason_of_end(tail):
+def close_reason(tail):
     try:
         while True:
             tail.recv(timeout=30)
@@ -115,40 +115,40 @@ def reason_of_end(tail):
         return ended.rcvd.reason
 
 
-def test_a_tail_ends_with_its_token_and_others_go_on(guarded):
+def test_only_tails_with_an_expired_or_revoked_token_are_closed(guarded):
     expires_s = int(time.time()) + 4  # PyJWT drops fractions of a second
     claims = {"sub": "someone", "aud": "logs", "exp": expires_s, "scope": "read"}
     signed = jwt.encode({**claims, "tenants": "fake"}, guarded.key, algorithm="ES256")
     with guarded.tail("kept") as kept, guarded.tail("lost") as lost:
         with guarded.tail(signed) as expiring:
-            assert reason_of_end(expiring) == "token refused: Signature has expired"
+            assert close_reason(expiring) == "token refused: Signature has expired"
         assert expires_s < time.time()
-        guarded.let_in("kept", "writer")
-        assert reason_of_end(lost) == "unknown token"
+        guarded.allow("kept", "writer")
+        assert close_reason(lost) == "unknown token"
 
         guarded.push(["still there"])
         assert "still there" in until(lambda: kept.recv(timeout=30))
 
 
-def test_a_long_answer_ends_with_its_token(guarded):
-    """It is broken off, so that nobody takes what came for all of it."""
+def test_long_response_is_aborted_when_its_token_is_revoked(guarded):
+    """The abort keeps the client from mistaking a partial body for a complete one."""
     guarded.push(["x" * LINE_BYTES] * LINES)
-    asked = {"query": '{app="a"}', "limit": LINES}
+    params = {"query": '{app="a"}', "limit": LINES}
     with (
-        guarded.ask("GET", RANGE, "kept", **asked) as kept,
-        guarded.ask("GET", RANGE, "lost", **asked) as lost,
+        guarded.send("GET", RANGE, "kept", **params) as kept,
+        guarded.send("GET", RANGE, "lost", **params) as lost,
     ):
         assert kept.read(1) == lost.read(1) == b"{"
-        guarded.let_in("kept", "writer")
+        guarded.allow("kept", "writer")
         until(lambda: guarded.status_of("GET", RANGE, "lost") == 401)
-        time.sleep(1.5)  # it is looked at once a second
+        time.sleep(1.5)  # the token is rechecked once a second
 
         with pytest.raises(http.client.IncompleteRead):
             lost.read()
         assert len(kept.read()) > LINES * LINE_BYTES
 
 
-def test_audit_log_names_who_is_refused_and_counts_the_others(guarded):
+def test_audit_log_names_refused_callers_and_logs_anonymous_ones_once(guarded):
     before = len(guarded.audit.read_text()) if guarded.audit.exists() else 0
     for _ in range(5):
         guarded.status_of("POST", PUSH, "lpy_guessed", body=b"{}")
@@ -158,10 +158,10 @@ def test_audit_log_names_who_is_refused_and_counts_the_others(guarded):
     def lines():
         return guarded.audit.read_text()[before:].splitlines()
 
-    until(lambda: len(lines()) >= 3)  # the last is written when its answer is out
-    told = [json.loads(line) for line in lines()]
+    until(lambda: len(lines()) >= 3)  # the last is written after its response is sent
+    records = [json.loads(line) for line in lines()]
     assert "guessed" not in guarded.audit.read_text()
-    assert [(each["who"], each["route"], each["status"]) for each in told] == [
+    assert [(each["who"], each["route"], each["status"]) for each in records] == [
         ("anonymous", "loki_api_v1_push", 401),
         ("kept", "loki_api_v1_push", 403),
         ("writer", "loki_api_v1_query_range", 403),

@@ -1,7 +1,7 @@
-"""A disk that does not take the bytes: no acknowledgement, and no lasting harm.
+"""A disk that rejects writes: pushes are not acknowledged, and no damage remains.
 
-The system refuses to let files of the running server grow (RLIMIT_FSIZE), as a
-quota or a broken disk would. A failing fsync is injected in tests/ingester/wal.
+RLIMIT_FSIZE keeps the files of the running server from growing, as a quota or a
+broken disk would. A failing fsync is injected in tests/ingester/wal.
 """
 
 import resource
@@ -18,7 +18,7 @@ def limit_files(pid, size_bytes):
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (size_bytes, hard))
 
 
-def test_refused_write_is_not_acknowledged_and_the_log_goes_on():
+def test_failed_write_is_not_acknowledged_and_the_wal_recovers():
     start_ns = time.time_ns()
     ledger = Ledger()
     with Server() as server:

@@ -1,4 +1,4 @@
-"""What one tenant does to a server, another hardly notices."""
+"""A noisy tenant hardly affects another tenant of the same server."""
 
 import json
 import subprocess
@@ -13,7 +13,7 @@ SCENARIOS = ("refused_pushes", "unfinished_pushes", "heavy_queries")
 
 @pytest.fixture(scope="module")
 def measured():
-    """What bench/fairness.py says of each scenario."""
+    """The output of bench/fairness.py, by scenario."""
     options = f"--only={','.join(SCENARIOS)}", "--seconds=4", "--lines=300000"
     done = subprocess.run(
         [sys.executable, str(BENCH), *options], capture_output=True, check=True
@@ -23,6 +23,6 @@ def measured():
 
 
 @pytest.mark.parametrize("noise", SCENARIOS)
-def test_a_quiet_tenant_is_answered_beside_a_noisy_one(measured, noise):
+def test_quiet_tenant_is_served_beside_a_noisy_one(measured, noise):
     """Its small pushes and queries succeed; bench/fairness.py has their latency."""
     assert measured[noise]["failed"] == 0

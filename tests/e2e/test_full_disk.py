@@ -1,4 +1,4 @@
-"""A full disk: refused before anything is lost, read all the while, no restart."""
+"""A full disk rejects pushes, loses nothing, stays readable and needs no restart."""
 
 import os
 import subprocess
@@ -29,7 +29,9 @@ def small_disk(tmp_path):
 
 
 @pytest.mark.parametrize("ratio", ["0.97", "1.0"], ids=["told ahead", "ENOSPC"])
-def test_full_disk_refuses_keeps_reading_and_recovers(small_disk, tmp_path, ratio):
+def test_full_disk_rejects_pushes_serves_queries_and_recovers(
+    small_disk, tmp_path, ratio
+):
     start_ns = time.time_ns()
     ledger = Ledger()
     settings = {

@@ -1,4 +1,4 @@
-"""Requests made up from the API's description: answered as described, never 5xx."""
+"""Requests generated from the OpenAPI schema get documented statuses, never 5xx."""
 
 import contextlib
 import json
@@ -19,17 +19,17 @@ from loki_py.api.push.handler import PUSH_ROUTES
 from loki_py.api.push.otlp import OTLP_ROUTES
 
 EXAMPLES = 12
-"""For each route and method, of good requests and of bad ones."""
+"""Requests for each route and method: this many valid and this many invalid ones."""
 
 GUARDED_EXAMPLES = 2
-"""The same, for each token."""
+"""Requests for each route, method and token."""
 
 CPU_S_MAX = 0.5
-"""What an answer may cost the server."""
+"""CPU time that the server may spend on one request."""
 
 TRIES = 5
 
-# They end or drain the process, or fill its disk: not what is asked here.
+# Not fuzzed, because they stop or drain the process, or fill its disk.
 LEFT_OUT = {"/ingester/shutdown", "/ingester/prepare_shutdown", "/flush"}
 
 
@@ -41,7 +41,7 @@ def server():
 
 
 def operations_of(port):
-    """Return what the server says it serves."""
+    """Return the operations in the server's OpenAPI description."""
     with Api(port) as api:
         description = api.request("GET", "/openapi.json").body
     schema = schemathesis.openapi.from_dict(json.loads(description))
@@ -54,31 +54,31 @@ def operations_of(port):
 
 
 @pytest.mark.parametrize("mode", list(GenerationMode))
-def test_made_up_requests_are_answered_as_described(server, mode):
-    asked = set()
+def test_generated_requests_get_documented_statuses(server, mode):
+    tested = set()
     for operation in operations_of(server.port):
-        # A route that takes nothing can not be asked wrongly.
+        # A route without parameters has no invalid requests.
         with requests.Session() as session, contextlib.suppress(Unsatisfiable):
-            ask(operation, mode, session, server.pid)
-            asked.add((operation.method, operation.path))
+            fuzz(operation, mode, session, server.pid)
+            tested.add((operation.method, operation.path))
 
-    assert len(asked) >= 40
+    assert len(tested) >= 40
 
 
-def cheaply(pid, asked):
-    """Return the answer; it cost little CPU time in one of a few tries.
+def within_cpu_limit(pid, send):
+    """Return the response; fail unless one of a few tries stays within CPU_S_MAX.
 
-    Other programs make answers late; they do not make them cost more. Nor does the
-    start of the process that merges packs, which may come at any time.
+    CPU time is measured because other programs affect only the latency. There are
+    several tries because the process that merges packs may start at any time.
     """
     costs = []
     for _ in range(TRIES):
         cpu_ms = cpu_ms_of(pid)
-        answer = asked()
+        response = send()
         costs.append((cpu_ms_of(pid) - cpu_ms) / 1000)
         if costs[-1] <= CPU_S_MAX:
-            return answer
-    raise AssertionError(f"{min(costs):.2f} s of CPU: {answer.text[:300]}")
+            return response
+    raise AssertionError(f"{min(costs):.2f} s of CPU: {response.text[:300]}")
 
 
 SELECTOR = '{app="a"}'
@@ -111,9 +111,11 @@ LONG = {
 def test_long_queries_are_refused_before_they_cost_much(server, path, query):
     url = f"http://127.0.0.1:{server.port}/loki/api/v1/{path}"
 
-    answer = cheaply(server.pid, lambda: requests.post(url, {"query": query}))
+    response = within_cpu_limit(
+        server.pid, lambda: requests.post(url, {"query": query})
+    )
 
-    assert answer.status_code in {200, 400} if path == "format_query" else {400}
+    assert response.status_code in {200, 400} if path == "format_query" else {400}
 
 
 SCOPES = {"reader": {"read"}, "writer": {"write"}, "root": {"read", "write", "admin"}}
@@ -142,8 +144,8 @@ def guarded():
         yield running
 
 
-def refusal_of(operation, who):
-    """Return the status with which a token is refused; None where it is let in."""
+def refusal_of(operation, caller):
+    """Return the status with which a token is refused; None if it is accepted."""
     has_tenant = operation.definition.raw["tags"] == ["logs"]
     is_change = operation.method.upper() not in {"GET", "HEAD"}
     access = access_of(operation.path, has_tenant=has_tenant, is_change=is_change)
@@ -151,27 +153,27 @@ def refusal_of(operation, who):
         access = Access.WRITE
     if access is Access.OPEN:
         return None
-    if who not in SCOPES:
+    if caller not in SCOPES:
         return 401
     if access is Access.KNOWN:
         return None
-    if access is Access.METRICS:  # whoever reads the logs of all tenants
-        return None if who == "root" else 403
-    is_theirs = has_tenant or who == "root"
-    return None if access.value in SCOPES[who] and is_theirs else 403
+    if access is Access.METRICS:  # needs read access to all tenants
+        return None if caller == "root" else 403
+    is_theirs = has_tenant or caller == "root"
+    return None if access.value in SCOPES[caller] and is_theirs else 403
 
 
 @pytest.mark.parametrize("who", SECRETS)
-def test_each_token_is_let_in_where_its_scopes_say(guarded, who):
-    """With security on no answer is undescribed, and none is given by mistake."""
+def test_each_token_is_accepted_only_within_its_scopes(guarded, caller):
+    """With security on, every status is documented and no access is wrongly granted."""
     refused = []
     for operation in operations_of(guarded.port):
-        expected = refusal_of(operation, who)
+        expected = refusal_of(operation, caller)
         refused.append(expected)
         with requests.Session() as session:
-            if SECRETS[who]:
-                session.headers["Authorization"] = f"Bearer {SECRETS[who]}"
-            ask(
+            if SECRETS[caller]:
+                session.headers["Authorization"] = f"Bearer {SECRETS[caller]}"
+            fuzz(
                 operation,
                 GenerationMode.POSITIVE,
                 session,
@@ -182,14 +184,14 @@ def test_each_token_is_let_in_where_its_scopes_say(guarded, who):
 
     assert len(refused) >= 40
     assert None in refused
-    assert who == "root" or len(set(refused)) > 1
+    assert caller == "root" or len(set(refused)) > 1
 
 
-def ask(operation, mode, session, pid, *, examples=EXAMPLES, refused=None):
+def fuzz(operation, mode, session, pid, *, examples=EXAMPLES, refused=None):
     """Send requests to one route.
 
     Args:
-        refused: the status of every answer, where there is only one.
+        refused: the status that every response must have, if the token is refused.
     """
 
     @settings(
@@ -202,18 +204,20 @@ def ask(operation, mode, session, pid, *, examples=EXAMPLES, refused=None):
     )
     @given(operation.as_strategy(generation_mode=mode))
     def send(case):
-        # Who asks is the session's to say.
+        # The token comes from the session, not from the generated case.
         case.headers.pop("Authorization", None)
-        answer = cheaply(pid, lambda: case.call(session=session, allow_redirects=False))
-        body = answer.content[:200]  # of OTLP, it is no text
-        told = f"{case.as_curl_command()}: {answer.status_code} {body!r}"
-        assert answer.status_code < 500, told
+        response = within_cpu_limit(
+            pid, lambda: case.call(session=session, allow_redirects=False)
+        )
+        body = response.content[:200]  # binary for OTLP
+        message = f"{case.as_curl_command()}: {response.status_code} {body!r}"
+        assert response.status_code < 500, message
         if refused is not None:
-            assert answer.status_code == refused, told
-        # A login is about the token in its form.
+            assert response.status_code == refused, message
+        # A login checks the token in its form body, not the header.
         elif "Authorization" in session.headers and operation.path != "/session":
-            assert answer.status_code not in {401, 403}, told
+            assert response.status_code not in {401, 403}, message
         if mode is GenerationMode.POSITIVE:
-            case.validate_response(answer, checks=[status_code_conformance])
+            case.validate_response(response, checks=[status_code_conformance])
 
     send()

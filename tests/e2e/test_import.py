@@ -48,12 +48,12 @@ def count(port, selector):
 def test_killed_import_resumes_and_a_second_one_adds_nothing(server, tmp_path):
     logs, state = tmp_path / "logs", tmp_path / "state"
     logs.mkdir()
-    # Lines come in equal pairs.
-    texts = (
+    # Every line occurs twice.
+    lines = (
         f"{START_S + n // 4} {hashlib.sha512(bytes(n // 2 % 999)).hexdigest()}\n"
         for n in range(LINES)
     )
-    data = gzip.compress("".join(texts).encode(), 1)
+    data = gzip.compress("".join(lines).encode(), 1)
     (logs / "big.log.gz").write_bytes(data)
     (logs / "cut.log.gz").write_bytes(data[:20])
     (logs / "picture").write_bytes(bytes(range(256)))
@@ -101,7 +101,7 @@ def test_dry_run_needs_no_store_and_shows_the_guesses(tmp_path):
     assert "2023-11-14T22:13:20Z [critical] 2023/11/14" in found.stdout
 
 
-def test_push_unpacks_honours_the_zone_and_gives_advice(server, tmp_path):
+def test_push_decompresses_applies_the_time_zone_and_prints_hints(server, tmp_path):
     now = datetime.now(UTC).replace(microsecond=0)
     line = f"{now + timedelta(hours=9):%Y-%m-%d %H:%M:%S} x"
     path = tmp_path / "a.gz"

@@ -1,4 +1,4 @@
-"""`loki-py import loki` from a directory and from MinIO gives Loki's answers."""
+"""`loki-py import loki` from a directory and from MinIO reproduces Loki's results."""
 
 import os
 import subprocess
@@ -36,7 +36,7 @@ def run(port, state, *arguments):
     )
 
 
-def answers(port, tenant, *, around_ns):
+def stored_entries(port, tenant, *, around_ns):
     params = {
         "query": '{service_name=~".+"}',
         "start": around_ns - 10 * DAY_NS,
@@ -54,7 +54,7 @@ def answers(port, tenant, *, around_ns):
     )
 
 
-def test_all_tenants_of_an_s3_bucket_and_nothing_twice(server, tmp_path):
+def test_importing_an_s3_bucket_twice_stores_every_tenant_once(server, tmp_path):
     root, wanted = unpacked("v13-zstd-s3keys", tmp_path), expected("v13-zstd-s3keys")
     with minio_server.MinioServer(tmp_path / "minio") as minio:
         bucket, client = minio.new_bucket(), minio.client()
@@ -71,19 +71,20 @@ def test_all_tenants_of_an_s3_bucket_and_nothing_twice(server, tmp_path):
         assert (each.returncode, each.stderr) == (0, "")
         assert each.stdout.startswith(counts)
     found = [
-        answers(server.port, t, around_ns=wanted[0][2]) for t in ("shop", "team-b")
+        stored_entries(server.port, t, around_ns=wanted[0][2])
+        for t in ("shop", "team-b")
     ]
     assert found[0] + found[1] == wanted
 
 
-def test_one_tenant_under_another_name_gets_no_level_added(server, tmp_path):
+def test_import_under_another_tenant_name_adds_no_detected_level(server, tmp_path):
     root = unpacked("v12-gzip", tmp_path)
     wanted = [("new", *each[1:]) for each in expected("v12-gzip") if each[0] == "shop"]
 
     done = run(server.port, tmp_path, root, "--tenant=shop", "--org-id=new")
 
     assert done.returncode == 0
-    assert answers(server.port, "new", around_ns=wanted[0][2]) == wanted
+    assert stored_entries(server.port, "new", around_ns=wanted[0][2]) == wanted
 
 
 def test_tenants_are_never_mixed(tmp_path):
@@ -95,4 +96,7 @@ def test_tenants_are_never_mixed(tmp_path):
 
         assert refused.returncode == 1
         assert "would mix the tenants shop, team-b" in refused.stderr
-        assert answers(single.port, "fake", around_ns=expected("v12-gzip")[0][2]) == []
+        assert (
+            stored_entries(single.port, "fake", around_ns=expected("v12-gzip")[0][2])
+            == []
+        )

@@ -90,12 +90,12 @@ def push(api, lines, service="app"):
     assert api.push([({"service_name": service}, pairs)]).status == 204
 
 
-def ask(api, route, query=ALL, **params):
+def insights(api, route, query=ALL, **params):
     return api.get(f"/loki/api/v1/insights/{route}", query=query, **DAY | params)
 
 
 def fields_of(api, query=ALL, **params):
-    found = ask(api, "fields", query, **params).data()["fields"]
+    found = insights(api, "fields", query, **params).data()["fields"]
     return {each["name"]: each for each in found}
 
 
@@ -112,32 +112,32 @@ def test_cause_of_an_incident_ranks_first(api, kind, seed, shape):
     push_all(api, scenario.workload)
     start = scenario.incident.start_ns
 
-    found = ask(api, "changes", start=start).data()
+    found = insights(api, "changes", start=start).data()
 
     assert rank_of(scenario.cause, found["changes"]) == 1
     assert found["sampled"]
     assert found["baseline"]["start"] == str(START_NS)
     assert found["changes"][0]["services"][0] == scenario.incident.service
-    exact = ask(api, "changes", start=start, sample=20_000).data()
+    exact = insights(api, "changes", start=start, sample=20_000).data()
     first = exact["changes"][0]
-    kept = count(api, f"{ALL} {first['filter']}", start)
-    assert kept == first["lines"]
+    matched = count(api, f"{ALL} {first['filter']}", start)
+    assert matched == first["lines"]
     dropped = count(api, f"{ALL} {first['exclude']}", start)
-    assert kept + dropped == found["selection"]["lines"]
+    assert matched + dropped == found["selection"]["lines"]
 
 
 def test_nothing_stands_out_without_an_incident(calm):
-    found = ask(calm[0], "changes", start=END_NS - DAY_NS // 5).data()
+    found = insights(calm[0], "changes", start=END_NS - DAY_NS // 5).data()
 
     assert found["changes"] == []
 
 
-def test_sampled_figures_are_near_the_true_ones_and_repeat(calm):
+def test_sampled_estimates_are_close_and_deterministic(calm):
     api, workload, entries = calm
     nested = entries.filter(namespace=workload.namespaces["nested"])
     label = workload.schemas["nested"].label
 
-    found = ask(api, "fields").data()
+    found = insights(api, "fields").data()
 
     assert (found["lines"], found["sampleLines"]) == (len(entries), 5_000)
     assert found["sampled"]
@@ -150,14 +150,14 @@ def test_sampled_figures_are_near_the_true_ones_and_repeat(calm):
     assert fields[label("request_id")]["distinct"] > 500
     assert fields["trace_id"]["source"] == "metadata"
     assert fields["pod"]["source"] == "label"
-    assert ask(api, "fields").data() == found
+    assert insights(api, "fields").data() == found
 
 
 def test_patterns_follow_the_filters_and_find_their_lines(calm):
     api, _, entries = calm
     query = f'{ALL} |= "reconnecting"'
 
-    found = ask(api, "patterns", query).data()
+    found = insights(api, "patterns", query).data()
 
     assert not found["sampled"]
     assert found["lines"] == entries["line"].str.contains("reconnecting").sum()
@@ -167,7 +167,7 @@ def test_patterns_follow_the_filters_and_find_their_lines(calm):
         assert sum(each["counts"]) == each["lines"]
 
 
-def test_formats_together_and_long_numbers(api):
+def test_fields_combine_json_and_logfmt_and_keep_large_integers_exact(api):
     big = 2**63 - 25
     push(api, [f'{{"err":"no card","id":{big},"took":"1.5s"}}'] * 3, "json")
     push(api, ['err="no card" took=20ms'] * 4 + ["plain err"], "logfmt")
@@ -198,17 +198,17 @@ def test_stages_of_the_query_apply(api):
     assert list(fields_of(api, query, field="b")) == ["b"]
 
 
-def test_filters_find_lines_of_any_text(api):
-    texts = [
+def test_suggested_filters_match_lines_with_special_characters(api):
+    lines = [
         "a `b` (c)* \\ <_> $",
         "two\nlines\r\n\tat x",
         "ü\x00\u202e",
         "y " * 900,
         "",
     ]
-    push(api, [*texts, *(json.dumps({"msg": f"j{text}"}) for text in texts)])
+    push(api, [*lines, *(json.dumps({"msg": f"j{text}"}) for text in lines)])
 
-    patterns = ask(api, "patterns").data()["patterns"]
+    patterns = insights(api, "patterns").data()["patterns"]
     values = fields_of(api)["msg"]["values"]
 
     assert (len(patterns), len(values)) == (10, 5)
@@ -216,7 +216,7 @@ def test_filters_find_lines_of_any_text(api):
         assert count(api, f"{ALL} {each['filter']}") >= 1, each
 
 
-def test_times_counters_and_identifiers_are_no_change(api):
+def test_times_counters_and_identifiers_are_not_reported_as_changes(api):
     push(
         api,
         [
@@ -226,7 +226,7 @@ def test_times_counters_and_identifiers_are_no_change(api):
         ],
     )
 
-    changes = ask(api, "changes", start=END_NS - DAY_NS // 5).data()["changes"]
+    changes = insights(api, "changes", start=END_NS - DAY_NS // 5).data()["changes"]
 
     [change] = changes
     assert (change["lines"], change["ratio"]) == (200, None)
@@ -235,17 +235,17 @@ def test_times_counters_and_identifiers_are_no_change(api):
 
 
 def test_empty_ranges(api):
-    assert ask(api, "fields").data()["fields"] == []
-    assert ask(api, "patterns").data()["patterns"] == []
+    assert insights(api, "fields").data()["fields"] == []
+    assert insights(api, "patterns").data()["patterns"] == []
     push(api, ["only now"])
 
-    found = ask(api, "changes").data()
+    found = insights(api, "changes").data()
 
     assert (found["changes"], found["baseline"]["lines"]) == ([], 0)
     assert not found["sampled"]
 
 
-def test_deleted_lines_are_gone_before_and_after_a_flush(api):
+def test_deleted_lines_are_hidden_before_and_after_a_flush(api):
     push(api, ["card=secret paid=1", "card=none paid=0"])
     seconds = {"start": START_NS // NS_PER_S, "end": END_NS // NS_PER_S}
     params = {"query": f'{ALL} |= "secret"', **seconds}
@@ -254,13 +254,13 @@ def test_deleted_lines_are_gone_before_and_after_a_flush(api):
 
     for _ in range(2):
         for route in ("fields", "patterns"):
-            answer = ask(api, route)
-            assert answer.data()["lines"] == 1
-            assert "secret" not in answer.text
+            response = insights(api, route)
+            assert response.data()["lines"] == 1
+            assert "secret" not in response.text
         api.flush()
 
 
-def test_tenants_are_apart_unless_asked_together(server):
+def test_tenants_are_isolated_unless_queried_together(server):
     for tenant in ("a", "b"):
         with Api(server.port, tenant) as api:
             push(api, [f"of={tenant} n=1"])
@@ -269,7 +269,7 @@ def test_tenants_are_apart_unless_asked_together(server):
         with Api(server.port, tenant) as api:
             assert [each["value"] for each in fields_of(api)["of"]["values"]] == values
     with Api(server.port) as api:
-        assert ask(api, "fields").status == 401
+        assert insights(api, "fields").status == 401
 
 
 @pytest.mark.parametrize(
@@ -280,10 +280,10 @@ def test_limits_of_queries_apply(server, tenant, text):
     with Api(server.port, tenant) as api:
         push(api, ["a secret line"] * 200)
 
-        answer = ask(api, "patterns", f'{ALL} |= "secret"')
+        response = insights(api, "patterns", f'{ALL} |= "secret"')
 
-    assert answer.status == 400
-    assert text in answer.text
+    assert response.status == 400
+    assert text in response.text
 
 
 def test_lookback_limit_applies(server):
@@ -294,7 +294,7 @@ def test_lookback_limit_applies(server):
         ]
         assert api.push([({"service_name": "app"}, pairs)]).status == 204
 
-        found = ask(api, "changes", start=now_ns - 2 * hour_ns, end=now_ns).data()
+        found = insights(api, "changes", start=now_ns - 2 * hour_ns, end=now_ns).data()
 
     assert (found["selection"]["lines"], found["baseline"]["lines"]) == (1, 0)
 
@@ -311,10 +311,10 @@ def test_lookback_limit_applies(server):
     ],
 )
 def test_invalid_requests_are_refused(api, params, text):
-    answer = ask(api, "changes", **params)
+    response = insights(api, "changes", **params)
 
-    assert answer.status == 400
-    assert text in answer.text
+    assert response.status == 400
+    assert text in response.text
 
 
 def test_commands_print_results_and_mark_estimates(api, command):
@@ -334,7 +334,7 @@ def test_commands_print_results_and_mark_estimates(api, command):
     assert (item["lines"], item["sampled"]) == (40, False)
 
 
-def test_context_is_of_the_stream_of_each_match(api, command):
+def test_context_lines_come_from_the_stream_of_each_match(api, command):
     """Three lines share each timestamp, and another stream has one more label."""
     lines = [f"n={n} hit=yes" if n in {4, 6, 15} else f"n={n}" for n in range(17)]
     pairs = [(START_NS + n // 3, line) for n, line in enumerate(lines)]

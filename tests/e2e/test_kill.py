@@ -1,4 +1,4 @@
-"""Kill -9: whatever was acknowledged is there afterwards, once, byte for byte."""
+"""After kill -9, every acknowledged line is present once, byte for byte."""
 
 import random
 import socket
@@ -11,7 +11,7 @@ SELECT = '{test="writers"}'
 ROUNDS = 10
 ROUNDS_NIGHTLY = 100
 ACKED_MIN = 5_000
-"""Lines before a flush that is cut short."""
+"""Lines to acknowledge before each interrupted flush."""
 
 # Small, so that seals, merges, flushes and removals happen between two kills.
 BUSY = {
@@ -46,7 +46,7 @@ def kill_rounds(settings, rounds, *, seed):
 
 
 def test_killed_store_has_every_acknowledged_line_once():
-    """Default settings: what is found again comes from the write-ahead log."""
+    """With the default settings, the lines are recovered from the write-ahead log."""
     kill_rounds({}, ROUNDS // 2, seed=1)
 
 
@@ -61,7 +61,7 @@ def test_a_hundred_kills_lose_nothing(settings):
 
 
 def test_kill_during_flush_loses_and_repeats_nothing():
-    """The flush is on its way when the process dies: pack without index, or so."""
+    """The process dies mid-flush, which can leave a pack without an index file."""
     start_ns = time.time_ns()
     rng = random.Random(3)
     ledger = Ledger()
@@ -81,7 +81,7 @@ def test_kill_during_flush_loses_and_repeats_nothing():
 
 
 def flush_and_kill(server, *, after_s):
-    """Send POST /flush, do not wait for the answer, kill a moment later."""
+    """Send POST /flush and kill the server after `after_s`, ignoring the response."""
     with socket.create_connection(("127.0.0.1", server.port)) as connection:
         connection.sendall(
             b"POST /flush HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n"

@@ -1,4 +1,4 @@
-"""Deleted lines never come back, whenever the process is killed, and no others go."""
+"""No kill during a deletion brings deleted lines back or loses other lines."""
 
 import http.client
 import threading
@@ -16,7 +16,7 @@ DELETE = {"query": '{app="a"} |= "secret"', "start": "1000000000"}
 
 
 def compact(port):
-    """Have everything merged; the server may go away."""
+    """Run a full compaction; the server may be killed meanwhile."""
     with Api(port) as api:
         try:
             api.request("POST", "/compactor/run", params={"closed": "true"})
@@ -25,7 +25,7 @@ def compact(port):
 
 
 def test_deleted_lines_never_come_back():
-    """Killed after the answer, while packs are written anew, while old ones go."""
+    """Kills follow the delete request, the first new pack and the first removal."""
     start_ns = time.time_ns() - 60 * NS_PER_S
     with Server(SETTINGS) as server:
 
@@ -46,24 +46,24 @@ def test_deleted_lines_never_come_back():
             with Api(server.port) as api:
                 assert api.push([({"app": "a"}, pairs)]).status == 204
                 api.flush()
-        kept = [f"plain {part} {n:03}" for part in range(3) for n in range(200)]
+        remaining = [f"plain {part} {n:03}" for part in range(3) for n in range(200)]
         with Api(server.port) as api:
-            answer = api.request("POST", "/loki/api/v1/delete", params=DELETE)
-            assert answer.status == 204
+            response = api.request("POST", "/loki/api/v1/delete", params=DELETE)
+            assert response.status == 204
         server.kill()
         server.start()
-        assert lines() == kept
+        assert lines() == remaining
 
         before = packs()
-        for moment in (lambda: packs() - before, lambda: before - packs()):
+        for kill_condition in (lambda: packs() - before, lambda: before - packs()):
             running = threading.Thread(target=compact, args=(server.port,))
             running.start()
-            until(moment, seconds=60)
+            until(kill_condition, seconds=60)
             server.kill()
             running.join()
             server.start()
-            assert lines() == kept
+            assert lines() == remaining
 
         compact(server.port)
-        assert lines() == kept
+        assert lines() == remaining
         assert not any(b"secret" in path.read_bytes() for path in packs())

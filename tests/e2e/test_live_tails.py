@@ -1,4 +1,4 @@
-"""Tails of a real server: order, idle crowds, slow readers, ends, interruptions."""
+"""Tails of a real server: order, many idle tails, slow readers, limits, restarts."""
 
 import contextlib
 import json
@@ -24,9 +24,9 @@ SENDS_S_MAX = 15
 
 
 def tail_of(server, query, **params):
-    asked = urllib.parse.urlencode({"query": query, **params})
+    encoded = urllib.parse.urlencode({"query": query, **params})
     return connect(
-        f"ws://127.0.0.1:{server.port}{TAIL}?{asked}", max_size=None, open_timeout=60
+        f"ws://127.0.0.1:{server.port}{TAIL}?{encoded}", max_size=None, open_timeout=60
     )
 
 
@@ -35,7 +35,7 @@ def lines_in(frame):
 
 
 def read_lines(tail, count, *, seconds=30):
-    """Return that many lines in the order they came, and what was dropped."""
+    """Return `count` lines in order of arrival, and the dropped entries."""
     lines, dropped = [], []
     while len(lines) < count:
         frame = json.loads(tail.recv(timeout=seconds))
@@ -47,8 +47,8 @@ def read_lines(tail, count, *, seconds=30):
 def push_lines(api, lines, *, app="a", width=0):
     now_ns = time.time_ns()
     pairs = [(now_ns + i, f"{line} {'x' * width}") for i, line in enumerate(lines)]
-    answer = api.push([({"app": app}, pairs)])
-    assert answer.status == 204, answer
+    response = api.push([({"app": app}, pairs)])
+    assert response.status == 204, response
     return [line for _, line in pairs]
 
 
@@ -71,8 +71,8 @@ def closed_by(tail):
     return ended.value.rcvd.code, ended.value.rcvd.reason
 
 
-def test_what_was_there_and_what_comes_follow_each_other(server, api):
-    """While pushes go on, a tail that begins in between misses and repeats none."""
+def test_tail_yields_stored_and_live_lines_without_a_gap(server, api):
+    """A tail that starts during a series of pushes misses and repeats no line."""
     pushed = []
 
     def push_all():
@@ -91,7 +91,7 @@ def test_what_was_there_and_what_comes_follow_each_other(server, api):
     assert dropped == []
 
 
-def test_ends_and_refusals_are_what_clients_know(server):
+def test_invalid_tails_get_the_codes_that_clients_expect(server):
     with tail_of(server, 'rate({app="a"}[1m])') as tail:
         assert closed_by(tail) == (1011, "only log selector is supported")
     with pytest.raises(InvalidStatus) as refused:
@@ -106,8 +106,8 @@ def test_ends_and_refusals_are_what_clients_know(server):
     assert missing.value.response.status_code == 404
 
 
-def test_long_queries_are_taken_and_endless_ones_refused(server):
-    """A request that the socket library does not take is answered, too."""
+def test_long_queries_are_accepted_and_oversized_ones_get_431(server):
+    """A request that the WebSocket library rejects still gets a response."""
     with tail_of(server, f'{{app="a"}} |= "{"x" * 100_000}"'):
         pass
     with socket.create_connection(("127.0.0.1", server.port), timeout=30) as endless:
@@ -121,7 +121,7 @@ def test_long_queries_are_taken_and_endless_ones_refused(server):
         assert endless.recv(1_000) == b""
 
 
-def test_tail_ends_after_its_longest_time():
+def test_tail_closes_after_tail_max_duration():
     settings = {"querier.tail_max_duration": "1s"}
     with Server(settings) as server:
         server.start()
@@ -143,8 +143,8 @@ def test_tails_of_a_tenant_are_bounded():
     )
 
 
-def test_idle_tails_cost_pushing_almost_nothing(server, api, nightly):
-    """Nor does it matter to a tail that others are there."""
+def test_idle_tails_add_little_cpu_time_to_pushes(server, api, nightly):
+    """An active tail still gets its lines beside the idle ones."""
     count = 1_000 if nightly else 200
 
     def cpu_s_of_pushes():
@@ -170,12 +170,12 @@ def test_idle_tails_cost_pushing_almost_nothing(server, api, nightly):
     until(lambda: api.metric("loki_querier_tail_active") == 0)
 
 
-def test_reader_that_pauses_is_told_what_it_missed(server, api):
+def test_paused_reader_is_notified_of_dropped_entries(server, api):
     """Every line is shown or counted as dropped, and those shown are in order."""
     before = api.metric("loki_querier_tail_dropped_entries_total")
     pushed = []
     with tail_of(server, '{app="paused"}', start=time.time_ns()) as tail:
-        # The reader's own buffers end the reading of the socket.
+        # The client stops reading the socket once its own buffers are full.
         for number in range(40):
             lines = [f"{number}/{i}" for i in range(1_000)]
             pushed += push_lines(api, lines, app="paused", width=1_000)
@@ -194,8 +194,8 @@ def test_reader_that_pauses_is_told_what_it_missed(server, api):
     assert order == sorted(order)
 
 
-def test_reader_that_takes_nothing_is_dropped(server, api):
-    """Its socket is broken, and what was kept for it is given up."""
+def test_reader_that_never_reads_is_disconnected(server, api):
+    """Its socket is closed, and its buffered entries are discarded."""
     with socket.socket() as stuck:
         stuck.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4_096)
         stuck.connect(("127.0.0.1", server.port))
@@ -217,7 +217,7 @@ def test_reader_that_takes_nothing_is_dropped(server, api):
     assert "slow reader: a frame waited 15 s" in server.log_tail()
 
 
-class Followed:
+class TailCommand:
     """A `loki-py tail` process and the lines it has printed."""
 
     def __init__(self, server, *arguments):
@@ -236,36 +236,36 @@ class Followed:
         self.lines.extend(line.rstrip("\n") for line in self._process.stdout)
 
     def stop(self):
-        """Stop it as a person does; return its status and what it said."""
+        """Send SIGINT, as Ctrl-C does; return the exit status and standard error."""
         self._process.send_signal(2)
-        _, told = self._process.communicate(timeout=30)
+        _, stderr = self._process.communicate(timeout=30)
         self._reader.join()
-        return self._process.returncode, told
+        return self._process.returncode, stderr
 
 
-def test_command_goes_on_after_the_server_was_away():
-    """Nothing is missing and nothing comes twice, however much there was."""
+def test_tail_command_resumes_after_a_server_restart():
+    """No line is missing or duplicated, however many were pushed meanwhile."""
     with Server() as server:
         server.start()
-        followed = Followed(server, '{app="a"}')
+        command = TailCommand(server, '{app="a"}')
         with Api(server.port) as api:
             pushed = push_lines(api, ["before"])
-        until(lambda: len(followed.lines) == 1)
+        until(lambda: len(command.lines) == 1)
         server.kill()
         server.start()
         with Api(server.port) as api:
             pushed += push_lines(api, [f"away {i}" for i in range(12_000)])
-            until(lambda: len(followed.lines) == len(pushed), seconds=60)
+            until(lambda: len(command.lines) == len(pushed), seconds=60)
             pushed += push_lines(api, ["after"])
-            until(lambda: len(followed.lines) == len(pushed))
-            status, told = followed.stop()
+            until(lambda: len(command.lines) == len(pushed))
+            status, stderr = command.stop()
 
-    assert [line.strip() for line in followed.lines] == [x.strip() for x in pushed]
+    assert [line.strip() for line in command.lines] == [x.strip() for x in pushed]
     assert status == 130
-    assert re.search("connecting again", told)
+    assert re.search("connecting again", stderr)
 
 
-def test_command_says_why_it_cannot_follow(server):
+def test_tail_command_reports_an_invalid_query(server):
     program = Path(sys.executable).with_name("loki-py")
     ended = subprocess.run(
         [program, "tail", "{", "--addr", server.url, "-q"],

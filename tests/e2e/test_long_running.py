@@ -1,4 +1,4 @@
-"""A store that is left alone for months: what it holds follows its data, not time."""
+"""A store that runs for months: its resource use follows its data, not its uptime."""
 
 import json
 import time
@@ -19,18 +19,18 @@ HOT_FILES = 128
 
 SETTINGS = {
     "auth_enabled": "true",
-    # Nothing is lost with the machine here; a flush syncs its files all the same.
+    # No machine crashes in this test; a flush still syncs its files.
     "ingester.wal.sync": "never",
 }
 
 
 class Costs:
-    """What a process holds, and what a query of recent lines costs it."""
+    """A process's resource use, and the CPU time of a query of recent lines."""
 
     def __init__(self, server, api, recent_ns):
         folder = Path(f"/proc/{server.pid}")
         for number in range(TENANTS):
-            assert newest_of(api, number, recent_ns)  # looks at the index once
+            assert newest_of(api, number, recent_ns)  # loads the index once
         before_ns = cpu_ns_of(folder)
         for number in range(QUERIES):
             assert newest_of(api, number % TENANTS, recent_ns)
@@ -39,14 +39,14 @@ class Costs:
         self.threads = len(list((folder / "task").iterdir()))
         self.maps = len((folder / "maps").read_text().splitlines())
         status = (folder / "status").read_text().splitlines()
-        held = next(line for line in status if line.startswith("RssAnon"))
-        self.memory_kib = int(held.split()[1])
+        rss_line = next(line for line in status if line.startswith("RssAnon"))
+        self.memory_kib = int(rss_line.split()[1])
         self.local_files = len(list(server.data.glob("blocks/*")))
         self.series = len(api.get("/metrics").text.splitlines())
 
 
 def cpu_ns_of(folder):
-    """CPU time, which other processes do not lengthen much."""
+    """Return the CPU time, which other processes hardly affect."""
     tasks = (folder / "task").iterdir()
     return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks)
 
@@ -58,19 +58,19 @@ def tenant(number):
 def flush_one(api, number):
     """Push a line of one tenant, and flush it."""
     pairs = [(time.time_ns(), f"line {number}")]
-    answer = api.request(
+    response = api.request(
         "POST",
         PUSH,
         body=json.dumps(push_body([({"app": "quiet"}, pairs)])).encode(),
         headers={"Content-Type": "application/json", **tenant(number % TENANTS)},
     )
-    assert answer.status == 204, (number, answer)
+    assert response.status == 204, (number, response)
     api.flush()
 
 
 def newest_of(api, number, start_ns):
-    """Return the newest lines that a tenant has since then."""
-    answer = api.request(
+    """Return the numbers of a tenant's newest lines since `start_ns`."""
+    response = api.request(
         "GET",
         "/loki/api/v1/query_range",
         params={
@@ -81,10 +81,12 @@ def newest_of(api, number, start_ns):
         },
         headers=tenant(number),
     )
-    return [int(v[1].split()[1]) for s in answer.data()["result"] for v in s["values"]]
+    return [
+        int(v[1].split()[1]) for s in response.data()["result"] for v in s["values"]
+    ]
 
 
-def check_left_alone(flushes):
+def check_long_run(flushes):
     with Server(SETTINGS) as server:
         server.prefix = ("prlimit", f"--nofile={FILES_MAX}:{FILES_MAX}")
         server.start()
@@ -101,7 +103,7 @@ def check_left_alone(flushes):
 
 
 def costs_after(server, api, numbers):
-    """Return the costs after some flushes; the last few of them are recent."""
+    """Flush once per number; measure queries over the last FLUSHES_RECENT flushes."""
     for number in numbers:
         if number == numbers[-FLUSHES_RECENT]:
             recent_ns = time.time_ns()
@@ -119,10 +121,10 @@ def check_costs(first, last):
     assert last.query_ns <= 2 * first.query_ns
 
 
-def test_some_hundred_flushes_leave_no_more_than_the_first():
-    check_left_alone(FLUSHES)
+def test_resource_use_stays_flat_over_hundreds_of_flushes():
+    check_long_run(FLUSHES)
 
 
 @pytest.mark.nightly
-def test_five_thousand_flushes_leave_no_more_than_the_first():
-    check_left_alone(FLUSHES_NIGHTLY)
+def test_resource_use_stays_flat_over_five_thousand_flushes():
+    check_long_run(FLUSHES_NIGHTLY)

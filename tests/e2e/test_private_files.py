@@ -1,4 +1,4 @@
-"""Whose files the store's are: its own user's, and where told its group's to read."""
+"""Only the store's user can read its files, and its group if that is configured."""
 
 import os
 import stat
@@ -13,7 +13,7 @@ from loki_py.config.loader import parse_config
 
 @pytest.fixture
 def usual_umask():
-    """What most systems have, and this process gives to those it starts."""
+    """Set the umask of most systems, which child processes inherit."""
     before = os.umask(0o022)
     yield
     os.umask(before)
@@ -27,7 +27,9 @@ def modes_below(folder):
 @pytest.mark.parametrize(
     ("setting", "folders", "files"), [("false", 0o700, 0o600), ("true", 0o750, 0o640)]
 )
-def test_nobody_else_reads_what_a_store_writes(tmp_path, setting, folders, files):
+def test_other_users_cannot_read_the_files_of_a_store(
+    tmp_path, setting, folders, files
+):
     settings = {
         "security.group_may_read": setting,
         "security.audit_file": str(tmp_path / "data" / "audit.jsonl"),
@@ -38,7 +40,7 @@ def test_nobody_else_reads_what_a_store_writes(tmp_path, setting, folders, files
         with Api(server.port) as api:
             api.push([({"app": "a"}, [(time.time_ns(), "x")])])
             api.flush()
-            api.get("/ready")  # by when the audit log has the call before
+            api.get("/ready")  # by now the flush is in the audit log
         found = modes_below(server.data)
 
     assert {path.name for path in found} >= {"wal", "blocks", "chunks", "audit.jsonl"}
@@ -48,7 +50,7 @@ def test_nobody_else_reads_what_a_store_writes(tmp_path, setting, folders, files
 
 
 @pytest.mark.usefixtures("usual_umask")
-def test_only_folders_of_ours_are_closed(tmp_path):
+def test_only_the_stores_own_folders_are_made_private(tmp_path):
     for name in ("wal", "other"):
         (tmp_path / name).mkdir()
 

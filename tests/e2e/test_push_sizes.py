@@ -1,4 +1,4 @@
-"""Pushes of every size are taken: long and short, many and few, one after another."""
+"""Consecutive pushes are accepted, whether they have few entries or many."""
 
 import time
 
@@ -9,7 +9,7 @@ PUSHES = 80
 
 
 @pytest.mark.parametrize("count", [1, 100, 5_000, 9_000, 20_000])
-def test_many_pushes_of_short_lines_are_all_taken(count):
+def test_many_pushes_of_short_lines_are_all_stored(count):
     now_ns = time.time_ns() - 60 * 10**9
     with Server() as server:
         server.start()

@@ -29,7 +29,7 @@ REGEXPS = (
 
 
 def made_files(folder):
-    """Return small files of several programs' styles, made up here."""
+    """Generate small log files in the styles of several programs."""
     rng = random.Random(1)
     makers = {
         "access": lambda k: (
@@ -75,9 +75,9 @@ def grep_count(flags, needle, path):
 
 
 def expected_counts(path):
-    """Return by LogQL filter how many lines it keeps.
+    """Return the number of matching lines for each LogQL filter.
 
-    A last line without an end is a line; `wc -l` counts it from its end only.
+    A last line without a newline counts too, unlike in `wc -l`.
     """
     counts = {"": grep_count("-E", "", path)}
     own = random.Random(path.name).sample(words_of(path), 2)

@@ -1,4 +1,4 @@
-"""Requests by the byte: how large a head may be, and offers of other protocols."""
+"""Raw HTTP requests: size limits of the request head, and `Upgrade` headers."""
 
 import base64
 import json
@@ -41,13 +41,13 @@ def api(server):
 
 
 def response_to(server, sent):
-    """Return all that comes until the server ends the connection."""
-    answer = b""
+    """Send the bytes; return all that is received until the server disconnects."""
+    response = b""
     with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
         client.sendall(sent)
         while received := client.recv(65_536):
-            answer += received
-    return answer
+            response += received
+    return response
 
 
 def pushed(line, headers, *, tenant=TENANT, is_chunked=False):
@@ -63,7 +63,7 @@ def pushed(line, headers, *, tenant=TENANT, is_chunked=False):
 
 
 def in_chunks(*, extension=b"", trailers=b"", tenant=TENANT):
-    """Return a push whose body is one chunk with something around it."""
+    """Return a push whose body is one chunk, with optional extension and trailers."""
     whole = pushed("around", CLOSE, tenant=tenant, is_chunked=True)
     head, _, chunk = whole.partition(b"\r\n\r\n")
     size, _, rest = chunk.partition(b"\r\n")
@@ -91,13 +91,13 @@ def in_chunks(*, extension=b"", trailers=b"", tenant=TENANT):
         *("a handshake", "a handshake with many"),
     ],
 )
-def test_too_large_a_head_is_refused_at_once(server, api, sent):
-    """The answer arrives, though the client is still sending; others are answered."""
-    answer = response_to(server, sent)
+def test_oversized_request_head_is_refused_at_once(server, api, sent):
+    """The response arrives while the client still sends; other clients are served."""
+    response = response_to(server, sent)
 
-    assert answer.startswith(TOO_LARGE)
-    assert b"connection: close\r\n" in answer
-    assert b"limit" in answer or b"more than" in answer
+    assert response.startswith(TOO_LARGE)
+    assert b"connection: close\r\n" in response
+    assert b"limit" in response or b"more than" in response
     assert api.get("/ready").status == 200
 
 
@@ -110,17 +110,17 @@ def test_too_large_a_head_is_refused_at_once(server, api, sent):
         in_chunks(extension=b";a=b", trailers=b"X: y\r\n"),
     ],
 )
-def test_a_head_below_the_bounds_is_taken(server, sent):
+def test_request_head_within_the_limits_is_accepted(server, sent):
     assert response_to(server, sent).startswith(b"HTTP/1.1 20")
 
 
-def test_a_query_as_long_as_queries_may_be_is_taken_by_get(api):
-    answer = api.query_range('{a="b"} |= "' + "é" * 50_000 + '"')
+def test_very_long_query_is_accepted_by_get(api):
+    response = api.query_range('{a="b"} |= "' + "é" * 50_000 + '"')
 
-    assert answer.data()["result"] == []
+    assert response.data()["result"] == []
 
 
-def test_trailers_are_no_headers(server):
+def test_trailers_are_not_treated_as_headers(server):
     """A proxy that checks headers has not seen them."""
     sent = in_chunks(trailers=TENANT, tenant=b"")
 
@@ -138,27 +138,27 @@ def test_trailers_are_no_headers(server):
     ],
     ids=["Java and curl", "unknown", "a websocket by POST", "not by this hop"],
 )
-def test_an_offer_of_another_protocol_is_ignored(server, api, offer, is_chunked):
-    """The body is read all the same."""
+def test_upgrade_to_another_protocol_is_ignored(server, api, offer, is_chunked):
+    """The body is still read."""
     line = str(time.time_ns())
 
-    answer = response_to(server, pushed(line, offer, is_chunked=is_chunked))
+    response = response_to(server, pushed(line, offer, is_chunked=is_chunked))
 
-    assert answer.startswith(b"HTTP/1.1 204 ")
+    assert response.startswith(b"HTTP/1.1 204 ")
     assert line in str(api.query_range('{app="wire"}', limit=1_000).data())
 
 
-def test_a_connection_goes_on_after_an_offer(server):
-    """With what was sent behind the request, and with bodies that come later."""
+def test_connection_stays_usable_after_an_ignored_upgrade(server):
+    """A second request that is pipelined after the first is served too."""
     first = pushed("one", H2C.replace(b", close", b""))
     second = pushed("two", CLOSE)
 
-    answer = response_to(server, first + second)
+    response = response_to(server, first + second)
 
-    assert answer.count(b"HTTP/1.1 204 ") == 2
+    assert response.count(b"HTTP/1.1 204 ") == 2
 
 
-def test_a_body_is_asked_for_where_the_client_waits_for_that(server):
+def test_expect_100_continue_works_with_an_ignored_upgrade(server):
     head, _, body = pushed("expected", H2C + b"Expect: 100-continue\r\n").partition(
         b"\r\n\r\n"
     )
@@ -177,12 +177,12 @@ def test_a_body_is_asked_for_where_the_client_waits_for_that(server):
         b"hello\r\n\r\n",
     ],
 )
-def test_what_is_no_request_is_answered_and_ended(server, sent):
+def test_invalid_request_gets_400_and_is_disconnected(server, sent):
     assert response_to(server, sent).startswith(b"HTTP/1.1 400 ")
 
 
-def test_a_reader_of_a_tail_may_not_talk_without_end(server, api):
-    """Each frame costs time, however small: others would wait."""
+def test_tail_client_that_floods_pings_is_disconnected(server, api):
+    """Even a tiny frame costs CPU time, so a flood would delay other clients."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=30) as client:
         client.sendall(HANDSHAKE + b"\r\n")
         assert client.recv(1_000).startswith(b"HTTP/1.1 101 ")

@@ -10,7 +10,7 @@ from harness import Api, Ledger, Server, Writers, until
 
 SELECT = '{test="writers"}'
 ACKED_MIN = 1_000
-"""Lines after which the store is told to stop."""
+"""Lines to acknowledge before the store is stopped."""
 
 
 def test_stop_under_load_loses_nothing():
@@ -47,7 +47,7 @@ def test_start_after_a_stop_replays_nothing():
 
 @pytest.fixture
 def silent():
-    """The address of a server that takes connections and answers nothing."""
+    """The address of a server that accepts connections and never responds."""
     with socket.create_server(("127.0.0.1", 0), backlog=100) as listening:
         yield f"127.0.0.1:{listening.getsockname()[1]}"
 

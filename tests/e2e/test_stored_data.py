@@ -1,4 +1,4 @@
-"""What earlier versions stored opens, and answers as it did then."""
+"""Data that earlier versions stored still opens and gives the same query results."""
 
 import json
 import tarfile
@@ -9,10 +9,10 @@ from stored import APPS, ARCHIVES, LINES, SETTINGS, TENANTS, push, responses_of
 
 
 @pytest.mark.parametrize("release", ["6e3e39f"])
-def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
-    """From its own log, block files and packs; when all is flushed, and when merged.
+def test_data_of_an_earlier_version_gives_the_same_results(release, tmp_path):
+    """Checked on its WAL, block files and packs, after a flush, and after a merge.
 
-    The merge also has to find the lines that a client sends once more.
+    The merge also has to deduplicate the lines that a client sends again.
     """
     with tarfile.open(ARCHIVES / f"{release}.tar.gz") as stored:
         stored.extractall(tmp_path, filter="data")
@@ -28,8 +28,8 @@ def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
         push(server, 2)
         with Api(server.port, "shop") as api:
             api.flush()
-            answer = api.request("POST", "/compactor/run", params={"closed": "true"})
-        done = json.loads(answer.body)
+            response = api.request("POST", "/compactor/run", params={"closed": "true"})
+        done = json.loads(response.body)
         assert {day["tenant"] for day in done["days"]} == set(TENANTS)
         # The retry, and the block file whose flush record has only its number.
         assert {day["duplicates"] for day in done["days"]} == {2 * len(APPS) * LINES}
@@ -38,6 +38,6 @@ def test_data_of_an_earlier_version_answers_the_same(release, tmp_path):
         assert without_patterns(responses_of(server)) == without_patterns(wanted)
 
 
-def without_patterns(answers):
-    """Patterns count lines as they come, also those that were there."""
-    return {asked: rows for asked, rows in answers.items() if "/patterns" not in asked}
+def without_patterns(results):
+    """Drop the pattern results, because patterns count duplicate lines too."""
+    return {key: rows for key, rows in results.items() if "/patterns" not in key}

@@ -1,4 +1,4 @@
-"""All is there that f25f94c5 wrote with pyarrow 27, or beside a stale flush record."""
+"""Data of f25f94c5 is fully readable despite pyarrow 27 and a stale flush record."""
 
 import json
 import shutil

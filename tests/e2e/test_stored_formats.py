@@ -1,4 +1,4 @@
-"""Every format that a release wrote opens whole, before and after a compaction."""
+"""Every format that a release wrote is fully readable, before and after compaction."""
 
 import json
 import tarfile
@@ -81,7 +81,7 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
                 done = json.loads(compact(server).body)
                 assert [day for day in done["days"] if day["problem"]] == []
                 assert done["set_aside"] == []
-            # A processed request takes the patterns of its streams with it.
+            # Processing a delete request also deletes the patterns of its streams.
             assert recorded["responses"][DELETED_PATTERNS]
             wanted = recorded["responses"] | {DELETED_PATTERNS: []}
             assert responses_of(server) == wanted
@@ -94,7 +94,7 @@ def test_lines_and_delete_requests_are_the_same_before_and_after_compaction(
     assert [pack for pack in old_packs if pack.exists()] == []
 
 
-def test_rules_and_alerts_go_on_and_waiting_samples_are_sent(stored):
+def test_rules_and_alerts_are_restored_and_queued_samples_are_sent(stored):
     recorded = json.loads((stored / "recorded.json").read_text(encoding="utf-8"))
     samples = min(stored.glob("data/ruler-wal/shop/main/*.samples")).read_bytes()
     length = int.from_bytes(samples[:4], "little")
@@ -113,7 +113,7 @@ def test_rules_and_alerts_go_on_and_waiting_samples_are_sent(stored):
 
 
 @pytest.mark.parametrize("release", ["f25f94c5"])
-def test_feeder_and_lake_go_on_where_they_were(stored):
+def test_feeder_and_lake_resume_from_their_stored_state(stored):
     snapshots = "data/chunks/fed/lake/metadata/*.metadata.json"
     [old_snapshot] = stored.glob(snapshots)
     add_source(stored, "new.log")

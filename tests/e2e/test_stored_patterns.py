@@ -1,4 +1,4 @@
-"""Patterns: counted while lines come in, there after a flush, a stop and a kill."""
+"""Patterns are counted during ingestion and survive a flush, a stop and a kill."""
 
 import time
 
@@ -9,9 +9,9 @@ SETTINGS = {"pattern_ingester.enabled": "true"}
 
 
 def patterns(server, start_ns):
-    """Return the lines of each pattern."""
+    """Return the number of lines of each pattern."""
     with Api(server.port) as api:
-        answer = api.get(
+        response = api.get(
             "/loki/api/v1/patterns",
             query='{app="shop"}',
             start=start_ns,
@@ -19,7 +19,7 @@ def patterns(server, start_ns):
         )
     return {
         each["pattern"]: sum(count for _, count in each["samples"])
-        for each in answer.data()
+        for each in response.data()
     }
 
 
@@ -30,7 +30,7 @@ def push(server, numbers):
 
 
 def test_patterns_outlive_flush_stop_and_kill():
-    """Each line counts once, wherever its count lies."""
+    """Each line counts once, wherever its count is stored."""
     start_ns = time.time_ns() - 60 * NS_PER_S
     with Server(SETTINGS) as server:
         server.start()

@@ -104,7 +104,7 @@ def test_intact_record_that_cannot_be_decoded_is_not_called_damaged(tmp_path):
     assert "matches its checksums, but cannot be decoded" in finding.problem
 
 
-def test_directory_without_a_store_is_not_called_sound(tmp_path):
+def test_verify_fails_on_a_directory_without_a_store(tmp_path):
     found = run("verify", "--data-dir", tmp_path / "misspelt")
 
     assert (found.returncode, found.stdout) == (2, "")

@@ -1,7 +1,7 @@
 """A cluster of real processes over a real etcd: started, killed, frozen, healed.
 
-Processes share a directory as their object store. Writers push lines that no
-other push has, with a client's normal retries, and remember what was promised.
+Processes share a directory as their object store. Writers push unique lines, retry
+as a normal client does, and record which lines were acknowledged.
 """
 
 import contextlib
@@ -33,7 +33,7 @@ REASONS_MAX = 5
 REASON_CHARS_MAX = 400
 WITH_INGESTER = {"all", "write", "ingester"}
 
-# Others take over quickly, so that tests need not wait for it.
+# Short timeouts, so that tests need not wait long for a failover.
 QUICK = {
     "common.ring.heartbeat_period": "500ms",
     "common.ring.heartbeat_timeout": "4s",
@@ -46,7 +46,7 @@ class Node(Server):
     """One process of a cluster.
 
     Attributes:
-        skew_s: by how much its wall clock is before that of others.
+        skew_s: how far its wall clock is ahead of the other processes.
     """
 
     skew_s = 0
@@ -90,26 +90,26 @@ class Node(Server):
             return json.loads(api.request("GET", "/ring", headers=headers).body)
 
     def ring(self):
-        """Return the ring of ingesters as this one sees it, by name."""
+        """Return the ring of ingesters as this process sees it, by name."""
         return {shard["id"]: shard for shard in self.status()["shards"]}
 
     def post_to_ring(self, **form: str) -> None:
         with self.api() as api:
             headers = {"Content-Type": "application/x-www-form-urlencoded"}
             body = urlencode(form).encode()
-            answer = api.request("POST", "/ring", body=body, headers=headers)
-        assert answer.status == 302, answer
+            response = api.request("POST", "/ring", body=body, headers=headers)
+        assert response.status == 302, response
 
     def metric(self, name: str) -> float:
         with self.api() as api:
             return api.metric(name)
 
     def wait(self) -> int:
-        """Return the exit status of a process that was told to stop."""
+        """Return the exit status of a process that is shutting down."""
         return self._reap()
 
     def sees(self, other: "Node") -> bool:
-        """Whether the present life of another one counts as well here."""
+        """Whether `other` is ACTIVE in this ring, with a heartbeat since its start."""
         shard = self.ring().get(other.name)
         if shard is None or shard["state"] != "ACTIVE":
             return False
@@ -151,7 +151,7 @@ class Cluster:
         }
 
     def add(self, *names: str, target: str = "all", **settings: str) -> list[Node]:
-        """Start processes of one target; return when everybody sees them."""
+        """Start processes of one target; return when all processes see them."""
         nodes = [self.spawn(name, target=target, **settings) for name in names]
         self.settle()
         return nodes
@@ -163,12 +163,12 @@ class Cluster:
         return node
 
     def restart(self, node: Node) -> None:
-        """Start a process that ended; return when everybody sees it."""
+        """Start a stopped process; return when all processes see it."""
         node.spawn()
         self.settle()
 
     def settle(self) -> None:
-        """Return when all that run are ready, and each sees every ingester so."""
+        """Wait until all running processes are ready and see each ingester ACTIVE."""
         running = [node for node in self.nodes.values() if node.process is not None]
         for node in running:
             node.wait_ready()
@@ -191,7 +191,7 @@ class Cluster:
         self.etcd.stop()
 
     def heal(self) -> None:
-        """Let everything run that should."""
+        """Start or resume etcd and every process."""
         if not self.etcd.is_running:
             self.etcd.start()
         for node in self.nodes.values():
@@ -201,20 +201,20 @@ class Cluster:
         self.settle()
 
     def remove(self, node: Node) -> None:
-        """Kill a process for ever."""
+        """Kill a process permanently."""
         node.kill()
         del self.nodes[node.name]
 
 
 class Load:
-    """Threads that push to some processes and ask them, until told to stop.
+    """Threads that push to and query some processes until they are stopped.
 
     Attributes:
-        acked, sent: (timestamp ns, line) that were promised, that were sent.
-        pushes_s: how long each acknowledged try took.
-        refused: statuses of tries that were not acknowledged.
-        reasons: what was said with statuses of 500, of pushes and queries.
-        queries: statuses of queries, 0 for those without an answer.
+        acked, sent: the (timestamp ns, line) pairs that were acknowledged, and sent.
+        pushes_s: how long each acknowledged attempt took.
+        refused: statuses of attempts that were not acknowledged.
+        reasons: error messages of pushes and queries that got a 500.
+        queries: statuses of queries; 0 if there was no response.
         queries_s: how long each query took.
     """
 
@@ -239,7 +239,7 @@ class Load:
             for n in range(writers)
         ]
         if asks:
-            self._threads.append(threading.Thread(target=self._ask, daemon=True))
+            self._threads.append(threading.Thread(target=self._query, daemon=True))
 
     def __enter__(self) -> Self:
         for thread in self._threads:
@@ -257,7 +257,7 @@ class Load:
             return len(self.acked)
 
     def promised(self) -> set[tuple[int, str]]:
-        """Return what was acknowledged until now."""
+        """Return the entries that were acknowledged so far."""
         with self._lock:
             return set(self.acked)
 
@@ -268,12 +268,12 @@ class Load:
             return api.lines(self.selector, start_ns=self.start_ns, end_ns=end_ns)
 
     def grows(self, lines: int = 300) -> None:
-        """Return when so many more lines were acknowledged."""
+        """Wait until this many more lines are acknowledged."""
         wanted = self.acked_count() + lines
         until(lambda: self.acked_count() >= wanted, seconds=60)
 
     def answered(self, queries: int = 3) -> None:
-        """Return when so many more queries were answered well."""
+        """Wait until this many more queries have succeeded."""
         wanted = self.queries[200] + queries
         until(lambda: self.queries[200] >= wanted, seconds=60)
 
@@ -284,21 +284,21 @@ class Load:
             pairs = {pair for _, found in streams for pair in found}
             with self._lock:
                 self.sent |= pairs
-            self._push_until_taken(streams, pairs, rng)
+            self._push_with_retries(streams, pairs, rng)
             time.sleep(self._rest_s)
 
-    def _push_until_taken(self, streams, pairs, rng) -> None:
-        """Try again, at any process, as clients do."""
+    def _push_with_retries(self, streams, pairs, rng) -> None:
+        """Retry the push at random processes, as clients do."""
         deadline = time.monotonic() + RETRIES_S_MAX
         while time.monotonic() < deadline:
             node = rng.choice(self._nodes)
             begin = time.monotonic()
             status, text = _pushed(node, streams)
-            taken_s = time.monotonic() - begin
+            elapsed_s = time.monotonic() - begin
             with self._lock:
                 if status == 204:
                     self.acked |= pairs
-                    self.pushes_s.append(taken_s)
+                    self.pushes_s.append(elapsed_s)
                     return
                 self.refused[status] += 1
                 self._note_reason(node, status, text)
@@ -307,7 +307,7 @@ class Load:
             time.sleep(RETRY_S)
         self.given_up += 1
 
-    def _ask(self) -> None:
+    def _query(self) -> None:
         rng = random.Random(1)
         while not self._stopping.is_set():
             node = rng.choice(self._nodes)
@@ -315,31 +315,31 @@ class Load:
                 promised = len(self.acked)
             begin = time.monotonic()
             status, count = self._counted(node)
-            taken_s = time.monotonic() - begin
+            elapsed_s = time.monotonic() - begin
             self.queries[status] += 1
-            self.queries_s.append(taken_s)
+            self.queries_s.append(elapsed_s)
             if status == 200 and count < promised:
                 self.wrong.append((promised, count))
             time.sleep(0.2)
 
     def _counted(self, node: Node) -> tuple[int, int]:
-        """Ask how many lines there are."""
+        """Query the number of lines; return the status and the count."""
         try:
             with Api(node.port) as api:
                 end_ns = time.time_ns() + NS_PER_S
                 seconds = (end_ns - self.start_ns) // NS_PER_S + 1
-                answer = api.get(
+                response = api.get(
                     "/loki/api/v1/query",
                     query=f"sum(count_over_time({self.selector}[{seconds}s]))",
                     time=end_ns,
                 )
         except (OSError, http.client.HTTPException):
             return 0, 0
-        if answer.status != 200:
+        if response.status != 200:
             with self._lock:
-                self._note_reason(node, answer.status, answer.text)
-            return answer.status, 0
-        result = json.loads(answer.body)["data"]["result"]
+                self._note_reason(node, response.status, response.text)
+            return response.status, 0
+        result = json.loads(response.body)["data"]["result"]
         return 200, int(result[0]["value"][1]) if result else 0
 
     def _note_reason(self, node: Node, status: int, text: str) -> None:
@@ -351,8 +351,8 @@ class Load:
 def _pushed(node: Node, streams) -> tuple[int, str]:
     try:
         with Api(node.port) as api:
-            answer = api.push(streams)
-            return answer.status, answer.text
+            response = api.push(streams)
+            return response.status, response.text
     except (OSError, http.client.HTTPException) as error:
         return 0, str(error)
 
@@ -378,7 +378,7 @@ def percentile(values, share: float) -> float:
 
 
 def check_found(load: Load, nodes) -> None:
-    """Fail unless each process finds what was promised once, and nothing else."""
+    """Assert that each node returns every acknowledged line once, and no unsent one."""
     assert load.wrong == []
     for node in nodes:
         promised = load.promised()
@@ -404,7 +404,7 @@ def check_ring(nodes) -> None:
 
 
 def told(title: str, load: Load) -> None:
-    """Print the figures of a run, for who reads the log of a test."""
+    """Print the statistics of a run to the test log."""
     figures = {
         "acknowledged lines": len(load.acked),
         "refused tries": dict(load.refused),
@@ -415,5 +415,5 @@ def told(title: str, load: Load) -> None:
     }
     if load.queries_s:
         figures["slowest query ms"] = round(max(load.queries_s) * 1000)
-    told = [f"\n{title}: {figures}", *load.reasons]
-    print("\n".join(told))  # noqa: T201  # the test's figures
+    lines = [f"\n{title}: {figures}", *load.reasons]
+    print("\n".join(lines))  # noqa: T201  # the test's figures

@@ -21,8 +21,8 @@ class Numbered:
     Attributes:
         writers, readers: the processes that get the requests, in turn.
         acked: every line below this number is acknowledged.
-        good, warned: counts of right responses, and of those that name a possible loss.
-        wrong: what was wrong with the others that had the status 200.
+        good, warned: counts of correct responses, and of those that warn of a loss.
+        wrong: descriptions of the incorrect responses that had the status 200.
         failed, refused: the errors of queries and of pushes.
     """
 
@@ -51,7 +51,7 @@ class Numbered:
             assert not thread.is_alive()
 
     def goes_on(self, requests=10):
-        """Return after so many more pushes and queries have succeeded."""
+        """Wait until this many more pushes and queries have succeeded."""
         acked, responses = self.acked, self.good + self.warned
         until(
             lambda: (
@@ -66,7 +66,7 @@ class Numbered:
         assert self.wrong == []
 
     def route(self, writers, readers):
-        """Change who gets requests, as a load balancer does: after the running ones."""
+        """Finish the running requests, then switch targets, like a load balancer."""
         with self._busy[self._push], self._busy[self._query]:
             self.writers, self.readers = list(writers), list(readers)
 
@@ -90,11 +90,11 @@ class Numbered:
             for n in range(self.acked, self.acked + STREAMS)
         ]
         with self.writers[turn % len(self.writers)].api() as api:
-            answer = api.push(streams)
-        if answer.status == 204:
+            response = api.push(streams)
+        if response.status == 204:
             self.acked += STREAMS
         else:
-            self.refused.append(answer.text)
+            self.refused.append(response.text)
 
     def _query(self, turn):
         acked, selector = self.acked, '{app="numbered"}'
@@ -102,14 +102,14 @@ class Numbered:
         with self.readers[turn % len(self.readers)].api() as api:
             if wants_lines:
                 start = self.start_ns - 600 * NS_PER_S
-                answer = api.query_range(selector, start=start, limit=LINES_MAX)
+                response = api.query_range(selector, start=start, limit=LINES_MAX)
             else:
                 query = f"sum(count_over_time({selector}[1h]))"
-                answer = api.get("/loki/api/v1/query", query=query)
-        if answer.status != 200:
-            self.failed.append(answer.text)
+                response = api.get("/loki/api/v1/query", query=query)
+        if response.status != 200:
+            self.failed.append(response.text)
             return
-        body = json.loads(answer.body)
+        body = json.loads(response.body)
         check = self._lacks_in_lines if wants_lines else self._lacks_in_count
         lacking, surplus = check(body["data"]["result"], acked)
         is_warned = any("may be missing" in text for text in body.get("warnings", ()))

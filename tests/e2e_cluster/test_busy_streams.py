@@ -13,8 +13,8 @@ SETTINGS = {
 
 
 @pytest.mark.nightly
-def test_spread_streams_are_found_whole_and_once(tmp_path):
-    """Lines before and after each flush, and patterns once they are stored."""
+def test_sharded_streams_return_every_line_once(tmp_path):
+    """Lines are checked between the flushes, and patterns after all of them."""
     with Cluster(tmp_path, **SETTINGS) as cluster:
         nodes = cluster.add("node-0", "node-1", "node-2")
         with Load(nodes) as load:

@@ -16,7 +16,7 @@ SETTINGS = {
 
 @pytest.mark.nightly
 def test_request_is_processed_once_no_ingester_has_the_text(tmp_path):
-    """It waits for one that is down, and pushes go on all the time."""
+    """The compactor waits for an ingester that is down, while pushes continue."""
     with Cluster(tmp_path, **SETTINGS) as cluster:
         for number in range(3):
             cluster.spawn(f"node-{number}", target="write")

@@ -1,4 +1,4 @@
-"""A year of operation, done as docs/operations.md says, with etcd, MinIO and memcached.
+"""Operational events, handled as in docs/operations.md, with etcd, MinIO and memcached.
 
 A writer and a reader run throughout. Each test prints its figures as a JSON line. Times
 are the defaults, except where a test would only wait for a heartbeat timeout.
@@ -65,13 +65,13 @@ def started(cluster, count=3):
     return front, cluster.add(*(f"write-{n}" for n in range(count)), target="ingester")
 
 
-def with_entries_on_two_only(cluster, load, absent):
+def write_while_stopped(cluster, load, absent):
     assert absent.stop() == 0
     load.goes_on()
     cluster.restart(absent)
 
 
-def seconds_until_whole(node, since_s):
+def seconds_until_healthy(node, since_s):
     until(lambda: not node.status()["problems"], seconds=REPAIR_S_MAX)
     return time.monotonic() - since_s
 
@@ -98,7 +98,7 @@ def report(event, load, whole_s=0.0):
     assert load.wrong == []
 
 
-def assert_unnoticed(load):
+def assert_no_request_failed(load):
     assert (load.failed, load.refused) == ([], [])
 
 
@@ -111,7 +111,7 @@ def test_ingester_returns_without_its_entries(new_cluster, lost):
         b.pause()
         shutil.copytree(b.data, copy)
         b.resume()
-        with_entries_on_two_only(cluster, load, a)
+        write_while_stopped(cluster, load, a)
         serial = (copy / "wal/disk-id").read_text()
         until(lambda: (b.data / "wal/disk-id").read_text() != serial)
         load.goes_on(4)
@@ -123,11 +123,11 @@ def test_ingester_returns_without_its_entries(new_cluster, lost):
         cluster.restart(b)
         assert "Repair: ingester write-1 returned with" in front.status()["problems"][0]
         assert front.metric("loki_py_ring_repairs") >= 1
-        whole_s = seconds_until_whole(front, began_s)
+        whole_s = seconds_until_healthy(front, began_s)
         check_any_one_may_be_down(cluster, load, [c, a])
 
     report(f"lost: {lost}", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
     assert load.warned == 0
 
 
@@ -135,23 +135,23 @@ def test_ingester_is_forgotten(new_cluster):
     cluster = new_cluster()
     front, (a, b, c, d) = started(cluster, 4)
     with Numbered([front]) as load:
-        with_entries_on_two_only(cluster, load, a)
+        write_while_stopped(cluster, load, a)
         cluster.remove(b)
         began_s = time.monotonic()
         front.post_to_ring(forget=b.name)
         until(lambda: front.status()["cluster"]["repairs"])
-        whole_s = seconds_until_whole(front, began_s)
+        whole_s = seconds_until_healthy(front, began_s)
         check_any_one_may_be_down(cluster, load, [c, d])
 
     report("forgotten", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_second_ingester_is_down_during_a_repair(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
-        with_entries_on_two_only(cluster, load, a)
+        write_while_stopped(cluster, load, a)
         b.kill()
         shutil.rmtree(b.data)
         cluster.restart(b)
@@ -159,7 +159,7 @@ def test_second_ingester_is_down_during_a_repair(new_cluster):
         until(lambda: len(load.failed) >= 10)
         began_s = time.monotonic()
         cluster.restart(c)
-        whole_s = seconds_until_whole(front, began_s)
+        whole_s = seconds_until_healthy(front, began_s)
         load.goes_on()
 
     report("lost disk, then another ingester down", load, whole_s)
@@ -170,7 +170,7 @@ def test_two_disks_are_lost(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
-        with_entries_on_two_only(cluster, load, a)
+        write_while_stopped(cluster, load, a)
         for node in (b, c):
             node.kill()
             shutil.rmtree(node.data)
@@ -212,7 +212,7 @@ def test_replication_is_changed(new_cluster, request, before, after):
             cluster.restart(node)
             load.route(nodes, nodes)
             load.goes_on(6)
-        whole_s = seconds_until_whole(nodes[0], time.monotonic())
+        whole_s = seconds_until_healthy(nodes[0], time.monotonic())
         load.route(nodes[-1:], nodes[-1:])
         failed = len(load.failed)
         if after != {FACTOR: "1"}:
@@ -224,7 +224,7 @@ def test_replication_is_changed(new_cluster, request, before, after):
     assert load.failed[failed:] == []
 
 
-def test_address_goes_to_a_peer(new_cluster):
+def test_ingester_address_is_reused_by_a_peer(new_cluster):
     cluster = new_cluster()
     front, (a, b, c) = started(cluster)
     with Numbered([front]) as load:
@@ -240,13 +240,13 @@ def test_address_goes_to_a_peer(new_cluster):
         assert load.acked == acked
         began_s = time.monotonic()
         cluster.heal()
-        whole_s = seconds_until_whole(front, began_s)
+        whole_s = seconds_until_healthy(front, began_s)
         load.goes_on()
 
     report("address reused by a peer, two of three down", load, whole_s)
 
 
-def test_address_goes_to_another_cluster(new_cluster):
+def test_ingester_address_is_reused_by_another_cluster(new_cluster):
     """Its ingester has the same name, and even a copy of the same disk id."""
     ours, theirs = new_cluster("ours"), new_cluster("theirs")
     front, (_, b, _) = started(ours)
@@ -265,7 +265,7 @@ def test_address_goes_to_another_cluster(new_cluster):
 
     report("address reused by another cluster", load)
     assert other.wrong == []
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 @pytest.mark.parametrize("zones", ["", "abc"])
@@ -308,7 +308,7 @@ def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
             for node in extra:
                 node.process.terminate()
             assert [node.wait() for node in extra] == [0] * len(extra)
-            whole_s = seconds_until_whole(reader, began_s)
+            whole_s = seconds_until_healthy(reader, began_s)
             assert reader.ring().keys() == {node.name for node in stay}
             check_any_one_may_be_down(cluster, load, stay[:1])
             api.replicas = dict.fromkeys(sets, many)
@@ -316,7 +316,7 @@ def test_writers_are_scaled(new_cluster, tmp_path, monkeypatch, zones):
             load.goes_on()
 
     report(f"scaled up, down and up{' with zones' if zones else ''}", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_etcd_is_full(new_cluster):
@@ -331,15 +331,15 @@ def test_etcd_is_full(new_cluster):
             load.goes_on()
         assert {shard["state"] for shard in front.ring().values()} == {"ACTIVE"}
         cluster.etcd.set_full(is_full=False)
-        whole_s = seconds_until_whole(front, time.monotonic())
+        whole_s = seconds_until_healthy(front, time.monotonic())
         check_any_one_may_be_down(cluster, load, ingesters[:1])
 
     report("etcd full", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_etcd_is_restored(new_cluster):
-    """Since the snapshot, two ingesters have left, one has come, and one has moved."""
+    """Since the snapshot, two ingesters have left, one joined, and one has moved."""
     cluster = new_cluster()
     front, (a, b, *gone) = started(cluster, 4)
     with Numbered([front]) as load:
@@ -369,12 +369,12 @@ def test_etcd_is_restored(new_cluster):
         check_any_one_may_be_down(cluster, load, [b])
 
     report("etcd restored", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
     assert front.status()["problems"] == []
 
 
 @pytest.mark.parametrize("lost", ["leader", "quorum"])
-def test_etcd_of_three_loses(new_cluster, tmp_path, lost):
+def test_three_member_etcd_loses_its_leader_or_quorum(new_cluster, tmp_path, lost):
     etcd = EtcdCluster(tmp_path / "etcd")
     cluster = new_cluster(is_quick=True, etcd=etcd)
     front, ingesters = started(cluster)
@@ -390,12 +390,12 @@ def test_etcd_of_three_loses(new_cluster, tmp_path, lost):
                 load.goes_on()
             assert bool(front.status()["problems"]) == (lost == "quorum")
             etcd.start()
-            whole_s = seconds_until_whole(front, time.monotonic())
+            whole_s = seconds_until_healthy(front, time.monotonic())
             load.goes_on()
         check_any_one_may_be_down(cluster, load, ingesters[:1])
 
     report(f"etcd loses its {lost}", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
@@ -418,7 +418,7 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
         until(lambda: load.acked > acked + 1_000 and len(load.failed) > 10)
         failed_while_cut_off = list(load.failed)
         wire.heal()
-        whole_s = seconds_until_whole(reader, time.monotonic())
+        whole_s = seconds_until_healthy(reader, time.monotonic())
         load.goes_on()
 
     report("scaled up while the querier is cut off from etcd", load, whole_s)
@@ -427,7 +427,7 @@ def test_writers_are_added_while_a_querier_is_cut_off_from_etcd(new_cluster):
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """Return the command prefix that runs the last release, from the history."""
+    """Return the command prefix that runs the last release from Git history."""
     folder, root = tmp_path_factory.mktemp("released"), Path(__file__).parents[2]
     command = ["git", "-C", root, "archive", RELEASED, "loki_py"]
     archive = subprocess.run(command, capture_output=True)
@@ -437,7 +437,7 @@ def released(tmp_path_factory):
     return "env", f"PYTHONPATH={folder}"
 
 
-def of_last_release(cluster, released):
+def start_last_release(cluster, released):
     """Start three writers, two readers and a backend; return them in this order."""
     targets = "write", "write", "write", "read", "read", "backend"
     for number, target in enumerate(targets):
@@ -461,7 +461,7 @@ def upgrade(cluster, load, node):
 def test_upgrade_in_any_order(new_cluster, released, order):
     """After each step, all writers flush and the backend merges."""
     cluster = new_cluster(**{"ingester.hot_tier_size": "0"})
-    nodes = of_last_release(cluster, released)
+    nodes = start_last_release(cluster, released)
     with Numbered(nodes[:3], nodes[3:5]) as load:
         for step, number in enumerate(order):
             upgrade(cluster, load, nodes[int(number)])
@@ -475,18 +475,18 @@ def test_upgrade_in_any_order(new_cluster, released, order):
                 run = api.request("POST", "/compactor/run", params={"closed": "true"})
                 assert run.status == 200, run
             load.goes_on(8)
-        whole_s = seconds_until_whole(nodes[3], time.monotonic())
+        whole_s = seconds_until_healthy(nodes[3], time.monotonic())
 
     report(f"upgrade in the order {order}", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_disk_is_lost_during_an_upgrade(new_cluster, released):
     """The readers and the other writers are still those of the last release."""
     cluster = new_cluster()
-    a, b, c, *readers, _ = of_last_release(cluster, released)
+    a, b, c, *readers, _ = start_last_release(cluster, released)
     with Numbered([b], readers) as load:
-        with_entries_on_two_only(cluster, load, a)
+        write_while_stopped(cluster, load, a)
         c.kill()
         shutil.rmtree(c.data)
         c.prefix, began_s = (), time.monotonic()
@@ -499,7 +499,7 @@ def test_disk_is_lost_during_an_upgrade(new_cluster, released):
         check_any_one_may_be_down(cluster, load, [b])
 
     report("lost disk during an upgrade", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)
 
 
 def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
@@ -528,4 +528,4 @@ def test_delete_request_is_processed_while_ingesters_flush(new_cluster):
         whole_s = time.monotonic() - began_s
 
     report("delete request during flushes", load, whole_s)
-    assert_unnoticed(load)
+    assert_no_request_failed(load)

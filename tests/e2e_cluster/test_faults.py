@@ -27,7 +27,7 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def cluster(running):
-    """Three processes, all of them well."""
+    """Three healthy processes."""
     running.heal()
     return running
 
@@ -36,8 +36,8 @@ def nodes_of(cluster, *, but=()):
     return [node for node in cluster.nodes.values() if node not in but]
 
 
-def test_any_one_is_killed_and_nobody_notices(cluster):
-    """Pushes and queries go on; every acknowledged line is there, once."""
+def test_killing_any_one_ingester_loses_nothing(cluster):
+    """Pushes and queries continue; every acknowledged line is returned once."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
         for victim in nodes:
@@ -51,12 +51,12 @@ def test_any_one_is_killed_and_nobody_notices(cluster):
     told("one killed after the other", load)
     check_found(load, nodes)
     assert load.given_up == 0
-    # 0: the one that is dead was asked; 503: it was, while it started.
+    # Only 500s count: a dead process gives the status 0, and a starting one 503.
     assert load.reasons == []
 
 
-def test_two_killed_are_errors_and_nothing_is_lost_when_they_return(cluster):
-    """Without a quorum nothing is acknowledged, and no answer has a hole."""
+def test_killing_two_ingesters_fails_requests_but_loses_nothing(cluster):
+    """Without a quorum nothing is acknowledged, and no query returns partial data."""
     first, *others = nodes_of(cluster)
     with Load([first]) as load:
         load.grows()
@@ -81,8 +81,7 @@ def test_two_killed_are_errors_and_nothing_is_lost_when_they_return(cluster):
     check_found(load, [first, *others])
 
 
-def test_frozen_one_slows_nobody(cluster):
-    """One that hangs costs pushes and queries no time worth mentioning."""
+def test_frozen_ingester_does_not_slow_pushes_or_queries(cluster):
     victim, *others = nodes_of(cluster)
     with Load(others) as load:
         load.grows()
@@ -98,8 +97,8 @@ def test_frozen_one_slows_nobody(cluster):
     check_found(load, [victim, *others])
 
 
-def test_cluster_works_on_without_etcd(cluster, nightly):
-    """The last ring that was heard of serves; who comes new says what it lacks."""
+def test_cluster_keeps_working_without_etcd(cluster, nightly):
+    """Processes use the last known ring; a new process reports that it has no ring."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
         load.grows()
@@ -124,8 +123,8 @@ def test_cluster_works_on_without_etcd(cluster, nightly):
     check_found(load, nodes)
 
 
-def test_rolling_restart_costs_no_line(cluster, nightly):
-    """Each is told to stop and started again, under load."""
+def test_rolling_restart_loses_no_line(cluster, nightly):
+    """Each process is stopped gracefully and restarted, under load."""
     nodes = nodes_of(cluster)
     with Load(nodes) as load:
         for _ in range(2 if nightly else 1):

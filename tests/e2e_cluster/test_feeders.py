@@ -1,4 +1,4 @@
-"""Feeders as a target of their own, with tokens: one goes on when the other dies."""
+"""Feeders as a separate target, with tokens: one takes over when the other dies."""
 
 import contextlib
 import hashlib
@@ -17,11 +17,13 @@ LINE = b"2024-03-01T10:00:00Z the same in each object\n"
 def total_of(node):
     query = 'sum(count_over_time({service_name=~".+"}[1d]))'
     with node.api() as api:
-        answer = api.get("/loki/api/v1/query", query=query, time="2024-03-02T00:00:00Z")
-    return sum(int(sample["value"][1]) for sample in answer.data()["result"])
+        response = api.get(
+            "/loki/api/v1/query", query=query, time="2024-03-02T00:00:00Z"
+        )
+    return sum(int(sample["value"][1]) for sample in response.data()["result"])
 
 
-def test_events_are_taken_and_listings_move_to_the_feeder_that_lives(tmp_path):
+def test_events_are_ingested_and_listings_move_to_the_surviving_feeder(tmp_path):
     digest = hashlib.sha256(TOKEN.encode()).hexdigest()
     token = {"name": "minio", "sha256": digest, "scopes": ["write"], "tenants": ["*"]}
     with contextlib.ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Faults that come together: all killed, etcd emptied, some leave while one dies."""
+"""Combined faults: all processes killed, etcd wiped, some leave while one dies."""
 
 import contextlib
 import http.client
@@ -32,10 +32,10 @@ SMALL_HEADS = {
 }
 
 
-def test_all_killed_at_once_lose_nothing(tmp_path, nightly):
-    """Each has what it acknowledged on its disk, wherever it was in its work.
+def test_killing_all_processes_at_once_loses_nothing(tmp_path, nightly):
+    """Each has its acknowledged entries on disk, whatever it was doing.
 
-    Every other time etcd is killed with them, as where the power fails.
+    In every other round etcd is killed too, as in a power failure.
     """
     with Cluster(tmp_path, **SMALL_HEADS) as cluster:
         nodes = cluster.add(*NAMES)
@@ -57,8 +57,8 @@ def test_all_killed_at_once_lose_nothing(tmp_path, nightly):
         check_found(load, nodes)
 
 
-def test_etcd_that_lost_everything_is_told_anew(tmp_path):
-    """Members register again with their tokens, and nobody notices."""
+def test_ring_is_rebuilt_after_etcd_is_wiped(tmp_path):
+    """Members register again with their tokens, and no request fails."""
     with Cluster(tmp_path) as cluster:
         nodes = cluster.add(*NAMES)
         tokens = {name: shard["tokens"] for name, shard in nodes[0].ring().items()}
@@ -85,8 +85,8 @@ def test_etcd_that_lost_everything_is_told_anew(tmp_path):
 
 
 @pytest.mark.nightly
-def test_two_leave_for_good_while_another_is_killed(tmp_path):
-    """Small chunks go to those that stay; what can not be handed over is uploaded."""
+def test_two_ingesters_leave_permanently_while_another_is_killed(tmp_path):
+    """Small chunks are handed over to the remaining ingesters; the rest is uploaded."""
     handover = {"ingester.handover_max_size": "64MB"}
     with Cluster(tmp_path, **handover) as cluster:
         stay = cluster.add(*NAMES)
@@ -118,8 +118,8 @@ def test_two_leave_for_good_while_another_is_killed(tmp_path):
 
 
 @pytest.mark.nightly
-def test_one_killed_while_it_leaves_comes_back_whole(tmp_path):
-    """What it handed over is with others and with it, and is found once."""
+def test_ingester_killed_while_leaving_restarts_with_its_data(tmp_path):
+    """Entries that it handed over exist on it and on its peers, but are found once."""
     handover = {"ingester.handover_max_size": "64MB"}
     with Cluster(tmp_path, **handover) as cluster:
         stay = cluster.add(*NAMES)
@@ -147,17 +147,17 @@ def test_one_killed_while_it_leaves_comes_back_whole(tmp_path):
 
 
 @pytest.mark.nightly
-def test_one_frozen_and_one_killed_are_errors_and_no_waiting(tmp_path):
-    """Nothing is acknowledged, nothing hangs, and the answers say who is missing."""
+def test_requests_fail_fast_with_one_ingester_frozen_and_one_killed(tmp_path):
+    """Nothing is acknowledged, nothing hangs, and errors name the missing ingesters."""
     with Cluster(tmp_path) as cluster:
         nodes = cluster.add(*NAMES)
-        whole, frozen, killed = nodes
-        with Load([whole]) as load:
+        healthy, frozen, killed = nodes
+        with Load([healthy]) as load:
             load.grows()
             frozen.pause()
             killed.kill()
             until(lambda: load.refused.total() >= 30, seconds=60)
-            with whole.api() as api:
+            with healthy.api() as api:
                 query = api.query_range(load.selector, start=load.start_ns)
             frozen.resume()
             cluster.restart(killed)
@@ -168,14 +168,14 @@ def test_one_frozen_and_one_killed_are_errors_and_no_waiting(tmp_path):
         assert "missing ingester-1 (" in query.text
         assert "ingester-2 (" in query.text
         assert load.given_up == 0
-        # Twice what a call may take: where some were suspects all are asked anew.
+        # Twice the RPC timeout: a read that skipped suspects is retried with all.
         assert max(load.queries_s) < 5
         check_found(load, nodes)
 
 
 @pytest.mark.nightly
-def test_wrong_clocks_lose_nothing(tmp_path):
-    """Minutes apart: lines seem to come from the future here, and late there."""
+def test_clock_skew_loses_nothing(tmp_path):
+    """Clocks are minutes apart, so lines look future-dated or late to some nodes."""
     with Cluster(tmp_path, **SMALL_HEADS) as cluster:
         for name, skew_s in zip(NAMES, (0, 240, -240), strict=True):
             node = cluster.nodes[name] = Node(cluster, name, {"target": "all"})
@@ -206,8 +206,8 @@ def test_wrong_clocks_lose_nothing(tmp_path):
 
 
 @pytest.mark.nightly
-def test_bucket_that_is_away_costs_no_line(tmp_path):
-    """Local disks fill up, pushes are refused in words, and all goes on later."""
+def test_bucket_outage_loses_no_line(tmp_path):
+    """Local disks fill up, pushes are refused with a reason, and later all recovers."""
     settings = {**SMALL_HEADS, "ingester.hot_tier_size": "256KB"}
     bucket, away = tmp_path / "chunks", tmp_path / "away"
     with contextlib.ExitStack() as stack:
@@ -228,7 +228,7 @@ def test_bucket_that_is_away_costs_no_line(tmp_path):
             bucket.unlink()
             away.rename(bucket)
             for node in nodes:
-                until(lambda n=node: takes_pushes(n), seconds=120)
+                until(lambda n=node: accepts_pushes(n), seconds=120)
             load.grows()
             load.answered()
 
@@ -237,7 +237,7 @@ def test_bucket_that_is_away_costs_no_line(tmp_path):
         check_found(load, nodes)
 
 
-def takes_pushes(node):
+def accepts_pushes(node):
     """Whether its disk has room again."""
     line = [({"test": "room"}, [(time.time_ns(), "x")])]
     with node.api() as api:
@@ -245,8 +245,8 @@ def takes_pushes(node):
 
 
 @pytest.mark.nightly
-def test_bucket_that_fails_a_third_of_the_time_costs_no_line(tmp_path):
-    """Errors, half answers, and answers that are lost after the deed, in S3."""
+def test_bucket_that_fails_a_third_of_the_time_loses_no_line(tmp_path):
+    """S3 returns errors, truncates responses, or drops them after doing the work."""
     rng = random.Random(1)
     with contextlib.ExitStack() as stack:
         server = RcloneServer(tmp_path / "s3")
@@ -301,7 +301,7 @@ def s3_of(config):
 
 @contextlib.contextmanager
 def small_disk(folder):
-    """Have a folder be a file system of its own, of a few MiB."""
+    """Mount a file system of a few MiB on the folder."""
     folder.mkdir()
     mount = ["mount", "-t", "tmpfs", "-o", "size=6m", "tmpfs", str(folder)]
     mounted = subprocess.run(mount, capture_output=True, text=True)
@@ -326,10 +326,10 @@ def shut_down(node):
 
 
 def ask_to_leave(node):
-    """The same of one that will not live to answer."""
+    """Request the shutdown of a node that will be killed before it responds."""
     with contextlib.suppress(OSError, http.client.HTTPException):
         shut_down(node)
 
 
-def lines_about(what, node):
-    return [line for line in node.log.read_text().splitlines() if what in line]
+def lines_about(substring, node):
+    return [line for line in node.log.read_text().splitlines() if substring in line]

@@ -46,7 +46,7 @@ def apart(tmp_path):
                 },
             )
             node.prefix = spaces.prefix(number)
-            # Who tests asks at 127.0.0.1, as where there are no namespaces.
+            # The test connects to 127.0.0.1, as it does without namespaces.
             to_api = Wire(node.port, port=node.port, target_host=spaces.inside(number))
             stack.callback(to_api.stop)
             node.spawn()
@@ -55,23 +55,23 @@ def apart(tmp_path):
 
 
 def failures_at(node):
-    """Return how many batches ingesters did not take from this distributor."""
+    """Return how many batches this distributor failed to append to ingesters."""
     with node.api() as api:
         return api.metric("loki_distributor_ingester_append_failures_total")
 
 
-def test_one_whose_link_to_peers_is_down_costs_no_line(apart):
-    """It hears of etcd and of clients; nobody else hears of it until it is back."""
+def test_node_with_its_peer_link_down_loses_no_line(apart):
+    """It still reaches etcd and clients, but its peers cannot reach it."""
     cluster, spaces = apart
     nodes = list(cluster.nodes.values())
-    whole = nodes[:2]
-    with Load(whole) as load:
+    connected = nodes[:2]
+    with Load(connected) as load:
         load.grows()
         spaces.cut(2)
-        until(lambda: failures_at(whole[0]) > 0)
+        until(lambda: failures_at(connected[0]) > 0)
         load.grows()
         load.answered(10)
-        check_found(load, whole)
+        check_found(load, connected)
         spaces.heal(2)
         load.grows()
         with nodes[2].api() as api:  # it connects again after a back-off

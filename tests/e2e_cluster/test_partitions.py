@@ -1,4 +1,4 @@
-"""Three processes, one cut off from etcd, one from who pushes and asks."""
+"""Three processes: one is cut off from etcd, and one from its peers."""
 
 import pytest
 from e2e_cluster.harness import (
@@ -20,7 +20,7 @@ FAR = "127.0.0.2"
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
-    """Yield a cluster, the wire to etcd of one, and that of peers to another."""
+    """Yield a cluster, one node's wire to etcd, and the peers' wire to another node."""
     with Cluster(tmp_path_factory.mktemp("partitions")) as cluster:
         to_etcd, port = Wire(cluster.etcd.port), free_port()
         to_peer = Wire(port, host=FAR, port=port)
@@ -37,7 +37,7 @@ def running(tmp_path_factory):
 
 @pytest.fixture
 def wires(running):
-    """The same, with both wires whole."""
+    """Like `running`, with both wires connected."""
     cluster, *both = running
     for wire in both:
         wire.heal()
@@ -46,32 +46,32 @@ def wires(running):
 
 
 def failures_at(node):
-    """Return how many batches ingesters did not take from this distributor."""
+    """Return how many batches this distributor failed to append to ingesters."""
     with node.api() as api:
         return api.metric("loki_distributor_ingester_append_failures_total")
 
 
-def test_one_without_etcd_serves_on_and_comes_back_as_who_it_was(wires):
-    """The others do without it; what it takes meanwhile is found by all."""
+def test_node_cut_off_from_etcd_keeps_serving_and_rejoins_with_its_tokens(wires):
+    """The others work without it; all nodes find the pushes it accepts meanwhile."""
     cluster, wire, _ = wires
     nodes = list(cluster.nodes.values())
-    whole, cut, other = nodes
-    tokens = whole.ring()[cut.name]["tokens"]
+    connected, cut, other = nodes
+    tokens = connected.ring()[cut.name]["tokens"]
     with Load(nodes) as load:
         load.grows()
         wire.cut()
-        # Its entry went with its lease; that it may hold data is still known.
-        until(lambda: whole.ring()[cut.name]["tokens"] == [])
-        assert whole.ring()[cut.name]["state"] == "UNHEALTHY"
+        # Its ring entry expired with its lease, but it is still known to hold data.
+        until(lambda: connected.ring()[cut.name]["tokens"] == [])
+        assert connected.ring()[cut.name]["state"] == "UNHEALTHY"
         load.grows()
         load.answered()
-        check_found(load, [whole, cut, other])
+        check_found(load, [connected, cut, other])
         wire.heal()
         cluster.settle()
         load.grows()
 
     told("one cut off from etcd", load)
-    assert whole.ring()[cut.name]["tokens"] == tokens
+    assert connected.ring()[cut.name]["tokens"] == tokens
     check_ring(nodes)
     assert load.given_up == 0
     assert load.refused.total() == 0
@@ -79,16 +79,16 @@ def test_one_without_etcd_serves_on_and_comes_back_as_who_it_was(wires):
     check_found(load, nodes)
 
 
-def test_one_that_peers_do_not_reach_costs_neither_time_nor_lines(wires):
-    """etcd says that it is well, and nobody waits for it."""
+def test_node_unreachable_by_peers_causes_no_delay_or_loss(wires):
+    """etcd reports it as healthy, yet no request waits for it."""
     cluster, _, wire = wires
     nodes = list(cluster.nodes.values())
-    whole = nodes[0]
-    failures = failures_at(whole)
+    connected = nodes[0]
+    failures = failures_at(connected)
     with Load(nodes) as load:
         load.grows()
         wire.cut()
-        until(lambda: failures_at(whole) > failures)
+        until(lambda: failures_at(connected) > failures)
         load.grows(1_000)
         load.answered(10)
         check_found(load, nodes)

@@ -1,4 +1,4 @@
-"""A cluster of parts: who writes does not read, and members come and go."""
+"""A cluster with one process per component, whose members join and leave."""
 
 import contextlib
 import json
@@ -35,20 +35,20 @@ def parts(folder):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Parts that stay."""
+    """A shared cluster, for tests that stop no process."""
     with parts(tmp_path_factory.mktemp("parts")) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def own_cluster(tmp_path):
-    """Parts of which some will be missing."""
+    """A separate cluster, for a test that removes processes."""
     with parts(tmp_path) as cluster:
         yield cluster
 
 
-def test_parts_answer_as_a_whole(cluster):
-    """Pushes go to distributors, questions to queriers, entries to ingesters."""
+def test_separate_components_work_as_one_store(cluster):
+    """Pushes go to distributors, queries to queriers, entries to ingesters."""
     distributor, querier = cluster.nodes["distributor-0"], cluster.nodes["querier-0"]
     with Load([distributor], asks=False) as load:
         load.grows()
@@ -67,8 +67,8 @@ def test_parts_answer_as_a_whole(cluster):
         assert api.push([({"a": "b"}, [(time.time_ns(), "x")])]).status == 404
 
 
-def test_tail_shows_what_any_ingester_takes_once(cluster):
-    """Three ingesters tell of each entry; the reader sees it once."""
+def test_tail_shows_each_replicated_entry_once(cluster):
+    """Three ingesters send each entry; the client sees it once."""
     distributor, querier = cluster.nodes["distributor-0"], cluster.nodes["querier-0"]
     with Load([distributor], asks=False) as load:
         url = f"ws://127.0.0.1:{querier.port}/loki/api/v1/tail"
@@ -83,7 +83,7 @@ def test_tail_shows_what_any_ingester_takes_once(cluster):
 
 
 def _lines_of(tail, load):
-    """Return what a tail shows until all that was promised before is there."""
+    """Read a tail until it has shown all entries acknowledged before this call."""
     wanted = load.promised()
     found = []
     while wanted - set(found):
@@ -112,12 +112,12 @@ def test_patterns_of_replicas_are_counted_once(cluster):
 
     def counted():
         with querier.api() as api:
-            answer = api.get(
+            response = api.get(
                 "/loki/api/v1/patterns", query='{test="patterns"}', start=start_ns
             )
         return {
             each["pattern"]: sum(count for _, count in each["samples"])
-            for each in answer.data()
+            for each in response.data()
         }
 
     until(lambda: counted() == {"order <_> took <_> ms": 100})
@@ -128,8 +128,8 @@ def test_patterns_of_replicas_are_counted_once(cluster):
 
 
 @pytest.mark.nightly
-def test_ingester_leaves_for_good_and_is_not_missed(own_cluster):
-    """What it held is in object storage before its last sign is taken away."""
+def test_ingester_that_left_permanently_is_not_needed_for_queries(own_cluster):
+    """Its entries are in object storage before it is removed from the ring."""
     cluster = own_cluster
     ingesters = [cluster.nodes[name] for name in NAMES]
     distributor = cluster.nodes["distributor-0"]
@@ -152,8 +152,8 @@ def test_ingester_leaves_for_good_and_is_not_missed(own_cluster):
     assert newcomer.process is not None
 
 
-def test_instance_that_is_gone_is_missed_until_it_is_forgotten(own_cluster):
-    """A ring entry that ran out hides nobody; the operator decides."""
+def test_queries_fail_until_dead_ingesters_are_forgotten(own_cluster):
+    """An expired ring entry still counts as missing; the operator must forget it."""
     cluster = own_cluster
     querier = cluster.nodes["querier-0"]
     distributor = cluster.nodes["distributor-0"]
@@ -164,54 +164,54 @@ def test_instance_that_is_gone_is_missed_until_it_is_forgotten(own_cluster):
         victim.kill()
         del cluster.nodes[victim.name]
 
-    def answer():
+    def response():
         with querier.api() as api:
             return api.query_range(load.selector, start=load.start_ns)
 
-    until(lambda: answer().status == 500)
+    until(lambda: response().status == 500)
     until(lambda: _ring_without(querier, victims), seconds=60)
-    assert answer().status == 500
+    assert response().status == 500
     querier.post_to_ring(forget=victims[0].name)
-    until(lambda: f"lost disk of {victims[0].name} counts too" in answer().text)
+    until(lambda: f"lost disk of {victims[0].name} counts too" in response().text)
     querier.post_to_ring(forget=victims[1].name)
-    until(lambda: answer().status == 200 and "may be missing" in answer().text)
+    until(lambda: response().status == 200 and "may be missing" in response().text)
     for path in ("labels", "series", "index/stats", "index/volume"):
         with querier.api() as api:
-            asked = {"query": load.selector, "match[]": load.selector}
-            assert "may be missing" in api.get(f"/loki/api/v1/{path}", **asked).text
+            params = {"query": load.selector, "match[]": load.selector}
+            assert "may be missing" in api.get(f"/loki/api/v1/{path}", **params).text
     [loss] = querier.status()["cluster"]["losses"]
     querier.post_to_ring(accept=loss["id"])
-    until(lambda: answer().status == 200 and "may be missing" not in answer().text)
+    until(lambda: response().status == 200 and "may be missing" not in response().text)
 
 
 def _ring_without(node, victims):
-    """Return whether the entries of the victims ran out: no tokens are left."""
+    """Return whether the victims' ring entries expired, which removes their tokens."""
     with node.api() as api:
-        answer = api.request("GET", "/ring", headers={"Accept": "application/json"})
+        response = api.request("GET", "/ring", headers={"Accept": "application/json"})
     tokens = {
-        shard["id"]: shard["tokens"] for shard in json.loads(answer.body)["shards"]
+        shard["id"]: shard["tokens"] for shard in json.loads(response.body)["shards"]
     }
     return all(tokens[victim.name] == [] for victim in victims)
 
 
 @pytest.mark.nightly
-def test_ingesters_come_and_go_under_load(tmp_path):
-    """Three become five and three again; each that went left nothing behind."""
+def test_ingesters_join_and_leave_under_load(tmp_path):
+    """The cluster scales from three to five and back, without losing entries."""
     with Cluster(tmp_path) as cluster:
         stay = cluster.add(*NAMES)
         with Load(stay) as load:
             load.grows()
-            come = cluster.add("ingester-4", **{"ingester.handover_max_size": "64MB"})
-            come += cluster.add("ingester-3")
+            added = cluster.add("ingester-4", **{"ingester.handover_max_size": "64MB"})
+            added += cluster.add("ingester-3")
             load.grows()
-            check_ring(stay + come)
-            check_found(load, stay + come)
-            for node in come:
+            check_ring(stay + added)
+            check_found(load, stay + added)
+            for node in added:
                 leave(node)
                 load.grows()
                 check_found(load, stay[:1])
                 del cluster.nodes[node.name]
-        handed, none = (lines_about("handed over", node) for node in come)
+        handed, none = (lines_about("handed over", node) for node in added)
         assert handed
         assert all("refused=0" in line for line in handed)
         assert none == []
@@ -225,12 +225,12 @@ def test_ingesters_come_and_go_under_load(tmp_path):
         check_found(load, stay[1:])
 
 
-def lines_about(what, node):
-    return [line for line in node.log.read_text().splitlines() if what in line]
+def lines_about(substring, node):
+    return [line for line in node.log.read_text().splitlines() if substring in line]
 
 
 def leave(node):
-    """Have an ingester go for good; return when it is gone."""
+    """Shut an ingester down permanently; return when its process has exited."""
     with node.api() as api:
         assert api.request("POST", "/ingester/shutdown").status == 204
     until(lambda: node.process.poll() is not None)

@@ -1,4 +1,4 @@
-"""Large queries of a cluster: all queriers take part, and the answer stays the same."""
+"""Large queries are sharded across all queriers, and the result stays the same."""
 
 import json
 import subprocess
@@ -54,20 +54,20 @@ def push(api, tenant, labels, rows):
     """Push rows and flush them."""
     headers = {"Content-Type": "application/json", "X-Scope-OrgID": tenant}
     body = json.dumps(push_body([(labels, rows)])).encode()
-    answer = api.request("POST", "/loki/api/v1/push", body=body, headers=headers)
-    assert answer.status == 204, answer.text
+    response = api.request("POST", "/loki/api/v1/push", body=body, headers=headers)
+    assert response.status == 204, response.text
     api.flush()
 
 
-def asked(node, span, **more):
-    """Return the values of the query, and how many shards others evaluated."""
+def run_query(node, span, **more):
+    """Return the series of the query, and how many shards other queriers evaluated."""
     start_ns, end_ns = span
     parameters = {"query": QUERY, "start": start_ns, "end": end_ns, "step": 300, **more}
     with node.api() as api:
         headers = {"Cache-Control": "no-cache", "X-Scope-OrgID": TENANTS[0]}
         path = f"/loki/api/v1/query_range?{urllib.parse.urlencode(parameters)}"
-        answer = api.request("GET", path, headers=headers)
-    data = json.loads(answer.body)["data"]
+        response = api.request("GET", path, headers=headers)
+    data = json.loads(response.body)["data"]
     series = {each["metric"]["app"]: each["values"] for each in data["result"]}
     return series, data["stats"]["summary"]["shards"]
 
@@ -79,18 +79,18 @@ def sum_of(series):
 def test_all_queriers_take_part(cluster, span):
     one, other, _ = (cluster.nodes[f"querier-{number}"] for number in range(3))
     # For 35 s after a flush, the ingester serves it and no pack is read.
-    until(lambda: asked(one, span)[1] == 2, seconds=90)
-    series, _ = asked(one, span)
+    until(lambda: run_query(one, span)[1] == 2, seconds=90)
+    series, _ = run_query(one, span)
 
     assert sorted(series) == ["a0", "a1", "a2", "a3"]
     assert sum_of(series) == 12 * sum(row % 7 for row in range(LINES))
-    assert asked(other, span)[0] == series
+    assert run_query(other, span)[0] == series
 
 
 def test_compactors_share_the_days(cluster, span):
-    """Each tenant's day is merged by one of them, and queries answer as before."""
+    """Each tenant's day is merged by one of them, and query results do not change."""
     querier = cluster.nodes["querier-0"]
-    before, _ = asked(querier, span)
+    before, _ = run_query(querier, span)
     with cluster.nodes["writer"].api() as api:
         for tenant in TENANTS[1:] * 2:
             push(api, tenant, {"app": "x"}, [(time.time_ns(), "x")])
@@ -100,14 +100,14 @@ def test_compactors_share_the_days(cluster, span):
     for node in nodes:
         with node.api() as api:
             until(lambda api=api: len(members_of(api)) == 2, seconds=60)
-            answer = api.request("POST", "/compactor/run", params={"closed": "true"})
-        assert answer.status == 200, answer.text
-        done.append({each["tenant"] for each in json.loads(answer.body)["days"]})
+            response = api.request("POST", "/compactor/run", params={"closed": "true"})
+        assert response.status == 200, response.text
+        done.append({each["tenant"] for each in json.loads(response.body)["days"]})
 
     one, other = done
     assert min(len(one), len(other)) > 0
     assert sorted([*one, *other]) == sorted(TENANTS)
-    assert asked(querier, span)[0] == before
+    assert run_query(querier, span)[0] == before
 
 
 def members_of(api):
@@ -117,21 +117,21 @@ def members_of(api):
     return [shard["id"] for shard in ring["shards"] if shard["state"] == "ACTIVE"]
 
 
-def test_shards_of_a_lost_querier_are_read_by_who_is_asked(cluster, span):
+def test_shards_of_a_lost_querier_are_evaluated_by_the_receiving_querier(cluster, span):
     one, _, lost = (cluster.nodes[f"querier-{number}"] for number in range(3))
-    series, _ = asked(one, span)
+    series, _ = run_query(one, span)
     lost.kill()
 
-    found, shards = asked(one, span)
+    found, shards = run_query(one, span)
 
     assert found == series
     assert shards < 2
 
 
-def test_index_is_made_anew_when_nobody_writes(cluster, span):
-    """Who writes is named until then."""
+def test_index_rebuild_runs_only_when_no_writer_is_running(cluster, span):
+    """Until then the command fails and names the running writers."""
     querier = cluster.nodes["querier-0"]
-    series, _ = asked(querier, span)
+    series, _ = run_query(querier, span)
     with cluster.nodes["writer"].api() as api:
         for tenant in TENANTS[1:]:
             push(api, tenant, {"app": "x"}, [(time.time_ns(), "x")])
@@ -145,16 +145,16 @@ def test_index_is_made_anew_when_nobody_writes(cluster, span):
             node.stop()
     for path in (cluster.folder / "chunks").glob("*/index/**/*.*"):
         path.unlink()
-    made = subprocess.run(command, capture_output=True, text=True, check=False)
+    rebuilt = subprocess.run(command, capture_output=True, text=True, check=False)
     cluster.restart(cluster.nodes["writer"])
 
     assert refused.returncode != 0
     assert "ingester writer" in refused.stderr
-    assert made.returncode == 0, made.stderr
+    assert rebuilt.returncode == 0, rebuilt.stderr
     # One line for each tenant and day; after midnight the first tenant may have two.
     folders = (cluster.folder / "chunks").glob("*/packs/*")
     days = sorted((folder.parts[-3], folder.name) for folder in folders)
     assert {tenant for tenant, _ in days} == set(TENANTS)
-    listed = [line.partition(":")[0].split() for line in made.stdout.splitlines()]
+    listed = [line.partition(":")[0].split() for line in rebuilt.stdout.splitlines()]
     assert sorted(map(tuple, listed)) == days
-    assert asked(querier, span)[0] == series
+    assert run_query(querier, span)[0] == series

@@ -1,4 +1,4 @@
-"""Rulers of a cluster: each group has one, and its alerts survive the loss of it."""
+"""Each rule group is owned by one ruler, and its alerts survive the loss of it."""
 
 import json
 
@@ -16,8 +16,8 @@ def alertmanager():
         yield running
 
 
-def told(alertmanager, since=0):
-    """Return since when each alert fires, as Alertmanager heard it last."""
+def alert_starts(alertmanager, since=0):
+    """Return each alert's start time, from its latest notification to Alertmanager."""
     alerts = [
         alert
         for taken in alertmanager.taken[since:]
@@ -31,8 +31,8 @@ def evaluations(node):
         return api.metric("loki_prometheus_rule_evaluations_total")
 
 
-def test_alerts_go_on_when_their_ruler_is_killed(tmp_path, alertmanager):
-    """One ruler takes the rules, and each hears at once which are its own."""
+def test_alerts_keep_firing_when_their_ruler_is_killed(tmp_path, alertmanager):
+    """One ruler receives all groups, and each ruler learns at once which it owns."""
     settings = {
         "common.replication_factor": "1",
         "ruler.poll_interval": "1h",
@@ -46,13 +46,13 @@ def test_alerts_go_on_when_their_ruler_is_killed(tmp_path, alertmanager):
         with one.api() as api:
             for name in GROUPS:
                 body = f"{{name: {name}, interval: 1s, rules: [{RULE % name}]}}"
-                answer = api.request("POST", "/loki/api/v1/rules/ns", body=body)
-                assert answer.status == 202, answer.text
-        until(lambda: len(told(alertmanager)) == len(GROUPS), seconds=60)
+                response = api.request("POST", "/loki/api/v1/rules/ns", body=body)
+                assert response.status == 202, response.text
+        until(lambda: len(alert_starts(alertmanager)) == len(GROUPS), seconds=60)
         assert min(evaluations(one), evaluations(other)) > 0
 
-        before = told(alertmanager)
+        before = alert_starts(alertmanager)
         one.kill()
         since = len(alertmanager.taken)
-        until(lambda: len(told(alertmanager, since)) == len(GROUPS), seconds=60)
-        assert told(alertmanager, since) == before
+        until(lambda: len(alert_starts(alertmanager, since)) == len(GROUPS), seconds=60)
+        assert alert_starts(alertmanager, since) == before

@@ -34,7 +34,7 @@ SELECT service_name, detected_level, floor(to_unixtime("timestamp") / 3600), cou
 FROM loki.shop.logs GROUP BY 1, 2, 3
 """
 
-# Publishes the first packs only, so that it shows if the snapshot counts too early.
+# Publishes only one pack, so the counts change if the snapshot is visible too early.
 KILLED_PUBLISHER = """
 import dataclasses, os, sys
 from loki_py.app.environment import SYSTEM
@@ -69,7 +69,7 @@ def catalog_of(node, minio):
 
 
 def clickhouse_counts(node, minio, bucket):
-    """By the documented statement, through the REST catalog."""
+    """Count with ClickHouse, using the documented statement and the REST catalog."""
     from chdb.session import Session
 
     text = re.search(r"```sql\n(.+?)```", PAGE, re.DOTALL)[1]
@@ -111,7 +111,7 @@ def test_trino_counts_each_line_once(tmp_path, monkeypatch):
         assignments = [f"{key}={value}" for key, value in store.items()]
         with Cluster(tmp_path, **settings) as cluster:
             nodes = cluster.add("a", "b", "c")
-            # Trino sends a token but no tenant, so its querier knows tokens.
+            # Trino sends a token but no tenant, so its querier has security enabled.
             reader = cluster.spawn("r", target="read", **security)
             reader.wait_ready()
             with client_of(nodes[0]) as client:

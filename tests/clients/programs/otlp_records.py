@@ -1,4 +1,4 @@
-"""What the OpenTelemetry programs log: the messages of standard input."""
+"""Shared by the OpenTelemetry programs: logs the messages of standard input."""
 
 import json
 import sys
