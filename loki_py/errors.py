@@ -1,33 +1,33 @@
 """Every exception loki_py raises on purpose.
 
     LokiError
-    ├── RequestRejected            the caller is wrong; never retried      -> HTTP 4xx
+    ├── RequestRejected            client error; never retried             -> HTTP 4xx
     │   ├── ValidationFailed           line too long, too old, bad labels  -> 400
     │   ├── QueryInvalid               LogQL that does not parse           -> 400
     │   ├── LimitExceeded              rate, stream or query limit         -> 429
-    │   │   └── IngestionRateExceeded      a tenant's rate of pushing          -> 429
+    │   │   └── IngestionRateExceeded      a tenant's ingestion rate limit     -> 429
     │   ├── BodyTooLarge               more bytes than the limit           -> 413
     │   ├── TenantInvalid              no tenant, or an invalid name       -> 401, 400
-    │   └── AccessDenied               no valid token, or not this right   -> 401, 403
-    ├── Unavailable                we are wrong or busy; safe to retry     -> HTTP 5xx
-    │   ├── QuorumNotReached           too few replicas responded        -> 500
+    │   └── AccessDenied               no valid token, or no permission    -> 401, 403
+    ├── Unavailable                server error or busy; safe to retry     -> HTTP 5xx
+    │   ├── QuorumNotReached           too few replicas responded          -> 500
     │   ├── NotReady                   starting, leaving, ring not loaded  -> 503
     │   ├── Overloaded                 one of our limits is reached        -> 503
     │   ├── DurabilityFailed           writing to disk failed              -> 500
     │   ├── DataUnreadable             stored data is damaged or gone      -> 500
     │   │   └── PackGone                   a pack is gone, perhaps merged      -> 500
-    │   └── QueryTimeout               the query ran out of its time       -> 504
-    ├── CorruptData                bytes on disk or wire broke the format  -> hidden
+    │   └── QueryTimeout               the query timed out                 -> 504
+    ├── CorruptData                malformed bytes on disk or on the wire  -> hidden
     │   ├── BadChecksum
     │   ├── BadMagic
-    │   ├── UnknownVersion             intact, but of a newer release
-    │   ├── Undecodable                intact, but not understood
+    │   ├── UnknownVersion             intact, but from a newer release
+    │   ├── Undecodable                intact, but cannot be decoded
     │   └── TruncatedData
     ├── ObjectNotFound             no object has this key                  -> hidden
     ├── ClientGone                 the client closed the connection        -> 499
     └── ConfigInvalid              settings that cannot be used            -> exit 2
 
-The exceptions have the HTTP status; `api.http.errors` turns them into responses.
+Each exception carries its HTTP status; `api.http.errors` turns them into responses.
 """
 
 
@@ -36,11 +36,11 @@ class LokiError(Exception):
 
 
 class RequestRejected(LokiError):
-    """The caller is wrong; the same request will never succeed.
+    """A client error; the same request will never succeed.
 
     Attributes:
-        status: the HTTP status that Loki's clients know for this case.
-        entries_refused, entries_stored: of a push, if they were counted.
+        status: the HTTP status that Loki's clients expect in this case.
+        entries_refused, entries_stored: entry counts of a push, if they were counted.
     """
 
     status = 400
@@ -72,7 +72,7 @@ class IngestionRateExceeded(LimitExceeded):
 
     Attributes:
         retry_after_ns: when the same push may succeed; None if never.
-        entries_count, size_bytes: what the push would have taken of the limit.
+        entries_count, size_bytes: what the push would have counted against the limit.
     """
 
     def __init__(
@@ -105,7 +105,7 @@ class AccessDenied(RequestRejected):
 
 
 class Unavailable(LokiError):
-    """We are wrong or busy; the same request may succeed later."""
+    """The server failed or is busy; the same request may succeed later."""
 
     status = 503
 
@@ -137,7 +137,7 @@ class DataUnreadable(Unavailable):
 
 
 class PackGone(DataUnreadable):
-    """A pack is not there; the newest index may name another in its place."""
+    """A pack is missing; the latest index may list a pack that replaces it."""
 
 
 class QueryTimeout(Unavailable):
@@ -147,12 +147,12 @@ class QueryTimeout(Unavailable):
 
 
 class CorruptData(LokiError):
-    """Bytes on disk or wire broke their format."""
+    """Bytes on disk or on the wire are malformed."""
 
     condition = "is damaged"
 
     def problem_of(self, what: str) -> str:
-        """Return a message about the file, such as `pack <key>`, with this error."""
+        """Return this error as a message about `what`, such as `pack <key>`."""
         return f"{what} {self.condition}: {self}"
 
 

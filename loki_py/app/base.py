@@ -1,4 +1,4 @@
-"""What every component is constructed from, and what it adds to its process."""
+"""The shared dependencies of components, and the type of a constructed component."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """What every process has, whatever its target.
+    """The dependencies that every process has, regardless of its target.
 
     Attributes:
         roles: the names of the components that the process runs.
@@ -43,10 +43,10 @@ class Component(Generic[T_co]):
     """A component that is constructed but not started.
 
     Attributes:
-        backend: what serves its routes.
+        backend: the object that its routes call.
         services: started in this order, and stopped in reverse. A service that several
             components list starts with the first of them.
-        checks: say why the component is not ready.
+        checks: each returns a reason if the component is not ready.
     """
 
     backend: T_co

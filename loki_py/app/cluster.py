@@ -1,4 +1,4 @@
-"""Construct what makes a process a member of a cluster: etcd, rings and gRPC."""
+"""Construct the cluster services of a process: etcd, rings and gRPC."""
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -52,7 +52,7 @@ from loki_py.ring.status import ClusterStatus, losses_in, releases_of, repairs_i
 
 
 class Cluster:
-    """This process's view of the cluster, and its own places in the rings.
+    """This process's view of the cluster, and its own entries in the rings.
 
     Attributes:
         sink: all ingesters, for pushes.
@@ -60,9 +60,9 @@ class Cluster:
         source: all ingesters, for queries.
         feed: all ingesters, for tails.
         copies: all ingesters, for the compactor.
-        rings: by name, for their pages.
+        rings: by name, for the ring status pages.
         identity: of this process.
-        membership: of our ingester, None where there is none.
+        membership: of our ingester, None if this process has no ingester.
     """
 
     def __init__(self, base: Base, ingester: Ingester | None) -> None:
@@ -114,7 +114,7 @@ class Cluster:
         config, own = self._config, self._own
         shared = self.identity, self._clock
         listed = replace(own, tokens_count=0)
-        # Processes without data may share an instance id, but each has to be seen.
+        # Processes without data may share an instance id, but each needs a ring entry.
         process_id = f"{own.instance_id}~{new_ulid(self._clock.now_ns())}"
         process = replace(listed, instance_id=process_id)
         self._processes = Member.of(config, "member", process, *shared)
@@ -130,11 +130,11 @@ class Cluster:
         self.rings: Mapping[str, RingView] = {"ingester": self._ring, **self._watchers}
 
     def member_of(self, name: str) -> Member:
-        """Return this process in a ring that divides work."""
+        """Return this process as a member of a ring that shards work."""
         return Member.of(self._config, name, self._own, self.identity, self._clock)
 
     def status(self) -> ClusterStatus:
-        """Return what pages and metrics show of the cluster."""
+        """Return the cluster status for status pages and metrics."""
         ring, keys = self._ring, self._ring.keys
         watchers = ring, self._processes.watcher, self._queriers.watcher
         running = (
@@ -155,7 +155,7 @@ class Cluster:
         await self._ring.writes.accept(loss_id)
 
     async def prepare_stop(self) -> None:
-        """Have our ingester leave for good if its pod will not be started again."""
+        """Make our ingester leave permanently if its pod will not be restarted."""
         ingester, stateful_set = self._ingester, self._config.ingester.stateful_set
         if ingester is not None and stateful_set.name and not ingester.flush_on_stop:
             ingester.flush_on_stop = await asyncio.to_thread(
@@ -163,7 +163,7 @@ class Cluster:
             )
 
     def services(self, roles: Collection[str]) -> dict[str, Service]:
-        """Return what starts before any component does.
+        """Return the services that start before any component.
 
         Args:
             roles: the components; they join their rings themselves.
@@ -184,7 +184,7 @@ class Cluster:
         return services
 
     def ingester_services(self) -> dict[str, Service]:
-        """Return what starts after our ingester, and lets others reach it."""
+        """Return the services that start after our ingester and expose it to peers."""
         assert self.membership is not None
         assert self._ingester is not None
         self._grpc.calls.append(IngesterCalls(self._ingester, leaves=ServedLeaves()))
@@ -195,18 +195,18 @@ class Cluster:
         }
 
     def querier_services(self, calls: ShardCalls) -> dict[str, Service]:
-        """Return what lets other queriers give us shards of their queries."""
+        """Return the services that let other queriers send us query shards."""
         self._grpc.calls.append(calls)
         own: Service = self._queriers
         if self._ingester is None:
-            # An ingester of the same machine may need the port that is the default.
+            # An ingester on the same machine may need the default port.
             own = self._queriers.watcher
             if "grpc_listen_port" in self._config.server.model_fields_set:
                 own = QuerierMembership(self._queriers, self._grpc)
         return {"querier-clients": self._queriers_pool, "querier-ring": own}
 
     def query_shards(self) -> QueryShards:
-        """Return what divides large queries among all queriers."""
+        """Return the object that shards large queries across all queriers."""
         own_id = self._queriers.own_id
 
         def peers() -> Sequence[Peer]:
@@ -219,7 +219,7 @@ class Cluster:
         return QueryShards(own_id, peers, self._clock)
 
     def distributor_services(self, limiter: RateLimiter) -> dict[str, Service]:
-        """Return what sends pushes on, and shares rate limits with others."""
+        """Return the services that replicate pushes and share rate limits."""
         watcher = self._distributors.watcher
         limiter.distributors_count = lambda: len(watcher.writable())
         return {
@@ -280,7 +280,7 @@ class Cluster:
         )
 
     def _local_of(self, instance: InstanceDesc) -> Ingester | None:
-        """Return our ingester if the entry is that of this very process."""
+        """Return our ingester if the ring entry belongs to this process."""
         if self.membership is None or instance.instance_id != self._own.instance_id:
             return None
         is_ours = instance.started_ns == self.membership.lifecycler.desc.started_ns
@@ -313,7 +313,7 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class _ThisCallee:
-    """This process for its gRPC server; a `grpc_server.Callee`."""
+    """This process as its gRPC server sees it; implements `grpc_server.Callee`."""
 
     own: OwnIdentity
     instance_id: str

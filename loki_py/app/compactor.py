@@ -44,7 +44,7 @@ def compactor_component(
         from loki_py.app.lake import tables_of  # noqa: PLC0415  # rarely needed
 
         tables, sinks = tables_of(base, jobs, metrics.failures)
-    tools = CompactorContext(
+    context = CompactorContext(
         base.store.store,
         jobs,
         _policy_of(base),
@@ -57,7 +57,7 @@ def compactor_component(
         on_changed=reads.reader.index.refresh_listing if reads else lambda _: None,
     )
     compactor = Compactor(
-        tools,
+        context,
         metrics,
         partial(_installation_id, base, ingesters),
         own.interval_ns,

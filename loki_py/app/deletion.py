@@ -1,4 +1,4 @@
-"""Construct what hides deleted and expired entries, and takes delete requests."""
+"""Construct the services that hide deleted or expired entries and accept deletes."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Deletion:
-    """Empty without `compactor.retention_enabled`.
+    """The deletion services; empty unless `compactor.retention_enabled` is set.
 
     Attributes:
-        in_force: what queries leave out.
-        requests: takes delete requests.
+        in_force: the active tombstones, whose entries queries skip.
+        requests: accepts delete requests.
         services: needed by every component that uses one of the two.
     """
 

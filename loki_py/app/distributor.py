@@ -61,7 +61,7 @@ def backfill_of(
     metrics: DistributorMetrics,
     live: Distributor | None = None,
 ) -> Backfill:
-    """Return the way in for old entries; they give way to the pushes of `live`."""
+    """Return the write path for old entries; pushes to `live` have priority over it."""
     return Backfill(
         ingesters.backfill_sink,
         overrides=base.overrides,

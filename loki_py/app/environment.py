@@ -1,4 +1,4 @@
-"""What a process gets from outside: its clock, its servers and its child processes.
+"""The external dependencies of a process: clock, remote services, child processes.
 
 `serve` passes `SYSTEM`, and the simulator its own. Threads, local files and randomness
 come from the standard library, which the simulator replaces as a whole
@@ -46,14 +46,14 @@ class Environment(Protocol):
     def network(self) -> "Network": ...
 
     def job_runner_of(self, config: Config, instance_id: str) -> JobRunner:
-        """Return what runs the jobs of a compactor."""
+        """Return the runner for a compactor's jobs."""
 
     def terminate(self) -> None:
         """Begin a clean stop of the process."""
 
 
 class SystemEnvironment:
-    """The real one. A library is imported when it is needed, so starts stay short."""
+    """The real environment. Libraries are imported lazily to keep startup fast."""
 
     # ruff: disable[PLC0415]
 

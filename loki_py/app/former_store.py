@@ -1,9 +1,9 @@
-"""Keep objects visible that lie where earlier versions stored them.
+"""Keep objects readable at the location where earlier versions stored them.
 
-Those versions ignored Loki's prefixes and named stores. If the configured place is
-empty and the former one is not, its objects are this installation's, or those of
-another that shares the bucket. We go on using them only if they are provably ours, and
-otherwise let the operator decide. Blocking.
+Those versions ignored Loki's prefixes and named stores. If the configured location is
+empty and the former one is not, its objects belong either to this installation or to
+another one that shares the bucket. We keep using them only if they are provably ours,
+and otherwise let the operator decide. Blocking.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from loki_py.model.object_keys import parts_of_key
 from loki_py.storage.abc import ObjectStore, StoreRefused
 
 MARK = "uses-configured-store"
-"""An empty file in a data directory that never had its objects in the former place."""
+"""An empty file that marks a data directory that never used the former location."""
 
 log = logger_of("store")
 
@@ -42,7 +42,7 @@ def choose_store(
         return configured
     own = instance_id_of(config.common.instance_id)
     writers: set[str] = set()
-    with suppress(StoreRefused):  # what we may not list, we did not write
+    with suppress(StoreRefused):  # if we may not list it, we did not write to it
         for writer in _writers(former):
             writers.add(writer)
             if writer not in {own, ""}:

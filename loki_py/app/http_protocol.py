@@ -27,22 +27,22 @@ ADDRESS_BYTES_MAX = 1 << 20
 """The URL with its parameters, because queries are sent in it."""
 
 PARSED_BYTES_MAX = (64 << 10) - 1
-"""The longest address that uvicorn can split; only queries are longer."""
+"""The longest URL that uvicorn can parse; only query strings make a URL longer."""
 
 CHUNK_BYTES_FREE = 16
 """Bytes of chunk headers that are not counted."""
 
 REFUSED_S_MAX = 2.0
-"""How long a refused client may take to read the answer and stop sending."""
+"""How long a refused client may take to read the response and stop sending."""
 
-_BROKEN = 400, "Bad Request", "Invalid HTTP request received."
+_BAD_REQUEST = 400, "Bad Request", "Invalid HTTP request received."
 _TOO_LARGE = 431, "Request Header Fields Too Large"
 
 _log = logger_of("server")
 
 
 class _TooLarge(Exception):
-    """A request exceeds a limit; the text says which."""
+    """A request exceeds a limit; the message says which."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class ClientTimeouts:
 
     Attributes:
         read_s_max: for a whole request, from its first byte to the last of its body.
-        write_s_max: until the client has read what waits to be sent.
+        write_s_max: for the client to read the buffered response data.
     """
 
     read_s_max: float
@@ -66,62 +66,62 @@ class HttpProtocol(HttpToolsProtocol):
     is closed after the idle time. Time in which we do not read does not count.
     """
 
-    _ending: asyncio.TimerHandle | None = None
-    _stuck: asyncio.TimerHandle | None = None
-    _outdated: asyncio.TimerHandle | None = None
+    _timeout_timer: asyncio.TimerHandle | None = None
+    _write_timer: asyncio.TimerHandle | None = None
+    _cert_expiry_timer: asyncio.TimerHandle | None = None
     _responded_s: float | None = None
     _is_refused = False
-    _around_bytes = 0
-    """What came since the last head or piece of body, but for twice the latter."""
+    _overhead_bytes = 0
+    """Bytes received since the last headers ended, minus twice the body bytes."""
 
-    def __init__(self, patience: ClientTimeouts, **settings: Any) -> None:
+    def __init__(self, timeouts: ClientTimeouts, **settings: Any) -> None:
         super().__init__(**settings)
-        self._patience = patience
+        self._timeouts = timeouts
 
     def connection_made(self, transport: Any) -> None:
         """Wait for the first request."""
         super().connection_made(transport)
-        if shown := transport.get_extra_info("peercert"):
-            # A client's certificate is good for no request after its end.
-            left_s = ssl.cert_time_to_seconds(shown["notAfter"]) - time.time()
-            self._outdated = self.loop.call_later(left_s, self.shutdown)
+        if certificate := transport.get_extra_info("peercert"):
+            # Accept no more requests once the client's certificate has expired.
+            left_s = ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time()
+            self._cert_expiry_timer = self.loop.call_later(left_s, self.shutdown)
         self._end_after(self.timeout_keep_alive, self.transport.abort)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._end_never()
-        self._outlast()
+        self._cancel_cert_expiry()
         self.resume_writing()
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        """Go on waiting for a request where what came was no part of one.
+        """Parse the data; keep the idle timeout running if it starts no request.
 
-        Line ends between requests are such, and the rest of a body whose answer
-        is out already.
+        That applies to newlines between requests, and to the rest of a body whose
+        response was already sent.
         """
         if self._is_refused:
             return
         self._unset_keepalive_if_required()
-        self._around_bytes += len(data)
+        self._overhead_bytes += len(data)
         try:
             self._feed(data)
-            if self._around_bytes > HEADERS_BYTES_MAX:
-                self._check_head(self._around_bytes - len(self.url))
-            elif self._around_bytes < 0:
-                self._around_bytes = 0
+            if self._overhead_bytes > HEADERS_BYTES_MAX:
+                self._check_head(self._overhead_bytes - len(self.url))
+            elif self._overhead_bytes < 0:
+                self._overhead_bytes = 0
         except httptools.HttpParserError as error:
             if isinstance(error.__context__, _TooLarge):
                 self._refuse(*_TOO_LARGE, str(error.__context__))
             else:
-                self._refuse(*_BROKEN)
+                self._refuse(*_BAD_REQUEST)
         except _TooLarge as error:
             self._refuse(*_TOO_LARGE, str(error))
-        if self._ending is None and self._waits_for_a_request:
+        if self._timeout_timer is None and self._waits_for_a_request:
             self._end_after(self.timeout_keep_alive, self.transport.abort)
 
     def on_message_begin(self) -> None:
         """Wait for the rest of a request."""
-        self._end_after(self._patience.read_s_max, self._request_is_late)
+        self._end_after(self._timeouts.read_s_max, self._request_is_late)
         super().on_message_begin()
         if self._responded_s is not None:
             scope: Any = self.scope
@@ -133,12 +133,12 @@ class HttpProtocol(HttpToolsProtocol):
         super().on_response_complete()
 
     def on_headers_complete(self) -> None:
-        """Begin to answer, unless the headers are too many."""
-        if self._around_bytes > HEADERS_BYTES_MAX:  # with what came behind them
+        """Start handling the request, unless its headers exceed a limit."""
+        if self._overhead_bytes > HEADERS_BYTES_MAX:  # may include body bytes
             self._check_head(sum(len(n) + len(v) + 4 for n, v in self.headers))
         if len(self.headers) > HEADERS_MAX:
             raise _TooLarge(f"{len(self.headers)} headers; limit is {HEADERS_MAX}")
-        self._around_bytes = 0
+        self._overhead_bytes = 0
         address = self.url
         if len(address) > PARSED_BYTES_MAX:
             self.url = address.partition(b"?")[0]
@@ -146,13 +146,13 @@ class HttpProtocol(HttpToolsProtocol):
         if len(address) > PARSED_BYTES_MAX:
             self.scope["query_string"] = address.partition(b"?")[2]
             self.url = address
-        # Trailers come the same way. They are no headers: nobody checked them.
+        # Trailers use the same callback. They are unchecked, so keep them apart.
         self.headers = []
 
     def on_body(self, body: bytes) -> None:
-        """Take a part of the body."""
-        self._around_bytes -= 2 * len(body) + CHUNK_BYTES_FREE
-        # uvicorn appends to a bytearray and copies that; a part alone needs neither.
+        """Buffer a part of the body."""
+        self._overhead_bytes -= 2 * len(body) + CHUNK_BYTES_FREE
+        # uvicorn appends to a bytearray and copies that; a single part needs neither.
         waiting: Any = self.cycle.body
         if not waiting:
             waiting = b""
@@ -162,40 +162,40 @@ class HttpProtocol(HttpToolsProtocol):
         super().on_body(body)
 
     def on_message_complete(self) -> None:
-        """Wait for nothing: the client waits for us."""
-        self._around_bytes = 0
+        """Cancel the read timeout, because the request is complete."""
+        self._overhead_bytes = 0
         self._end_never()
         super().on_message_complete()
 
     def handle_websocket_upgrade(self) -> None:
-        """Leave the connection to who speaks websocket."""
+        """Hand the connection over to the websocket protocol."""
         self._end_never()
-        self._outlast()
+        self._cancel_cert_expiry()
         super().handle_websocket_upgrade()
 
     def pause_writing(self) -> None:
-        """Wait until the client has taken what it was sent."""
+        """Start the write timeout, because the send buffer is full."""
         super().pause_writing()
-        seconds = self._patience.write_s_max
-        self._stuck = self.loop.call_later(
+        seconds = self._timeouts.write_s_max
+        self._write_timer = self.loop.call_later(
             seconds, self._give_up, "answer given up: not taken in time", seconds
         )
 
     def resume_writing(self) -> None:
-        if self._stuck is not None:
-            self._stuck.cancel()
-            self._stuck = None
+        if self._write_timer is not None:
+            self._write_timer.cancel()
+            self._write_timer = None
         super().resume_writing()
 
     def _should_upgrade(self) -> bool:
-        """Say yes to every offer, so that none is answered before `_feed` has seen it.
+        """Always return True, so that `_feed` sees an upgrade request before the app.
 
-        The parser takes what follows an offer for another protocol, and stops.
+        The parser stops at an upgrade request and treats the rest as another protocol.
         """
         return True
 
     def _feed(self, data: bytes) -> None:
-        """Parse what came.
+        """Parse received bytes.
 
         Raises: HttpParserError.
         """
@@ -211,13 +211,13 @@ class HttpProtocol(HttpToolsProtocol):
             elif offered:
                 self._feed_without_offer(data[stopped.args[0] :])
             else:  # CONNECT
-                self._refuse(*_BROKEN)
+                self._refuse(*_BAD_REQUEST)
 
     def _feed_without_offer(self, rest: bytes) -> None:
         """Parse a request again as if it had offered no other protocol.
 
         Java's client and curl offer HTTP/2 with each first request, and send its
-        body whether that is taken or not.
+        body whether or not the upgrade is accepted.
 
         Raises: HttpParserError.
         """
@@ -241,16 +241,16 @@ class HttpProtocol(HttpToolsProtocol):
             )
 
     def _refuse(self, status: int, phrase: str, why: str) -> None:
-        """Answer what is no request, take nothing more, and close.
+        """Send an error for an invalid request, ignore further input, and close.
 
-        The client may still be sending. If we closed at once, the system would
-        tell it so, and the answer would be lost.
+        The client may still be sending. If we closed at once, the kernel would reset
+        the connection, and the response would be lost.
         """
         self._is_refused = True
         cycle = self.cycle
         if cycle is not None and not cycle.response_complete:
             if cycle.response_started or not cycle.more_body:
-                self.transport.abort()  # or it would seem to answer the one before
+                self.transport.abort()  # the error would be taken for another response
                 return
             cycle.disconnected = True
             cycle.message_event.set()
@@ -269,20 +269,20 @@ class HttpProtocol(HttpToolsProtocol):
 
     @property
     def _waits_for_a_request(self) -> bool:
-        """Return whether none is at work, and the connection is still ours."""
-        is_at_work = self.cycle is not None and not self.cycle.response_complete
-        return self in self.connections and not is_at_work
+        """Whether no request is in progress and we still own the connection."""
+        is_in_progress = self.cycle is not None and not self.cycle.response_complete
+        return self in self.connections and not is_in_progress
 
     def _request_is_late(self) -> None:
-        seconds = self._patience.read_s_max
+        seconds = self._timeouts.read_s_max
         if self.flow.read_paused:
             self._end_after(seconds, self._request_is_late)
         else:
             self._give_up("request given up: not whole in time", seconds)
 
     def _give_up(self, event: str, seconds_max: float) -> None:
-        """Close without an answer: who resends what broke off loses nothing."""
-        suppressed = self._patience.throttle.take(int(self.loop.time() * NS_PER_S))
+        """Close without a response; clients that retry on a disconnect lose nothing."""
+        suppressed = self._timeouts.throttle.take(int(self.loop.time() * NS_PER_S))
         if suppressed is not None:
             _log.info(
                 event,
@@ -292,17 +292,17 @@ class HttpProtocol(HttpToolsProtocol):
             )
         self.transport.abort()
 
-    def _outlast(self) -> None:
-        """Have no end by the client's certificate: a tail has one of its own."""
-        if self._outdated is not None:
-            self._outdated.cancel()
-            self._outdated = None
+    def _cancel_cert_expiry(self) -> None:
+        """Cancel the certificate expiry timer; a tail has its own deadline."""
+        if self._cert_expiry_timer is not None:
+            self._cert_expiry_timer.cancel()
+            self._cert_expiry_timer = None
 
     def _end_after(self, seconds: float, end: Callable[[], None]) -> None:
         self._end_never()
-        self._ending = self.loop.call_later(seconds, end)
+        self._timeout_timer = self.loop.call_later(seconds, end)
 
     def _end_never(self) -> None:
-        if self._ending is not None:
-            self._ending.cancel()
-            self._ending = None
+        if self._timeout_timer is not None:
+            self._timeout_timer.cancel()
+            self._timeout_timer = None

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class Patterns:
-    """The stored patterns, and what counts new ones; a service.
+    """A service that owns the pattern store and the counter of new patterns.
 
     Attributes:
         counter: None in a process without an ingester.
@@ -70,7 +70,7 @@ class Patterns:
 
 @dataclass(frozen=True, slots=True)
 class Ingesters:
-    """All ingesters as one: those of a cluster, or that of a single process.
+    """One interface to all ingesters, in a cluster or in a single process.
 
     Attributes:
         own: the ingester of this process, if it has one.
@@ -93,7 +93,7 @@ def ingesters_of(base: Base, patterns: Patterns | None) -> Ingesters:
         assert own is not None  # `roles_of` refuses a single process without one
         sources = own, OneInstance(own), own, own
         return Ingesters(own, None, own, BackfillSink(own), *sources)
-    # Only a cluster needs gRPC, and a start without it is shorter.
+    # Only a cluster needs gRPC, and startup is faster without importing it.
     from loki_py.app.cluster import Cluster  # noqa: PLC0415
 
     cluster = Cluster(base, own)

@@ -1,4 +1,4 @@
-"""The id of an installation of one process; that of a cluster is in `ring.identity`."""
+"""The id of a single-process installation; a cluster's id is in `ring.identity`."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -8,7 +8,7 @@ from loki_py.ingester.blockstore import write_durably
 from loki_py.ring.identity import id_of
 
 NAME = "installation"
-"""Of the file in the data directory."""
+"""The name of the id file in the data directory."""
 
 log = logger_of("compactor")
 

@@ -1,11 +1,11 @@
-"""The listeners that a process may have beside those of HTTP and of the cluster."""
+"""The optional listeners of a process, besides HTTP and the cluster's gRPC."""
 
 from loki_py.api.listener import Listener, ListenerContext, Listening
 from loki_py.api.push.otlp_grpc_listener import OTLP_GRPC
 
 
 def _flight(context: ListenerContext) -> Listening | None:
-    """It stands here, because importing its module loads a second gRPC library."""
+    """Defined here because importing `api.lake.flight` loads a second gRPC library."""
     config, querier, pushes = context.config, context.querier, context.pushes
     if not (config.lake.flight_listen_port and (querier or pushes)):
         return None

@@ -1,7 +1,7 @@
 """Check an ingester's WAL and block files by checksums and by decoding. Blocking.
 
-Only reads, so the ingester may be running: a file that it removes meanwhile is no
-finding, and neither is a half-written record at the end of a segment.
+Only reads, so the ingester may be running: a file that it removes meanwhile is not
+reported, and neither is a half-written record at the end of a segment.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,7 +26,7 @@ _RESTORE = (
     "stop the store and copy it back from a backup; otherwise the store goes on "
     "without the damaged part, which loses its entries unless they were flushed"
 )
-_SET_ASIDE = (
+_RESTORE_QUARANTINED = (
     f"copy it from a backup under its name without `{DAMAGED_SUFFIX}` and restart, or "
     "delete it to give up its entries"
 )
@@ -36,14 +36,14 @@ _MOVE_AWAY = (
 
 
 def local_findings(wal: Path, blocks: Path) -> Iterator[Finding]:
-    """Yield what is wrong in the two folders, which need not exist."""
+    """Yield the problems found in the two folders, which need not exist."""
     for path in sorted(wal.glob(f"*{SEGMENT_SUFFIX}")):
         yield from _checked(path, _check_segment)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}")):
         yield from _checked(path, _check_blocks)
     for path in sorted(blocks.glob(f"*{BLOCKS_SUFFIX}{DAMAGED_SUFFIX}")):
         if not path.with_suffix("").exists():
-            yield Finding(f"{path} was quarantined as damaged", _SET_ASIDE)
+            yield Finding(f"{path} was quarantined as damaged", _RESTORE_QUARANTINED)
     for path in quarantined_copies(wal):
         yield Finding(f"{path} has unreadable bytes of the WAL", _MOVE_AWAY)
 
@@ -83,7 +83,7 @@ def _check_blocks(buffer: "pa.Buffer") -> None:
 
 @contextmanager
 def _decoding() -> Iterator[None]:
-    """Surround the decoding of bytes that match their checksums."""
+    """Raise Undecodable if bytes that match their checksums fail to decode."""
     try:
         yield
     except UnknownVersion:

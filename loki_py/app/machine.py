@@ -19,7 +19,7 @@ from loki_py.config.schema import Config, IngesterConfig
 from loki_py.errors import ConfigInvalid, NotReady
 from loki_py.ingester.generation import SEALED_MAX
 
-FILES_FEW = 1_024
+FILES_WARN_BELOW = 1_024
 """With a lower limit of open files, the process logs a warning. The store needs about
 20, however much is stored, and one per connection."""
 
@@ -27,14 +27,14 @@ FILES_IF_UNLIMITED = 10_240
 """macOS reports no hard limit, but may refuse a soft one above this."""
 
 MEMORY_PARTS = 4
-"""Without `memory_bytes_max`, heads may use one of this many parts of the memory."""
+"""Without `memory_bytes_max`, heads may use the memory divided by this number."""
 
 CODE_BYTES = 768 << 20
 STACK_BYTES_PER_CORE = 64 << 20
-"""Addresses that libraries and the stacks of threads take, and hardly fill."""
+"""Address space that libraries and thread stacks reserve but barely use."""
 
 DATA_BYTES_MIN = 256 << 20
-"""What `ulimit -v` must leave beyond those."""
+"""The address space that `ulimit -v` must leave for data, beyond code and stacks."""
 
 _LOCAL_FILESYSTEMS = {
     "apfs", "bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "ramfs",
@@ -54,12 +54,12 @@ def memory_bytes(root: Path = Path("/")) -> int:
 
 
 def is_local_folder(folder: Path, root: Path = Path("/")) -> bool:
-    """Return whether a folder is known to lie on a disk of this machine."""
+    """Return whether a folder is known to be on a disk of this machine."""
     return filesystem_of(folder, root) in _LOCAL_FILESYSTEMS
 
 
 def _address_space_left() -> int | None:
-    """Return the addresses that `ulimit -v` leaves for data; None without a limit."""
+    """Return the address space that `ulimit -v` leaves for data; None if unlimited."""
     limit = resource.getrlimit(resource.RLIMIT_AS)[0]
     if limit == resource.RLIM_INFINITY:
         return None
@@ -86,7 +86,7 @@ def raise_files_max() -> int:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = FILES_IF_UNLIMITED if hard == resource.RLIM_INFINITY else hard
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
-    if limit < FILES_FEW:
+    if limit < FILES_WARN_BELOW:
         _log.warning("few files may be open, connections among them", limit=limit)
     return limit
 
@@ -152,7 +152,7 @@ def instance_id_of(configured: str) -> str:
 def keep_private(config: Config) -> None:
     """Deny other users of this machine access to our files, old and new.
 
-    Old files keep their modes, because closing their folders is enough. The data
+    Old files keep their modes, because restricting their folders is enough. The data
     directory itself keeps its mode too, because it may hold files that are not ours.
     """
     for_group = config.security.group_may_read

@@ -11,14 +11,14 @@ from loki_py.errors import ConfigInvalid
 from loki_py.querier.sources.index import INDEX_REFRESH_NS
 
 INDEX_MARGIN_NS = 5_000_000_000
-"""Added to the time after which queriers must know a flush, to be safe."""
+"""A safety margin on the time that queriers need to see a flush."""
 
 DIRECTORY_CACHE_NS = 60_000_000_000
-"""How long another machine may not see a new file of a shared directory: what NFS
-keeps of directories, unless it is mounted with a longer `acdirmax`."""
+"""How long a new file in a shared directory may be invisible to other machines: the
+lifetime of the NFS directory cache, unless it is mounted with a longer `acdirmax`."""
 
 HEAD_STAGGER_MAX = 0.3
-"""The largest part by which an instance's heads are smaller than configured."""
+"""The largest fraction by which an instance's heads are smaller than configured."""
 
 _WILDCARDS = {"", "0.0.0.0", "::"}  # noqa: S104  # compared with, not bound to
 
@@ -66,7 +66,7 @@ def retained(config: Config) -> Config:
 
 
 def index_lag_ns(config: Config) -> int:
-    """Return the time after which every querier knows a flush."""
+    """Return the time after which every querier has seen a flush."""
     lag_ns = INDEX_REFRESH_NS + INDEX_MARGIN_NS
     storage = config.common.storage
     if storage.remote or is_local_folder(Path(config.chunks_directory)):
@@ -79,7 +79,7 @@ def staggered(config: Config, instance_id: str) -> Config:
 
     Replicas get the same pushes, so heads of the same size would be full together, and
     all disks would be busy at once. So the heads of each instance are smaller, and
-    sealed sooner, by a part that depends on its name.
+    sealed sooner, by a fraction that depends on its name.
     """
     share = 1 - HEAD_STAGGER_MAX * (zlib.crc32(instance_id.encode()) % 1_000) / 1_000
     return _with_ingester(

@@ -47,10 +47,10 @@ class IngesterMembership:
 
     Attributes:
         index_s: how long queriers may take to notice a flush.
-        successors: ingesters that get our small chunks when we leave for good; None
-            uploads small chunks too.
-        holds_up_rollouts: whether we are not ready during the repair of our own disk,
-            because Kubernetes stops the next pod when we are.
+        successors: ingesters that get our small chunks when we leave permanently; if
+            None, small chunks are uploaded too.
+        holds_up_rollouts: whether to report not ready while our own disk is repaired,
+            because Kubernetes stops the next pod as soon as we are ready.
     """
 
     ring: DataRing
@@ -69,7 +69,7 @@ class IngesterMembership:
         self._task = asyncio.create_task(self._run(), name="ring-membership")
 
     async def stop(self) -> None:
-        """Leave the ring; for good if the ingester flushes everything anyway."""
+        """Leave the ring; permanently if the ingester flushes everything anyway."""
         try:
             await self.leave(permanently=self.ingester.flush_on_stop)
         except KvUnavailable as error:
@@ -123,7 +123,7 @@ class IngesterMembership:
         return reason
 
     def _is_being_repaired(self) -> bool:
-        """Whether entries of our former disk depend on the others staying up."""
+        """Whether the entries of our lost disk still depend on other replicas."""
         return any(
             marker.instance_id == self.lifecycler.desc.instance_id
             and not (marker.repair and marker.repair.lost_with)
@@ -131,7 +131,7 @@ class IngesterMembership:
         )
 
     def ownership(self) -> Ownership:
-        """Return our streams; all that we get, while the ring gives us none."""
+        """Return our streams; all streams while the ring assigns us none."""
         table = self.ring.write_table()
         return table.ownership_of(self.lifecycler.desc.instance_id) or EVERYTHING
 
@@ -147,8 +147,8 @@ class IngesterMembership:
                     _log.warning("holder key not written", error=str(error))
             if self.holder.is_claimed:
                 self.lifecycler.join()
-            is_well = self.holder.is_claimed and not failures
-            await asyncio.sleep(POLL_S if is_well else backoff_s(failures))
+            is_healthy = self.holder.is_claimed and not failures
+            await asyncio.sleep(POLL_S if is_healthy else backoff_s(failures))
 
 
 @dataclass(slots=True)
@@ -190,7 +190,7 @@ class Member:
         self.lifecycler.join()
 
     async def stop(self) -> None:
-        """Leave, so that others go on with our work."""
+        """Leave, so that other members take over our work."""
         await self.lifecycler.stop()
         await self.watcher.stop()
 
@@ -215,7 +215,7 @@ class QuerierMembership:
     """Joins the ring of queriers, if the others can call this process.
 
     Attributes:
-        server: answers their calls.
+        server: the gRPC server for their calls.
     """
 
     member: Member
@@ -223,7 +223,7 @@ class QuerierMembership:
     _joined: bool = False
 
     async def start(self) -> None:
-        """Listen and join; without a free port we only ask the others."""
+        """Listen and join; without a free port, only send shards to other queriers."""
         try:
             await self.server.start()
         except NotReady as error:
@@ -247,7 +247,7 @@ class Shutdown:
 
     Attributes:
         terminate: begins a clean stop of the process.
-        is_prepared: whether the next stop leaves for good.
+        is_prepared: whether the next stop leaves the ring permanently.
     """
 
     membership: IngesterMembership | None
@@ -260,14 +260,14 @@ class Shutdown:
         await self.ingester.flush()
 
     def prepare(self, *, wanted: bool) -> None:
-        """Choose whether the next stop flushes everything and leaves for good."""
+        """Choose whether the next stop flushes everything and leaves permanently."""
         self.is_prepared = wanted
         self.ingester.flush_on_stop = wanted or self.ingester.flushes_by_default
 
     async def shut_down(self, *, flush: bool, terminate: bool) -> None:
         """Stop taking pushes, flush if asked, then end the process if asked.
 
-        Raises: Unavailable if the flush fails; the process goes on then.
+        Raises: Unavailable if the flush fails; the process then keeps running.
         """
         async with self._busy:
             if self.membership is not None:

@@ -20,7 +20,7 @@ _ENVIRONMENT = {
     "ARROW_DEFAULT_MEMORY_POOL": "system",
     # A huge page is cleared as a whole: 2 MiB for a buffer of 1 MiB.
     "MIMALLOC_ALLOW_THP": "0",
-    # Pages that are given back at once are cleared at once again.
+    # Pages that are released immediately must be cleared again on their next use.
     "MIMALLOC_PURGE_DELAY": "1000",
     # numpy starts a thread per core for algebra, and these spin. We need none.
     "OPENBLAS_NUM_THREADS": "1",
@@ -30,8 +30,8 @@ _ENVIRONMENT = {
 def keep_freed_memory() -> None:
     """Configure the allocators; call this before pyarrow is imported.
 
-    Variables of the environment that are set stay. Nothing happens if the C library has
-    no `mallopt`.
+    Environment variables that are already set are not changed. The C library is only
+    configured if it has `mallopt`.
     """
     for name, value in _ENVIRONMENT.items():
         os.environ.setdefault(name, value)

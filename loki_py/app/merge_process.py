@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 _Job: TypeAlias = tuple[Callable[..., object], Sequence[object], Mapping[str, object]]
 
 NICENESS = 10
-"""Leaves others nearly all that they want: pushes take no longer during a merge. At 19,
-a busy machine would let it stand still."""
+"""Leaves other processes nearly all the CPU they want, so a merge does not slow down
+pushes. At 19, the merge would starve on a busy machine."""
 
 ENVIRONMENT = {
     # Each library would start a thread for every core.
     "POLARS_MAX_THREADS": "1",
     "OMP_NUM_THREADS": "1",
-    # What a row group took, the next one takes: Arrow returns none of it meanwhile.
+    # Each row group reuses the memory of the previous one, so Arrow releases none.
     "ARROW_DEFAULT_MEMORY_POOL": "mimalloc",
     "MIMALLOC_PURGE_DELAY": "-1",
 }
@@ -46,14 +46,14 @@ def _handler_of(settings: "tuple[Config, str]") -> Callable[[_Job], object]:
 
 
 def scratch_of(config: "Config", instance_id: str) -> Path:
-    """Return the folder of one compactor; several may share the directory above."""
+    """Return the folder of one compactor; several may share the parent directory."""
     return Path(config.common.path_prefix) / "compactor" / instance_id
 
 
 def workspace_of(
     config: "Config", instance_id: str, environment: "Environment"
 ) -> "Workspace":
-    """Return the workspace of a configuration, ready."""
+    """Return the workspace of a configuration, with its store opened."""
     from prometheus_client import CollectorRegistry  # noqa: PLC0415  # after ENVIRONMENT
 
     from loki_py.app.stores import store_of  # noqa: PLC0415

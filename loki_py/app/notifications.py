@@ -1,4 +1,4 @@
-"""Construct what notifies all processes that something of a tenant has changed."""
+"""Construct the service that notifies all processes of a change for a tenant."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING

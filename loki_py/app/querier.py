@@ -1,4 +1,4 @@
-"""Construct the querier of a process, and what it shares with the ruler."""
+"""Construct the querier of a process, and the read path that the ruler shares."""
 
 import asyncio
 import math

@@ -9,7 +9,7 @@ from loki_py.config.schema import Config
 from loki_py.config.units import DAY_NS, print_bytes, print_duration
 
 TENANTS_MAX = 20
-"""Tenants that get a log line each; of more, only the number is logged."""
+"""This many tenants get a log line each; the others are only counted."""
 
 log = logger_of("retention")
 

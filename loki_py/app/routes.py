@@ -35,7 +35,7 @@ ROUTERS: Mapping[str, Sequence[APIRouter]] = {
     "process": [admin.router, ring.router],
     "page": [web_ui.router],
 }
-"""By what a process has; those with the most requests come first."""
+"""The routers of each component or feature; the busiest come first."""
 
 
 def server_of(
@@ -49,15 +49,15 @@ def server_of(
     """Return the routes of a listener.
 
     Args:
-        has: names of `ROUTERS`, and "lake".
-        is_first: False for the listener of administrators.
+        has: the enabled keys of `ROUTERS`, and "lake" if it is enabled.
+        is_first: False for the admin listener.
     """
     process = backends.process
 
     def has_route(route: LokiRoute) -> bool:
         if not process.config.server.admin_listen_address:
             return True
-        # With two listeners, the first has the logs and the second the process.
+        # With two listeners, the first serves tenant routes, the second admin routes.
         is_on_both = route.gate.access in {Access.OPEN, Access.KNOWN}
         return is_on_both or route.gate.has_tenant == is_first
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from loki_py.app.cluster import Cluster
 
 SHARED_TIMES_MAX, SHARED_S = 16, 60.0
-"""Evaluations whose ranges are kept for the next rule, and for how long at most."""
+"""How many evaluations cache their ranges for the next rule, and for how long."""
 
 _TRIAL_TAGS = {"source": "rule-trial"}
 
@@ -37,7 +37,7 @@ _TRIAL_TAGS = {"source": "rule-trial"}
 class RuleQueries:
     """Runs the queries of rules and of trials, under the limits of their tenants.
 
-    Queries of the same time, as those of a group, read equal ranges only once.
+    Queries with the same evaluation time, as in a rule group, read equal ranges once.
     """
 
     def __init__(self, querier: Querier) -> None:
@@ -52,20 +52,20 @@ class RuleQueries:
         request = InstantRequest(
             query, at_ns, limit=1, tags={"source": "ruler"}, shared=shared
         )
-        answer = await self._querier.query(tenant, request)
-        return answer.result.data
+        response = await self._querier.query(tenant, request)
+        return response.result.data
 
     async def over(
         self, tenant: str, query: str, *, start_ns: int, end_ns: int, step_ns: int
     ) -> Data:
-        asked = RangeRequest(
+        request = RangeRequest(
             query, start_ns, end_ns, step_ns, limit=1, tags=_TRIAL_TAGS
         )
-        return (await self._querier.query_range(tenant, asked)).result.data
+        return (await self._querier.query_range(tenant, request)).result.data
 
     async def cost(self, tenant: str, query: str, *, at_ns: int) -> RunCost:
-        asked = InstantRequest(query, at_ns, limit=1, tags=_TRIAL_TAGS)
-        cost = (await self._querier.query(tenant, asked)).cost
+        request = InstantRequest(query, at_ns, limit=1, tags=_TRIAL_TAGS)
+        cost = (await self._querier.query(tenant, request)).cost
         read = cost.read
         return RunCost(
             cost.exec_ns,
@@ -80,11 +80,11 @@ def ruler_component(
     """Raise ConfigInvalid if a relabelling step is invalid."""
     own, store, clock = base.config.ruler, base.store.store, base.clock
     ring = cluster.rulers if cluster else None
-    answers = RuleQueries(reads.new_querier(base.overrides, results=reads.results))
+    queries = RuleQueries(reads.new_querier(base.overrides, results=reads.results))
     folder = base.config.ruler_storage.local.directory
     groups = RuleStore(store, Path(folder) if folder else None)
     notifier, writer = _notifier_of(base), _writer_of(base)
-    evaluator = RuleContext(own, answers.ask, notifier, writer, clock)
+    evaluator = RuleContext(own, queries.ask, notifier, writer, clock)
     metrics = GroupMetrics(base.registry)
     ruler = Ruler(groups, store, evaluator, metrics, ring.owns if ring else None)
     news, notify = notifications_of(
@@ -96,8 +96,8 @@ def ruler_component(
     catalog = RuleCatalog(
         groups, alerts, ruler, base.overrides, clock, interval_ns, notify
     )
-    surroundings = TemplateContext(own.external_labels, own.external_url)
-    trials = RuleTrials(answers, interval_ns, surroundings)
+    template_context = TemplateContext(own.external_labels, own.external_url)
+    trials = RuleTrials(queries, interval_ns, template_context)
     return Component(RulerBackend(catalog, trials), services)
 
 

@@ -1,4 +1,4 @@
-"""Construct what protects the HTTP server, as the settings say."""
+"""Construct the HTTP server's authentication, TLS and origin checks."""
 
 import ipaddress
 import socket
@@ -32,7 +32,7 @@ _PAGES = (
 SAFE_HEADERS: Headers = (
     ("x-content-type-options", "nosniff"),
     ("x-frame-options", "DENY"),
-    # With "no-referrer", forms of our own pages would not say that they are ours.
+    # With "no-referrer", forms on our own pages would not send their origin.
     ("referrer-policy", "same-origin"),
     ("content-security-policy", _PAGES),
     ("cache-control", "no-store"),
@@ -48,14 +48,12 @@ TLS_HEADERS: Headers = (("strict-transport-security", "max-age=31536000"),)
 def sites_of(config: Config, address: str) -> Sites:
     """Return which web pages may send requests to a listener.
 
-    If the store needs no token and only this machine reaches it, it also checks under
-    which name a browser reached it.
+    If the store needs no token and is only reachable from this machine, the `Host`
+    header is checked too.
     """
     return Sites(
         frozenset(config.server.http_allowed_origins),
-        checks_names=not (
-            config.security.enabled or _is_reached_from_elsewhere(address)
-        ),
+        checks_names=not (config.security.enabled or _is_remotely_reachable(address)),
         names=frozenset({socket.gethostname().lower()}),
     )
 
@@ -66,7 +64,7 @@ def api_of(
     registry: CollectorRegistry,
     is_running: Callable[[], bool],
 ) -> tuple[ApiContext, ServerCertificates | None, Mapping[str, Service]]:
-    """Return what all routes share, our certificates, and what reloads their files.
+    """Return the API context, our certificates, and the service that reloads files.
 
     Raises: ConfigInvalid if a certificate cannot be used.
     """
@@ -115,7 +113,7 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     keys += [each.address_key for each in LISTENERS]
     if not (config.security.enabled or server.http_tls_config.is_mutual):
         for key in dict.fromkeys(keys):
-            if _is_reached_from_elsewhere(str(find(settings, key))):
+            if _is_remotely_reachable(str(find(settings, key))):
                 yield key, "whoever reaches this address may do everything"
     for key, tls in (
         ("server.http_tls_config", server.http_tls_config),
@@ -123,12 +121,12 @@ def security_warnings(config: Config) -> Iterator[tuple[str, str]]:
     ):
         if tls.client_ca_file and not tls.is_mutual:
             yield f"{key}.client_ca_file", "clients are not asked for a certificate"
-    is_open = _is_reached_from_elsewhere(server.grpc_listen_address)
+    is_open = _is_remotely_reachable(server.grpc_listen_address)
     if is_clustered(config) and is_open and not server.grpc_tls_config.is_mutual:
         yield "server.grpc_listen_address", "whoever reaches this address is a member"
 
 
-def _is_reached_from_elsewhere(address: str) -> bool:
+def _is_remotely_reachable(address: str) -> bool:
     try:
         return not ipaddress.ip_address(address).is_loopback
     except ValueError:

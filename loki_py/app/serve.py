@@ -3,7 +3,7 @@
 The HTTP server listens before the services start, so that `/ready` can say why the
 process is not ready. On SIGTERM or SIGINT the process reports that it is not ready,
 accepts no more connections, finishes its requests, and stops its services in reverse
-order, within the time of `stop_deadline`.
+order, within the limit of `stop_deadline`.
 """
 
 import asyncio
@@ -46,16 +46,16 @@ GC_THRESHOLDS = (50_000, 50, 50)
 """Garbage collection is rare, because requests leave few objects."""
 
 FULL_GC_S = 600
-"""Python collects old objects only as they become more, which in a steady server they
-do not. A few of them in a cycle can hold much memory of Arrow."""
+"""Python collects old objects only when their number grows, which it does not in a
+steady server. A few such objects in a cycle can hold a lot of Arrow memory."""
 
 TRIM_CPU_S = 0.2
-"""After so much work, free memory is given back; else it stays as large as it was."""
+"""Free memory is released after this much CPU time, or the heap would never shrink."""
 
 QUIET_CORES = 0.1
 TRIM_DELAY_S_MAX = 60
-"""A process that uses more CPU would take the memory again at once, so it waits up to
-this long for a quiet second."""
+"""A process that uses more than QUIET_CORES would allocate the memory again at once, so
+trimming waits up to this long for a quiet second."""
 
 _AT_LOCALHOST = {"", "127.0.0.1", "::1", "0.0.0.0", "::"}  # noqa: S104  # compared
 
@@ -74,7 +74,7 @@ def serve(config: Config, log_level: LogLevel) -> int:
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
-    import uvloop  # noqa: PLC0415  # not there on every system
+    import uvloop  # noqa: PLC0415  # not available on every platform
 
     deadline = _deadline_of(wired)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
@@ -111,12 +111,12 @@ async def _serve(
     except OSError as error:
         _log.error("cannot listen", error=error.strerror)
         return 1
-    async with _second_side(config, wired, admin):
+    async with _admin_listener(config, wired, admin):
         return await _serve_on(listening, config, wired, on_stop)
 
 
 @contextlib.asynccontextmanager
-async def _second_side(
+async def _admin_listener(
     config: Config, wired: Wired, listening: socket.socket | None
 ) -> AsyncIterator[None]:
     """Serve the second listener, if there is one, until the end of the block."""
@@ -124,7 +124,7 @@ async def _second_side(
         yield
         return
     server = _QuietServer(_http_settings(config, wired, wired.admin_app))
-    _watch_authorities(server, wired.certificates)
+    _watch_client_cas(server, wired.certificates)
     with listening:
         _log.info("listening for admin calls", port=listening.getsockname()[1])
         http = asyncio.create_task(server.serve(sockets=[listening]))
@@ -139,13 +139,13 @@ async def _serve_on(
     listening: socket.socket, config: Config, wired: Wired, on_stop: Callable[[], None]
 ) -> int:
     server = _HttpServer(_http_settings(config, wired, wired.app), wired.lifecycle)
-    _watch_authorities(server, wired.certificates)
+    _watch_client_cas(server, wired.certificates)
     with listening:
         address, port = listening.getsockname()[:2]
         _log.info("listening", address=address, port=port, target=config.target)
         http = asyncio.create_task(server.serve(sockets=[listening]))
         try:
-            page = {"page": _page_address(config)} if wired.has_page else {}
+            page = {"page": _web_ui_url(config)} if wired.has_page else {}
             status = await _run(wired, http, page)
         finally:
             server.should_exit = True
@@ -156,8 +156,8 @@ async def _serve_on(
     return status
 
 
-def _page_address(config: Config) -> str:
-    """Return where a browser on this machine finds the page to read logs on."""
+def _web_ui_url(config: Config) -> str:
+    """Return the URL of the web UI for a browser on this machine."""
     server = config.server
     scheme = "https" if server.http_tls_config.is_on else "http"
     named = server.http_listen_address
@@ -168,10 +168,10 @@ def _page_address(config: Config) -> str:
 async def _run(
     wired: Wired, http: "asyncio.Task[None]", page: Mapping[str, str]
 ) -> int:
-    """Start the services and wait for the HTTP side to end.
+    """Start the services and wait for the HTTP server to stop.
 
     Args:
-        page: what the log says of it when the process is ready.
+        page: log fields about the web UI, for the "ready" event.
     """
     starting = asyncio.create_task(wired.lifecycle.start())
     await asyncio.wait({starting, http}, return_when=asyncio.FIRST_COMPLETED)
@@ -193,11 +193,11 @@ async def _run(
 
 
 async def _warm_up(wired: Wired) -> None:
-    """Do what the first requests would wait for: routes, kernels, libraries."""
+    """Load routes, kernels and libraries, so that the first requests need not wait."""
     computing = asyncio.get_running_loop().run_in_executor(None, _warm_up_computing)
     for listener in filter(None, (wired.app, wired.admin_app)):
         await listener.routes()
-    await run_in_threadpool(bool)  # imports what long responses are sent with
+    await run_in_threadpool(bool)  # imports the modules that send long responses
     await computing
 
 
@@ -244,14 +244,14 @@ class _HttpServer(uvicorn.Server):
         """Stop on SIGTERM and SIGINT; a second one stops at once."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._told_to_stop)
+            loop.add_signal_handler(number, self._on_stop_signal)
         try:
             yield
         finally:
             for number in (signal.SIGTERM, signal.SIGINT):
                 loop.remove_signal_handler(number)
 
-    def _told_to_stop(self) -> None:
+    def _on_stop_signal(self) -> None:
         if self.should_exit:
             self.force_exit = True
         self._lifecycle.draining = True
@@ -260,11 +260,11 @@ class _HttpServer(uvicorn.Server):
 
 def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
     tls = wired.certificates
-    patience = ClientTimeouts(
+    timeouts = ClientTimeouts(
         config.server.http_read_ns_max / NS_PER_S,
         config.server.http_write_ns_max / NS_PER_S,
     )
-    protocol: Any = functools.partial(HttpProtocol, patience)
+    protocol: Any = functools.partial(HttpProtocol, timeouts)
     return uvicorn.Config(
         with_path_prefix(app, config.server.http_path_prefix, app.has_route),
         loop="none",
@@ -287,12 +287,12 @@ def _http_settings(config: Config, wired: Wired, app: Any) -> uvicorn.Config:
     )
 
 
-def _watch_authorities(
+def _watch_client_cas(
     server: uvicorn.Server, certificates: ServerCertificates | None
 ) -> None:
-    """Close connections when the trusted authorities change, each after its answer.
+    """Close connections when the client CAs change, each after its current response.
 
-    The clients connect again and must then show a valid certificate.
+    The clients connect again and must then present a valid certificate.
     """
     loop = asyncio.get_running_loop()
 

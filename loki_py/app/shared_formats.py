@@ -1,8 +1,8 @@
 """The formats that processes read from each other, and their newest versions.
 
 Every process advertises them in the rings, so that writers can choose a version that
-their readers read (decision 19). So far only calls have such a choice: the other
-versions are those of `f25f94c5`, and a test keeps them so.
+their readers read (decision 19). So far only gRPC calls choose a version. The other
+formats keep their versions of commit `f25f94c5`, which a test enforces.
 """
 
 from collections.abc import Mapping

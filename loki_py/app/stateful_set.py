@@ -1,4 +1,4 @@
-"""Ask Kubernetes whether a pod that is told to stop will be started again. Blocking.
+"""Ask Kubernetes whether a pod that is being stopped will be restarted. Blocking.
 
 SIGTERM looks the same for a restart and for scaling down. Only the number of replicas
 of the pod's StatefulSet tells them apart.
@@ -31,10 +31,10 @@ class _Scale(msgspec.Struct):
 
 
 def is_scaled_away(config: StatefulSetConfig, pod_name: str) -> bool:
-    """Return whether the pod is beyond the replicas of its StatefulSet.
+    """Return whether the pod's ordinal is beyond its StatefulSet's replica count.
 
-    If Kubernetes does not say, the result is True: flushing for nothing costs a minute,
-    but entries on a volume that nobody mounts cannot be queried.
+    If the request to Kubernetes fails, the result is True: a needless flush costs a
+    minute, but entries on an unmounted volume cannot be queried.
     """
     host = os.environ.get("KUBERNETES_SERVICE_HOST")
     ordinal = re.search(r"-(\d+)$", pod_name)

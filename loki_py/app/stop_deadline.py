@@ -1,4 +1,4 @@
-"""End the process if its stop hangs, as it does when the bucket or etcd is silent.
+"""Exit if shutdown hangs, as it does when the bucket or etcd does not respond.
 
 That is as safe as `kill -9`: every acknowledged entry is on the local disk. Threads
 that wait for a socket cannot be cancelled, so the deadline has a thread of its own.
@@ -26,8 +26,8 @@ class StopDeadline:
         status: the exit status; set it once the services have stopped.
 
     Args:
-        is_progressing: whether the stop does work that may take any time.
-        waiting_for: returns what has not stopped, for the log.
+        is_progressing: whether shutdown is doing work that has no time limit.
+        waiting_for: returns the services that have not stopped, for the log.
     """
 
     def __init__(

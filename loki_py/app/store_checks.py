@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 def verify_all(
     config: Config, tenants: Collection[str], on_pack: Callable[[str, int, int], None]
 ) -> Iterator[Finding]:
-    """Yield the findings of these tenants; if none is named, of all and of local files.
+    """Yield the findings of these tenants; by default, of all tenants and local files.
 
     Args:
         on_pack: called with the tenant, and the arguments of `verify.OnPack`.
@@ -61,11 +61,11 @@ def sql_database(
 ) -> "Iterator[tuple[DuckDBPyConnection, LakeTable, int]]":
     """Yield a database with the table of a tenant, or of the only one.
 
-    The number is that of the delete requests whose lines may still be in the table.
+    The third item counts the delete requests whose lines may still be in the table.
 
     Raises: ConfigInvalid if the store or the tenant does not exist; Unavailable.
     """
-    from loki_py.lake.sql import connect, live_table  # noqa: PLC0415  # an extra
+    from loki_py.lake.sql import connect, live_table  # noqa: PLC0415  # optional
 
     with _store_to_read(config) as wired:
         tenants = _chosen(wired.store, [tenant] if tenant else [])
@@ -109,7 +109,7 @@ def _store_to_read(config: Config) -> contextlib.AbstractContextManager[WiredSto
             f"there is no store in {config.chunks_directory}; name the server's "
             "directory with --data-dir, or its configuration with --config"
         )
-    # Opening a directory would tidy it, and it may be a read-only backup.
+    # Opening a directory would clean it up, and it may be a read-only backup.
     return _store_of(config, opened=not is_local)
 
 
@@ -126,7 +126,7 @@ def _store_of(config: Config, *, opened: bool) -> Iterator[WiredStore]:
 
 
 def _chosen(store: ObjectStore, tenants: Collection[str]) -> list[str]:
-    """Return the named tenants, or all; a misspelt one must not pass as sound."""
+    """Return the named tenants, or all; a misspelt name must not pass as healthy."""
     found = tenants_in(store)
     if unknown := sorted(set(tenants) - set(found)):
         raise ConfigInvalid(f"the store has no tenant {unknown[0]!r}")

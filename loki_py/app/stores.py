@@ -48,7 +48,7 @@ class WiredStore:
 
     @property
     def is_silent(self) -> bool:
-        """Whether the last request to a bucket got no answer."""
+        """Whether the last request to a bucket got no response."""
         return any(bucket.is_silent for bucket in self.buckets)
 
     def give_up_if_silent(self) -> None:
@@ -110,7 +110,7 @@ def _uncached(
     def choose() -> ObjectStore:
         chosen = choose_store(config, configured, former)
         if chosen is former and isinstance(former, FilesystemStore):
-            former.start()  # writes to the directory, so only once it is ours
+            former.start()  # writes to the directory, so only after it is chosen
         return chosen
 
     deferred = DeferredStore(choose)
@@ -121,7 +121,7 @@ def _uncached(
         if not isinstance(former, FilesystemStore):
             with suppress(Unavailable):  # we may have no right to use it
                 former.start()
-        # Otherwise the first call that the bucket answers makes the choice.
+        # Otherwise the store is chosen on the first call that reaches the bucket.
         if all(bucket.was_reachable for bucket in buckets):
             deferred.chosen()
 

@@ -19,7 +19,7 @@ COMPONENTS: Mapping[str, Collection[str]] = {
     "ruler": {"backend"},
     "feeder": (),
 }
-"""The targets that run each component, beside `all` and that of its own name."""
+"""The targets that run each component, besides `all` and the one with its name."""
 
 TARGET_NAMES = (
     "all", "write", "read", "backend", "distributor", "ingester", "querier",
@@ -27,7 +27,7 @@ TARGET_NAMES = (
     "index-gateway", "overrides-exporter", "pattern-ingester", "query-scheduler",
     "ruler", "ui", "feeder",
 )  # fmt: skip
-"""Loki's targets, and `feeder`. Those that run no component here start all the same,
+"""Loki's targets, and `feeder`. Those that run no component here still start,
 so that deployments made for Loki work."""
 
 TARGETS: Mapping[str, frozenset[str]] = {
@@ -42,7 +42,7 @@ TARGETS: Mapping[str, frozenset[str]] = {
 
 
 def roles_of(config: Config) -> frozenset[str]:
-    """Return what this process runs.
+    """Return the names of the components that this process runs.
 
     Raises: ConfigInvalid if the target is unknown or the settings do not fit it.
     """

@@ -7,11 +7,13 @@ from typing import Any
 
 from loki_py.app.http_protocol import ADDRESS_BYTES_MAX, HEADERS_MAX
 
-WORDS_BYTES = len("GET  HTTP/1.1\r\n")
+REQUEST_LINE_OVERHEAD_BYTES = len("GET  HTTP/1.1\r\n")
 
-# `HttpProtocol` has bounded a handshake before the library sees it. The library has
-# narrower bounds of its own, which it reads when it is imported.
-os.environ["WEBSOCKETS_MAX_LINE_LENGTH"] = str(ADDRESS_BYTES_MAX + WORDS_BYTES)
+# `HttpProtocol` limits the size of a handshake before the library sees it. The library
+# has lower limits of its own, which it reads from these variables on import.
+os.environ["WEBSOCKETS_MAX_LINE_LENGTH"] = str(
+    ADDRESS_BYTES_MAX + REQUEST_LINE_OVERHEAD_BYTES
+)
 os.environ["WEBSOCKETS_MAX_NUM_HEADERS"] = str(HEADERS_MAX)
 
 from uvicorn.protocols.websockets.websockets_sansio_impl import (  # noqa: E402
@@ -25,7 +27,7 @@ MESSAGE_BYTES_MAX = 64 << 10
 Empty frames cost the most CPU, and about 10,000 of them fit.
 """
 
-TOO_MUCH = 1008
+POLICY_VIOLATION = 1008
 PONG_S_MAX = 30.0
 LINGER_S = 10.0
 """How long a client may take to read the last frames."""
@@ -47,7 +49,7 @@ class WebSocketProtocol(WebSocketsSansIOProtocol):
         if self.handshake_initiated:
             self._sent_bytes += len(data)
             if self._sent_bytes > MESSAGE_BYTES_MAX:
-                self._end_talk()
+                self._close_for_flooding()
                 return
         super().data_received(data)
         if self.conn.handshake_exc is not None and not self.handshake_initiated:
@@ -61,21 +63,21 @@ class WebSocketProtocol(WebSocketsSansIOProtocol):
 
     async def send(self, message: Any) -> None:
         """Send a message; a close does not wait until the client has read the rest."""
-        told: MutableMapping[str, Any] = message
-        if told["type"] == "websocket.close":
+        event: MutableMapping[str, Any] = message
+        if event["type"] == "websocket.close":
             self.writable.set()
         await super().send(message)
-        if told["type"] == "websocket.http.response.body":
-            # Otherwise uvicorn thinks that the application did not answer.
+        if event["type"] == "websocket.http.response.body":
+            # Otherwise uvicorn thinks that the application did not respond.
             self.handshake_complete = True
 
-    def _end_talk(self) -> None:
+    def _close_for_flooding(self) -> None:
         """Close the websocket because its client sends too much."""
         if self.close_sent or self.transport.is_closing():
             return
         self.close_sent = True
         why = f"more than {MESSAGE_BYTES_MAX} bytes came in {PING_S:.0f} s"
-        self.conn.fail(TOO_MUCH, why)
+        self.conn.fail(POLICY_VIOLATION, why)
         self.transport.write(b"".join(self.conn.data_to_send()))
         self.transport.close()
 

@@ -102,7 +102,7 @@ class Wired:
         """Stop the services, after the last request; return whether none failed.
 
         Args:
-            on_stop: called when it is decided how they stop.
+            on_stop: called after the decision whether to flush, before services stop.
         """
         if self.ingesters.cluster is not None:
             await self.ingesters.cluster.prepare_stop()
@@ -118,7 +118,7 @@ class Wired:
 
 @dataclass(frozen=True, slots=True)
 class _Components:
-    """None for those that the process does not run."""
+    """The components of a process; None for each one that it does not run."""
 
     ingester: Component[Shutdown] | None
     querier: Component[QuerierBackend] | None
@@ -128,7 +128,7 @@ class _Components:
     feeder: "Component[FeederParts] | None"
 
     def in_order(self) -> list[Component[object]]:
-        """Return those that run, in the order in which they start."""
+        """Return the components that run, in start order."""
         serving = self.ingester, self.querier, self.distributor
         every = *serving, self.compactor, self.ruler, self.feeder
         return [each for each in every if each is not None]
@@ -237,7 +237,7 @@ def _backend_of(component: Component[T] | None) -> T | None:
 
 
 def _routers_of(base: Base) -> set[str]:
-    """Return the rows of `routes.ROUTERS` that the process has."""
+    """Return the keys of `routes.ROUTERS` that are enabled in this process."""
     config, roles = base.config, base.roles
     more = {
         "deletion": config.compactor.retention_enabled and "querier" in roles,

@@ -1,6 +1,6 @@
 """A client for Python programs: push, query, tail, and a handler for `logging`.
 
-Read in this order: `entries` (what goes in and comes out), `connection` (HTTP,
+Read in this order: `entries` (input and output types), `connection` (HTTP,
 retries) with `pools`, `bodies` (makes push bodies), `answers` and `frames` (decode
 responses), `paging`, `client`, `tail`, `delivery`, `handler` and `flight`.
 
@@ -35,7 +35,7 @@ __all__ = [
     "WrongKind",
 ]
 
-_HOMES = {
+_MODULES = {
     "Bounds": "delivery",
     "Client": "client",
     "Entries": "frames",
@@ -51,6 +51,6 @@ _HOMES = {
 
 def __getattr__(name: str) -> Any:
     """Return a public name from its module."""
-    if name not in _HOMES:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

@@ -94,7 +94,7 @@ class Rows:
     """Entries in columns, in the order of their times.
 
     Attributes:
-        streams: label sets that occur.
+        streams: the label sets of the rows.
         stream: for each row, the position of its label set.
         extras: one per row, or empty if no row has any.
     """
@@ -109,9 +109,9 @@ class Rows:
     def append(self, other: "Rows") -> None:
         offset = len(self.streams)
         if other.extras and not self.extras:
-            self.extras = [_NOTHING] * len(self.lines)
+            self.extras = [_NO_EXTRA] * len(self.lines)
         elif self.extras and not other.extras:
-            self.extras += [_NOTHING] * len(other.lines)
+            self.extras += [_NO_EXTRA] * len(other.lines)
         self.streams += other.streams
         self.stream += [offset + index for index in other.stream]
         self.timestamp_ns += other.timestamp_ns
@@ -142,7 +142,7 @@ class Rows:
         )
 
 
-# Made at import: msgspec crashes if two threads make a type's first decoder at once.
+# Built at import: msgspec crashes if two threads build a type's first decoder at once.
 ANSWER = msgspec.json.Decoder(Answer)
 _TAIL_FRAME = msgspec.json.Decoder(_TailFrame)
 _PLAIN = msgspec.json.Decoder(list[_Plain] | None)
@@ -151,7 +151,7 @@ _MATRIX = msgspec.json.Decoder(list[Series])
 _VECTOR = msgspec.json.Decoder(list[_VectorSeries])
 _LIST = msgspec.json.Decoder(_List)
 
-_NOTHING = Extra()
+_NO_EXTRA = Extra()
 
 
 def decode_rows(body: bytes, *, forward: bool) -> Rows:
@@ -189,7 +189,7 @@ def _rows_of(streams: msgspec.Raw, flags: list[str]) -> Rows:
             rows.timestamp_ns += map(int, times)
             rows.lines += lines
             rows.extras += extras[0] if extras else ()
-    if all(extra == _NOTHING for extra in rows.extras):
+    if all(extra == _NO_EXTRA for extra in rows.extras):
         rows.extras = []
     return rows
 
@@ -219,7 +219,7 @@ def decode_samples(body: bytes) -> SampleAnswer:
 def decode_list(body: bytes) -> list[Any]:
     """Return the names, values or label sets of a response.
 
-    A list has no place for the store's warnings, so they are issued as Python's.
+    A list cannot carry the store's warnings, so they are issued as Python warnings.
     """
     response = _LIST.decode(body)
     for text in response.warnings:

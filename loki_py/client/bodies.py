@@ -10,7 +10,7 @@ from loki_py.client.entries import Entry
 PUSH = "/loki/api/v1/push"
 JSON_HEADERS = {"Content-Type": "application/json"}
 BODY_BYTES_MAX = 1 << 20
-"""The most bytes of text in a push; a longer entry is pushed alone."""
+"""The maximum size of the lines in one push; a longer entry is pushed alone."""
 
 Value: TypeAlias = tuple[str, str] | tuple[str, str, Mapping[str, str]]
 Key: TypeAlias = tuple[tuple[str, str], ...]
@@ -54,19 +54,19 @@ def column_items(
 
 def _items(
     keys: Iterable[Key],
-    stamps: Iterable[str],
+    timestamp_strings: Iterable[str],
     lines: Iterable[str],
     metadata: Mapping[str, Sequence[str | None]],
 ) -> Iterator[Item]:
-    items = zip(keys, zip(stamps, lines, strict=True), strict=True)
+    items = zip(keys, zip(timestamp_strings, lines, strict=True), strict=True)
     if not metadata:
         yield from items
         return
     rows = zip(*metadata.values(), strict=True)
-    for (key, (stamp, line)), row in zip(items, rows, strict=True):
+    for (key, (timestamp, line)), row in zip(items, rows, strict=True):
         pairs = zip(metadata, row, strict=True)
         present = {name: value for name, value in pairs if value is not None}
-        yield key, (stamp, line, present)
+        yield key, (timestamp, line, present)
 
 
 def bodies(
@@ -105,7 +105,7 @@ def table_items(
 ) -> Iterator[Item]:
     """Return the rows of an Arrow table, or a polars or pandas frame.
 
-    Raises: KeyError if a column is missing; ValueError if a line or timestamp is.
+    Raises: KeyError if a column is missing; ValueError if a line or timestamp is null.
     """
     import pyarrow as pa  # noqa: PLC0415  # slow to import
 
@@ -119,14 +119,16 @@ def table_items(
     timestamps = found[TIMESTAMP]
     if pa.types.is_timestamp(timestamps.type):
         timestamps = timestamps.cast(pa.timestamp("ns", timestamps.type.tz))
-    stamps = timestamps.cast(pa.int64()).cast(pa.string()).to_pylist()
-    keys = _keys(len(stamps), {name: _texts(found[name]) for name in labels})
-    columns = {name: _texts(found[name]) for name in metadata}
-    items = _items(keys, stamps, _texts(found[LINE]), columns)
+    timestamp_strings = timestamps.cast(pa.int64()).cast(pa.string()).to_pylist()
+    keys = _keys(
+        len(timestamp_strings), {name: _strings(found[name]) for name in labels}
+    )
+    columns = {name: _strings(found[name]) for name in metadata}
+    items = _items(keys, timestamp_strings, _strings(found[LINE]), columns)
     return ((key, v if v[-1] else v[:2]) for key, v in items) if metadata else items
 
 
-def _texts(column: Any) -> list[Any]:
+def _strings(column: Any) -> list[Any]:
     import pyarrow as pa  # noqa: PLC0415  # slow to import
 
     kind = column.type

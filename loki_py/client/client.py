@@ -42,11 +42,11 @@ HOUR = timedelta(hours=1)
 
 
 class Client:
-    """One store, as one tenant.
+    """A client for one store and one tenant.
 
     May be used from several threads. Every method raises RequestFailed if the store
     cannot be reached or refuses the request. After 429, 5xx or no response, the request
-    is first repeated with growing pauses.
+    is first retried with exponential backoff.
 
     A time is a `datetime` with a time zone, or nanoseconds since 1970. A duration is a
     `timedelta` or a number of seconds. Ranges exclude `end`. The default `end` is now,
@@ -74,7 +74,7 @@ class Client:
             token: a bearer token, used instead of `auth` (user name and password).
             ca_file: certificates to trust instead of the system's.
             timeout_s: the longest time to connect, or without data during a response.
-            retries_max: how often a request is repeated.
+            retries_max: the maximum number of retries of a request.
             proxy: an HTTP proxy, `http://[user:password@]host:port`.
             cert_file: a client certificate, if the store requires one.
             key_file: its private key, if it is not in the same file.
@@ -106,9 +106,9 @@ class Client:
     def push(self, entries: Iterable[Entry]) -> int:
         """Store entries and return their number; they are durable when this returns.
 
-        Many entries are sent in several requests. If one is refused, those before it
-        are stored, and so are its valid entries. Pushing the same entries again does
-        not store them twice.
+        Many entries are sent in several requests. If a request is refused, the earlier
+        requests are stored, and so are its own valid entries. Pushing the same entries
+        again does not store them twice.
         """
         return self._push(items_of(entries))
 
@@ -281,10 +281,10 @@ class Client:
         delay_s: int = 0,
         limit: int = 100,
     ) -> Tail:
-        """Follow a log query; iterate over what this returns with `async for`.
+        """Follow a log query; iterate over the result with `async for`.
 
         Args:
-            start: return stored entries since then first; by default an hour ago.
+            start: first return stored entries since this time; by default an hour ago.
             delay_s: seconds from 0 to 5 by which the store delays entries so that it
                 can sort them.
             limit: the most stored entries to return.

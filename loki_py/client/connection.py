@@ -1,6 +1,6 @@
 """HTTP requests to one store, over connections that are reused, with retries.
 
-Repeating a push is safe, because the store drops duplicates.
+Retrying a push is safe, because the store drops duplicates.
 """
 
 import base64
@@ -74,7 +74,7 @@ class Server:
         url: its address; user and password in it are used as `auth`.
         auth: user name and password.
         token: a bearer token, used instead of `auth`.
-        auth_header: the header for either.
+        auth_header: the header that carries `token` or `auth`.
         ca_file: certificates to trust instead of the system's.
         certificate: files with a client certificate and its key, if the store requires
             them; the key may be in the first file.
@@ -119,7 +119,7 @@ class Server:
         if proxy is None or proxy.scheme != "http":
             raise ValueError("not a proxy such as http://proxy:3128")
         if self.token is not None:
-            self._set("token", self.token.strip())  # files end with a line end
+            self._set("token", self.token.strip())  # token files end with a newline
         for name, value in self.sent_headers().items():
             if _NOT_IN_HEADERS.search(value):
                 raise ValueError(
@@ -215,7 +215,7 @@ class Connections:
     """Sends requests; may be used from several threads, and after a fork.
 
     Args:
-        retries_max: how often `get` and `post` repeat a request that may succeed later.
+        retries_max: the maximum number of retries in `get` and `post`.
     """
 
     def __init__(self, server: Server, retries_max: int = 0) -> None:
@@ -252,7 +252,7 @@ class Connections:
     ) -> bytes:
         """Return the body of a successful response.
 
-        Raises: RequestFailed; after retries, that of the last attempt.
+        Raises: RequestFailed; after retries, the error of the last attempt.
         """
         attempt = 0
         while True:

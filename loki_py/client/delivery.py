@@ -45,7 +45,7 @@ class Counts:
         dropped: did not fit into the queue.
         refused: refused by the store as invalid.
         undelivered: still queued when `close` gave up.
-        failed_attempts: requests that failed and are repeated.
+        failed_attempts: requests that failed and are retried.
     """
 
     sent: int = 0
@@ -65,7 +65,7 @@ class Delivery:
         self._changed = threading.Condition()
         self._queue: deque[Queued] = deque()
         self._queued_bytes = 0
-        self._in_hand: list[Item] = []
+        self._in_flight: list[Item] = []
         self._undelivered: list[Item] = []
         self._is_flushing = False
         self._flushes = 0
@@ -123,9 +123,9 @@ class Delivery:
             self._is_closed = True
             self._changed.notify_all()
             thread, self._thread = self._thread, None
-            left = [*self._in_hand, *(item for item, _ in self._queue)]
+            left = [*self._in_flight, *(item for item, _ in self._queue)]
             self._queue.clear()
-            self._in_hand = []
+            self._in_flight = []
             self._undelivered += left
             self.counts.undelivered += len(left)
         if thread is not None and not left:
@@ -137,7 +137,7 @@ class Delivery:
         return self._is_closed
 
     def reopened(self) -> "Delivery":
-        """Return a successor of a closed delivery, with its counts and what it left."""
+        """Return a new delivery with this closed one's counts and unsent entries."""
         successor = Delivery(self._server, self._bounds)
         successor.counts, self.counts.undelivered = self.counts, 0
         for item in self._undelivered:
@@ -145,7 +145,7 @@ class Delivery:
         return successor
 
     def _has_work(self) -> bool:
-        return bool(self._queue or self._in_hand)
+        return bool(self._queue or self._in_flight)
 
     def _run(self) -> None:
         while batch := self._next_batch():
@@ -170,7 +170,7 @@ class Delivery:
                 item, size = self._queue.popleft()
                 self._queued_bytes -= size
                 batch.append(item)
-            self._in_hand = batch.copy()
+            self._in_flight = batch.copy()
             return batch
 
     def _deliver(self, body: bytes, count: int) -> None:
@@ -187,12 +187,12 @@ class Delivery:
                 self.counts.failed_attempts += 1
                 self._changed.notify_all()
                 self._changed.wait_for(
-                    # A flush shortens one pause, not all of them.
-                    partial(self._is_over, flushes),
+                    # A flush ends only the current backoff, not later ones.
+                    partial(self._should_end_backoff, flushes),
                     backoff_s(attempt, asked_s=error.retry_after_s),
                 )
 
-    def _is_over(self, flushes: int) -> bool:
+    def _should_end_backoff(self, flushes: int) -> bool:
         return self._is_closed or self._flushes != flushes
 
     def _attempt(self, body: bytes) -> RequestFailed | None:
@@ -200,7 +200,7 @@ class Delivery:
             self._connections.post(PUSH, body, JSON_HEADERS)
         except RequestFailed as error:
             return error
-        except Exception as error:  # noqa: BLE001  # the thread goes on whatever it is
+        except Exception as error:  # noqa: BLE001  # no error may end the thread
             return RequestFailed(f"{type(error).__name__}: {error}", status=400)
         return None
 
@@ -212,5 +212,5 @@ class Delivery:
         else:
             self.last_error = error
             self.counts.refused += count
-        del self._in_hand[:count]
+        del self._in_flight[:count]
         self._changed.notify_all()

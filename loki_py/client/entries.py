@@ -21,8 +21,8 @@ class Entry:
     Attributes:
         labels: of its stream.
         timestamp_ns: nanoseconds since 1970; by default the current time.
-        metadata: structured metadata; in answers also the labels that the query's
-            parsers found in the line.
+        metadata: structured metadata; in query results also the labels that the query's
+            parsers extracted from the line.
     """
 
     labels: Mapping[str, str]

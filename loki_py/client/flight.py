@@ -16,13 +16,13 @@ from loki_py.client.connection import RequestFailed
 from loki_py.client.entries import Moment, ns_of_span
 
 PUSH_BATCH_BYTES = 1 << 20
-"""Below the default burst of the rate limits."""
+"""Smaller than the default burst size of the rate limits."""
 
 
 class FlightClient:
-    """One store, as one tenant; times and durations are those of `Client`.
+    """A client for one store and one tenant; times and durations are as in `Client`.
 
-    Methods raise RequestFailed with the status that HTTP would have, and do not retry.
+    Methods raise RequestFailed with the equivalent HTTP status, and do not retry.
 
     Args:
         url: `grpc://host:port`, or `grpc+tls://host:port`.
@@ -79,7 +79,7 @@ class FlightClient:
     ) -> "pa.RecordBatchReader":
         """Return all entries of a log query in any order, or a metric query's samples.
 
-        The store's warnings are issued as Python's.
+        The store's warnings are issued as Python warnings.
 
         Args:
             step: of a metric query; the default is a minute.
@@ -90,7 +90,7 @@ class FlightClient:
         ticket = {"query": query, "start": start_ns, "end": end_ns, "columns": columns}
         if step is not None:
             ticket["step"] = ns_of_span(step)
-        with self._failing():
+        with self._translate_errors():
             stream = self._client.do_get(
                 flight.Ticket(json.dumps(ticket)), self._options
             )
@@ -103,7 +103,7 @@ class FlightClient:
         found = found.cast(pa.schema(map(_without_views, found.schema)))
         command = flight.FlightDescriptor.for_command(json.dumps({"labels": [*labels]}))
         rows_max = max(PUSH_BATCH_BYTES * len(found) // max(found.nbytes, 1), 1)
-        with self._failing():
+        with self._translate_errors():
             writer, _ = self._client.do_put(command, found.schema, self._options)
             with writer:
                 writer.write_table(found, rows_max)
@@ -111,7 +111,7 @@ class FlightClient:
 
     def _read(self, stream: Any) -> "Iterator[pa.RecordBatch]":
         try:
-            with self._failing():
+            with self._translate_errors():
                 for batch, notes in stream:
                     if notes:
                         for text in json.loads(bytes(notes))["warnings"]:
@@ -121,7 +121,7 @@ class FlightClient:
             stream.cancel()
 
     @contextmanager
-    def _failing(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except flight.FlightError as error:

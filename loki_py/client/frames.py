@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import polars as pl
 
 NS_PER_MS = 1_000_000
-_TAKEN = {"timestamp", "line", "value"}
+_RESERVED_COLUMNS = {"timestamp", "line", "value"}
 
 
 class _Frame(ABC):
@@ -55,7 +55,7 @@ class Entries(_Frame):
     """The entries of a log query, sorted by time.
 
     In tables, the labels of streams are dictionary columns. Structured metadata and
-    labels from the query's parsers are text columns.
+    labels from the query's parsers are string columns.
     """
 
     def __init__(self, rows: Rows) -> None:
@@ -113,7 +113,7 @@ class Entries(_Frame):
 class Samples(_Frame):
     """The samples of a metric query, series by series.
 
-    Made as `Samples(series, warnings)` or as `Samples(answer)`.
+    Construct it as `Samples(series, warnings)` or as `Samples(answer)`.
     """
 
     def __init__(
@@ -160,7 +160,7 @@ class Samples(_Frame):
 
 
 def _column_name(label: str) -> str:
-    return f"{label}_label" if label in _TAKEN else label
+    return f"{label}_label" if label in _RESERVED_COLUMNS else label
 
 
 def _ns_of_seconds(seconds: float) -> int:

@@ -17,7 +17,7 @@ Metadata: TypeAlias = Callable[[logging.LogRecord], Mapping[str, str]]
 
 TIMEOUT_S = 10.0
 REGISTER_S_MAX = 0.05
-"""How long the first record after `close` waits for a `logging.config` that runs."""
+"""How long the first record after `close` waits for a running `logging.config` call."""
 
 _RECORD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {
     "message",
@@ -43,8 +43,8 @@ class LokiHandler(logging.Handler):
         )
 
     Logging never waits and never raises. Records that do not fit into the queue are
-    dropped, and `counts` has their number. Failed batches are sent again with growing
-    pauses; those that the store refuses as invalid are dropped. `flush`, `close` and
+    dropped, and `counts` has their number. Failed batches are retried with exponential
+    backoff; those that the store refuses as invalid are dropped. `flush`, `close` and
     the end of the program wait for the store for a limited time. After a fork, the
     child has its own queue.
 
@@ -99,7 +99,7 @@ class LokiHandler(logging.Handler):
         self._bounds = bounds
         self._newest_ns = 0
         self._was_closed = False
-        self._stand_in: _StandIn | None = None
+        self._shutdown_hook: _ShutdownHook | None = None
         self._start_delivery()
 
     def _start_delivery(self) -> None:
@@ -109,11 +109,11 @@ class LokiHandler(logging.Handler):
 
     @property
     def counts(self) -> Counts:
-        """What has happened to the records of this process."""
+        """The delivery counters for the records of this process."""
         return self._delivery.counts
 
     def handle(self, record: logging.LogRecord) -> bool:
-        """Ignore what urllib3 logs about our pushes; each would cause another."""
+        """Ignore urllib3's records about our pushes; each would cause another push."""
         if threading.current_thread().name == THREAD_NAME:
             return False
         return super().handle(record)
@@ -130,7 +130,7 @@ class LokiHandler(logging.Handler):
                 self._was_closed = False
                 self._register_again()
             if not self._has_finalizer and multiprocessing.parent_process():
-                # Its children skip the exit functions, and so `logging.shutdown`.
+                # multiprocessing children skip `atexit`, and so `logging.shutdown`.
                 Finalize(None, self.close, exitpriority=0)
                 self._has_finalizer = True
             line = _storable(self.format(record))
@@ -140,7 +140,7 @@ class LokiHandler(logging.Handler):
             stamp = str(self._timestamp_ns(record))
             self._delivery.offer((self._key, (stamp, line, metadata)))
             self._report_once()
-        except Exception:  # noqa: BLE001  # a program does not fail for its log
+        except Exception:  # noqa: BLE001  # logging must not crash the program
             self.handleError(record)
 
     def flush(self) -> None:
@@ -157,14 +157,14 @@ class LokiHandler(logging.Handler):
         super().close()
 
     def _register_again(self) -> None:
-        """Make a `_StandIn`, on a thread that the end of the program waits for.
+        """Make a `_ShutdownHook`, on a thread that the program waits for at exit.
 
-        That takes the lock of `logging`. Here it could deadlock with a configuration
-        that holds this lock and logs, since `emit` holds the handler's.
+        Creating it takes the global lock of `logging`. Since `emit` holds the handler's
+        lock, this thread could deadlock with one that holds the global lock and logs.
         """
 
         def register() -> None:
-            self._stand_in = _StandIn(self)
+            self._shutdown_hook = _ShutdownHook(self)
 
         thread = threading.Thread(target=register, name="loki_py-exit", daemon=False)
         thread.start()
@@ -189,8 +189,8 @@ class LokiHandler(logging.Handler):
             sys.stderr.write(f"loki_py: log records are lost: {reason}\n")
 
 
-class _StandIn(logging.Handler):
-    """Has `logging.shutdown`, and so the end of the program, close another handler.
+class _ShutdownHook(logging.Handler):
+    """Closes another handler when `logging.shutdown` runs at program exit.
 
     `logging.config` makes `logging` forget the handlers that exist, and only a new one
     registers itself.
@@ -208,7 +208,7 @@ class _StandIn(logging.Handler):
 
 
 def _storable(text: str) -> str:
-    """Return the text with question marks for what UTF-8 cannot encode."""
+    """Replace characters that UTF-8 cannot encode with question marks."""
     try:
         text.encode()
     except UnicodeEncodeError:

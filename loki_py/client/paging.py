@@ -1,7 +1,7 @@
 """Query more entries than one response may hold, page by page.
 
-A page begins at the last time of the page before, because more entries may have this
-time; duplicates are dropped.
+A page begins at the last timestamp of the previous page, because more entries may have
+that timestamp; duplicates are dropped.
 """
 
 from collections import Counter

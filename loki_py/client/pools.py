@@ -55,7 +55,7 @@ def accept_unverified(host: str) -> None:
 
 
 def cause_of(error: Exception) -> Exception:
-    """Return the system's error behind one of urllib3, whose messages are long."""
+    """Return the underlying error of a urllib3 error, whose own message is long."""
     causes = error.__cause__, *error.args
     inner = next((each for each in causes if isinstance(each, Exception)), None)
     is_wrapper = isinstance(error, urllib3.exceptions.HTTPError)

@@ -57,7 +57,7 @@ class Overlap:
         """
         new = []
         for at, identity in enumerate(rows.identities(range(len(rows.lines)))):
-            mark = hash(identity)  # 64 bits are kept, because lines may be long
+            mark = hash(identity)  # store only a hash, because lines may be long
             if self._repeats[mark] > 0:
                 self._repeats[mark] -= 1
                 continue
@@ -235,7 +235,7 @@ class Tail:
                 yield Frame(self._overlap.fresh(rows), dropped)
 
     async def _missed(self, start_ns: int) -> AsyncIterator[Rows]:
-        """Yield the entries since then that were not returned yet.
+        """Yield the entries since `start_ns` that were not returned yet.
 
         Raises: RequestFailed.
         """

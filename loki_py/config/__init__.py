@@ -1,4 +1,4 @@
-"""Settings as values: what may be configured, and how it is written.
+"""The configuration schema, and the parsing of configuration files.
 
 Reading order: `scalars`, `redaction`, `units`, `validation_errors`, `sections`;
 `otlp`, `ruler_schema`, `limits`; `schema` and its other parts `grpc_schema`,

@@ -19,7 +19,7 @@ WARN_BEFORE_S = 14 * DAY_S
 """From this long before a certificate expires, a warning is logged every day."""
 
 WARN_LIFE_SHARE = 4
-"""But only in the last quarter of its lifetime, because some are valid for hours."""
+"""Warn only in the last quarter of the lifetime, as some certificates last hours."""
 
 _log = logger_of("certificates")
 
@@ -45,7 +45,7 @@ class ServerCertificates:
     def load(self) -> None:
         """Read the files, and use them if they changed.
 
-        Raises: ConfigInvalid; then the last good ones stay in use.
+        Raises: ConfigInvalid; the last valid files then stay in use.
         """
         config = self._config
         paths = (config.cert_file, config.key_file, config.client_ca_file)
@@ -63,7 +63,7 @@ class ServerCertificates:
 
     def grpc_credentials(self) -> Any:
         """Return credentials that give gRPC the newest files at each handshake."""
-        import grpc  # noqa: PLC0415  # a start without gRPC does not pay for it
+        import grpc  # noqa: PLC0415  # slow to import, and only needed with gRPC
 
         def configured() -> Any:
             with contextlib.suppress(ConfigInvalid):
@@ -97,10 +97,10 @@ class ServerCertificates:
 
 
 class ExpiryWatch:
-    """Reports when certificates expire: a metric for each file, and warnings in time.
+    """Reports when certificates expire: a metric for each file, and advance warnings.
 
     Args:
-        files: with certificates, by the setting that names each.
+        files: the path of each certificate file, by the key of its setting.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class ExpiryWatch:
     ) -> None:
         self._files = files
         self._clock = clock
-        self._told: dict[str, tuple[bytes, int]] = {}
+        self._last_checked: dict[str, tuple[bytes, int]] = {}
         self._ends = Gauge(
             "loki_py_certificate_expiry_timestamp_seconds",
             "When the first certificate in a file runs out.",
@@ -120,12 +120,12 @@ class ExpiryWatch:
         """Check every file; an invalid one is reported by the code that uses it."""
         for setting, path in self._files.items():
             with contextlib.suppress(OSError, ValueError):
-                self._look_at(setting, Path(path))
+                self._check_file(setting, Path(path))
 
-    def _look_at(self, setting: str, path: Path) -> None:
+    def _check_file(self, setting: str, path: Path) -> None:
         pem = path.read_bytes()
         now_s = self._clock.now_ns() // NS_PER_S
-        if self._told.get(setting) == (pem, now_s // DAY_S):
+        if self._last_checked.get(setting) == (pem, now_s // DAY_S):
             return
         from cryptography import x509  # noqa: PLC0415  # only needed with TLS
 
@@ -136,7 +136,7 @@ class ExpiryWatch:
         end_s = int(first.not_valid_after_utc.timestamp())
         life_s = end_s - int(first.not_valid_before_utc.timestamp())
         self._ends.labels(setting).set(end_s)
-        self._told[setting] = pem, now_s // DAY_S
+        self._last_checked[setting] = pem, now_s // DAY_S
         left_s = end_s - now_s
         if left_s > min(WARN_BEFORE_S, life_s // WARN_LIFE_SHARE):
             return

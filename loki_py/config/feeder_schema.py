@@ -1,4 +1,4 @@
-"""`feeder`: buckets with log files, and how we learn of new ones."""
+"""`feeder`: buckets with log files, and how new files are discovered."""
 
 import io
 import re
@@ -116,14 +116,14 @@ class FeederS3Config(Section):
         return self
 
     def instead_of(self, store: S3Config) -> S3Config:
-        """Return `store` if nothing is set here, else ours with its HTTP settings."""
+        """Return these settings plus `store`'s HTTP settings; if unset, `store`."""
         if not any(dict(self).values()):
             return store
         return S3Config.model_construct(**dict(self), http=store.http)
 
 
 class FeederSqsConfig(Section):
-    """`importing.feeder.sqs`: a queue with events; none by default.
+    """`feeder.sqs`: a queue with events; none by default.
 
     Attributes:
         visibility_ns: how long until a message is redelivered if its feeder fails or
@@ -157,7 +157,7 @@ class FeederConfig(Section):
         return self
 
     def check_tenants(self, only_tenant: str | None) -> None:
-        """Raise ValueError if entries would get no tenant, or one that nobody reads.
+        """Raise ValueError if entries would get no tenant, or an unqueryable one.
 
         Args:
             only_tenant: None if tenancy is on.

@@ -8,7 +8,7 @@ from loki_py.errors import ConfigInvalid
 
 Values: TypeAlias = MutableMapping[str, Any]
 Note: TypeAlias = Callable[[str, str], None]
-"""Called with a key and what happens instead of its effect."""
+"""Called with a key and a message that says how the key is treated here."""
 
 
 def find(values: Any, key: str) -> Any:
@@ -37,13 +37,13 @@ def assign(values: Values, key: str, value: Any) -> None:
 
 
 def put(values: Values, key: str, value: Any) -> None:
-    """Set a key; if it is a section, keys that it already has stay."""
+    """Set a key; if it is a section, merge the value into its existing keys."""
     with suppress(ConfigInvalid):  # the schema reports it with the other errors
         assign(values, key, _merged(find(values, key), value))
 
 
 def rename(values: Values, names: Mapping[str, str], tell: Note) -> None:
-    """Move values from the keys of `names` to their values; later ones win."""
+    """Rename keys by `names`, which maps old keys to new; later renames win."""
     for old, new in names.items():
         value = take(values, old)
         if value is not None:

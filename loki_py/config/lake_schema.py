@@ -1,4 +1,4 @@
-"""`lake`: how other query engines reach the logs."""
+"""`lake`: how other query engines access the logs."""
 
 from typing import Annotated, Self
 from urllib.parse import urlsplit

@@ -211,7 +211,7 @@ class Limits(Section):
         default_factory=dict, alias="block_ingestion_policy_until"
     )
     block_ingestion_status_code: Whole = 260
-    # Querying: how much.
+    # Querying: size and time limits.
     query_entries_max: Whole = Field(5000, alias="max_entries_limit_per_query")
     query_series_max: Whole = Field(500, alias="max_query_series")
     query_length_ns_max: Duration = Field(
@@ -274,8 +274,8 @@ class Limits(Section):
     ) -> "Limits":
         """Return `base` with the given limits, under Loki's names, replaced.
 
-        Lists and maps replace, they do not merge; `shard_streams` does. An empty value
-        is Loki's default.
+        Lists and maps are replaced; only `shard_streams` is merged. An empty value
+        means Loki's default.
 
         Raises: ValueError, naming the limit.
         """
@@ -300,7 +300,7 @@ class Limits(Section):
         return limits
 
     def remarks(self) -> Mapping[str, str]:
-        """Return the remarks on those limits that were set and do less than in Loki."""
+        """Return a note for each configured limit that has less effect than in Loki."""
         others = dict.fromkeys(sorted(self.given - YAML_NAMES.keys()), NO_EFFECT)
         return others | {
             name: ONLY_0
@@ -322,7 +322,7 @@ YAML_NAMES: Mapping[str, str] = {
 RETENTION_LIMITS = frozenset(
     {"retention_period", "retention_stream", "retention_bytes"}
 )
-"""The limits that say how long entries stay."""
+"""The limits that control retention."""
 
 
 class Overrides(Protocol):

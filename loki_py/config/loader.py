@@ -49,29 +49,29 @@ def parse_config(
         environment: values for `${NAME}` and `${NAME:default}` in the text; None leaves
             these as they are.
         defaults: keys with values that replace our defaults.
-        tell: called for each key of Loki that has another effect here, with that
-            effect.
+        tell: called for each Loki key that behaves differently here, with a message
+            that says how.
 
     Raises: ConfigInvalid.
     """
     try:
-        wanted = _wanted(text, environment)
+        raw = _parse_file(text, environment)
         given = [(key, parse_scalar(value)) for key, value in switches]
         given += [_parts_of(each, n) for n, each in enumerate(assignments, start=1)]
-        loki_storage.set_choosing(wanted, given)
-        loki_files.move(wanted, tell)
+        loki_storage.set_choosing(raw, given)
+        loki_files.move(raw, tell)
         if environment is None:
-            _tell_references(wanted, tell)
+            _report_references(raw, tell)
         for key, value in defaults.items():
-            if find(wanted, key) is None:
-                assign(wanted, key, parse_scalar(value))
+            if find(raw, key) is None:
+                assign(raw, key, parse_scalar(value))
         for key, value in given:
-            assign(wanted, loki_files.our_key(key), value)
-        loki_files.adapt(wanted, tell)
-        former = loki_storage.choose(wanted, tell)
-        problem = "; ".join(_key_errors(wanted, _KEYS, tell))
+            assign(raw, loki_files.our_key(key), value)
+        loki_files.adapt(raw, tell)
+        former = loki_storage.choose(raw, tell)
+        problem = "; ".join(_key_errors(raw, _KEYS, tell))
         if not problem:
-            return _with_former(Config.model_validate(wanted), former)
+            return _with_former(Config.model_validate(raw), former)
     except ValidationError as error:
         problem = "; ".join(error_messages(error))
     except (ConfigInvalid, ValueError) as error:
@@ -96,7 +96,7 @@ def _with_former(config: Config, former: dict[str, Any] | None) -> Config:
     return config.model_copy(update={"common": common})
 
 
-def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
+def _parse_file(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
     what = "configuration"
     try:
         return _mapping_of(parse_yaml(text, environment), what, _KEYS)
@@ -106,8 +106,8 @@ def _wanted(text: str, environment: Mapping[str, str] | None) -> dict[str, Any]:
         raise ConfigInvalid(f"{what}: a mapping is part of itself") from None
 
 
-def _tell_references(wanted: Mapping[str, Any], tell: Note) -> None:
-    for key, value in _leaves(wanted):
+def _report_references(raw: Mapping[str, Any], tell: Note) -> None:
+    for key, value in _leaves(raw):
         if isinstance(value, str) and REFERENCE.search(value):
             tell(key, f"it is taken as it is written; {HINT_OF_REFERENCES}")
 
@@ -191,20 +191,20 @@ def _mapping_of(value: object, what: str, tree: KeyTree) -> dict[str, Any]:
     """Return nested mappings; an empty value means the default.
 
     Args:
-        tree: says where values are expected, which may be strings like `a: b`.
+        tree: the known keys; those that are not sections may hold strings like `a: b`.
     """
     value = value_of(value)
     if value is None:
         return {}
     if not isinstance(value, dict):
         raise ConfigInvalid(f"{what} is not a mapping of keys to values")
-    wanted = {}
+    raw = {}
     for key, below in value.items():
         keys = tree.get(key, {})
         is_section = keys is not None and isinstance(value_of(below), dict)
         if below is not None:
-            wanted[key] = _mapping_of(below, key, keys or {}) if is_section else below
-    return wanted
+            raw[key] = _mapping_of(below, key, keys or {}) if is_section else below
+    return raw
 
 
 Mode = Literal["", "diff", "defaults"]
@@ -219,7 +219,7 @@ def print_config(config: Config, *, mode: Mode = "") -> str:
 
 
 def _shown(value: Any) -> Any:
-    """Return a value without passwords in URLs; other secrets hide themselves."""
+    """Return a value without passwords in URLs; other secrets are already masked."""
     if isinstance(value, Config):
         value = value.model_dump(by_alias=True)
     if isinstance(value, Mapping):

@@ -97,7 +97,7 @@ def names_below(section: str) -> list[str]:
 
 
 def instead_of(key: str) -> str:
-    """Return what happens instead of the effect of a key of Loki."""
+    """Return the message that says what happens instead for an unsupported Loki key."""
     while key:
         if key in _INSTEAD:
             return _INSTEAD[key]
@@ -106,7 +106,7 @@ def instead_of(key: str) -> str:
 
 
 def our_key(key: str) -> str:
-    """Return our name for a key that has another one in Loki."""
+    """Translate a Loki key to our name for it; other keys are returned unchanged."""
     for theirs, ours in (_MOVED | loki_storage.MOVED).items():
         if f"{key}.".startswith(f"{theirs}."):
             return ours + key[len(theirs) :]
@@ -126,7 +126,7 @@ def move(values: Values, tell: Note) -> None:
 def adapt(values: Values, tell: Note) -> None:
     """Replace values that only Loki accepts by ours with the same meaning.
 
-    Raises: ValueError if there is none.
+    Raises: ValueError if a setting has no safe equivalent.
     """
     check_refused(values)
     store = find(values, _RING_STORE)

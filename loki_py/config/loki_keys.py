@@ -3,15 +3,15 @@
 `loki_keys.txt` lists them as a tree, one per line, indented one space more than its
 section:
 
-    key              a value; its switch is its section's prefix and its name
-    key? / key*      true or false / a list
+    key              a value; its switch is its section's prefix plus its name
+    key? / key*      a boolean / a list
     key switch       the switch has another name; `-`: there is none
-    key: prefix      a section, where its prefix is not its section's and its name
+    key: prefix      a section whose switch prefix is not its parent's plus its name
     key: @block pre  the keys of `@block`, in which `~` is `pre`
-    @block pre       the same among the keys of a section; at the start of a line, the
-                     block itself
+    @block pre       the same, inlined among the keys of a section; at the start of a
+                     line, the definition of the block
 
-The file is read when it is first needed, which is only with files and switches of Loki.
+The file is read lazily; it is only needed when Loki's keys or switches are used.
 """
 
 from collections.abc import Iterator, Mapping

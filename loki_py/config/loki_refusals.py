@@ -1,4 +1,4 @@
-"""Keys of Loki that stop the start, because ignoring them would be dangerous.
+"""Loki keys that prevent startup, because ignoring them would be dangerous.
 
 Each changes where data is stored, who can read it or how long it is retained, and this
 store cannot do what it requires. The choice of the object store is in `loki_storage`.

@@ -39,7 +39,7 @@ _SIDE_STORES = (
     "ruler.storage.type",
     "ruler_storage.backend",
 )
-"""Keys that choose a store for what is stored together with the packs here."""
+"""Keys that choose a store for rules or delete requests, which we store with logs."""
 
 _THANOS_S3 = {
     "bucket_name": "bucketnames",
@@ -75,7 +75,7 @@ MOVED = {
 
 
 def set_choosing(values: Values, given: Iterable[tuple[str, Any]]) -> None:
-    """Set those keys of the command line that decide what `move` does."""
+    """Apply the command-line keys that affect what `move` does."""
     for key, value in given:
         if key.startswith((_THANOS, "schema_config")):
             assign(values, key, value)
@@ -98,10 +98,10 @@ def move(values: Values, tell: Note) -> None:
 
 
 def choose(values: Values, tell: Note) -> dict[str, Any] | None:
-    """Complete `common.storage`; return it as it is without prefix and named store.
+    """Complete `common.storage`; return its value without prefix and named store.
 
-    Versions that ignored those two left their objects there. Returns None if neither
-    is set, or if such a version did not start.
+    Earlier versions ignored those two settings and wrote their objects there. Returns
+    None if neither is set, or if such a version would have refused to start.
 
     Raises: ValueError if the chosen store is not supported.
     """
@@ -174,7 +174,7 @@ def _check_chosen(values: Values, tell: Note) -> None:
 
 
 def _check_not_on_disk(values: Values, *, is_chosen: bool) -> None:
-    """Refuse to store on the local disk what the configuration sends elsewhere.
+    """Refuse to use the local disk if the configuration names a remote store.
 
     Args:
         is_chosen: `schema_config` says which of the configured stores has the logs.
@@ -204,7 +204,7 @@ def _unsupported_message(key: str, kind: str) -> str:
 
 
 def _use_prefix(values: Values, tell: Note) -> bool:
-    """Set our prefix from Loki's, unless it is set; return whether it was."""
+    """Set our prefix from Loki's, unless ours is set; return whether Loki's is used."""
     thanos = value_of(find(values, _THANOS))
     legacy = _take_prefix(values, "storage_config.object_prefix")
     newer: dict[str, str] = {}
@@ -229,7 +229,7 @@ def _use_prefix(values: Values, tell: Note) -> bool:
 def _take_prefix(values: Values, key: str) -> dict[str, str]:
     prefix = take(values, key)
     if not isinstance(prefix, str | int | None):
-        raise ValueError(f"{key} is not a string")  # noqa: TRY004  # of the user's file
+        raise ValueError(f"{key} is not a string")  # noqa: TRY004  # user input
     text = "" if prefix is None else str(prefix).strip("/")
     return {key: text} if text else {}
 

@@ -24,7 +24,7 @@ DEFAULT_LABELS = (
 """Resource attributes that are labels by default."""
 
 RULES_CACHED_MAX = 1_000
-"""Decoders cache resources for as long as they get the same object of rules."""
+"""Decoders cache resources for as long as they get the same rules object."""
 
 
 class OtlpAction(Enum):

@@ -19,7 +19,7 @@ from loki_py.base.runtime.tasks import TaskService
 from loki_py.config.limits import Limits, parse_overrides
 from loki_py.errors import ConfigInvalid
 
-UNHEEDED = "limit is not heeded as in Loki"
+LIMIT_DIFFERS = "limit is not heeded as in Loki"
 
 _log = logger_of("overrides")
 
@@ -70,14 +70,14 @@ class FileOverrides(TaskService):
     def load(self) -> None:
         """Read the files and put their limits in force, all or none.
 
-        Raises: ConfigInvalid, naming the file. Whatever is raised, the metric says 0.
+        Raises: ConfigInvalid, naming the file. Any error sets the success metric to 0.
         """
         try:
             texts = tuple(_read(path) for path in self._paths)
             if texts != self._texts:
                 self.tenants = self._parse(texts)
                 self._texts = texts
-                _tell_remarks(self.tenants)
+                _log_remarks(self.tenants)
         except Exception:
             self._succeeded.set(0)
             self._failures.inc()
@@ -93,7 +93,7 @@ class FileOverrides(TaskService):
         with _errors_at("limits_config."):
             self._check(self.defaults)
         for name, remark in self.defaults.remarks().items():
-            _log.warning(UNHEEDED, key=f"limits_config.{name}", why=remark)
+            _log.warning(LIMIT_DIFFERS, key=f"limits_config.{name}", why=remark)
         self.load()
         await super().start()
 
@@ -118,7 +118,7 @@ class FileOverrides(TaskService):
 
 @contextmanager
 def _errors_at(place: str) -> Iterator[None]:
-    """Raise errors as ConfigInvalid, with the place in front of their text."""
+    """Raise errors as ConfigInvalid, with `place` as a prefix of the message."""
     try:
         yield
     except (OSError, ValueError, ConfigInvalid) as error:
@@ -130,12 +130,12 @@ def _read(path: Path) -> str:
         return text_of(path.read_bytes())
 
 
-def _tell_remarks(tenants: Mapping[str, Limits]) -> None:
-    """Warn once about each limit that does less than it does in Loki."""
+def _log_remarks(tenants: Mapping[str, Limits]) -> None:
+    """Warn once about each limit that has less effect than in Loki."""
     tenants_of: dict[tuple[str, str], list[str]] = {}
     for tenant, limits in tenants.items():
         for remark in limits.remarks().items():
             tenants_of.setdefault(remark, []).append(tenant)
     for (limit, why), names in tenants_of.items():
         key = f"overrides.{names[0]}.{limit}"
-        _log.warning(UNHEEDED, key=key, why=why, tenants=len(names))
+        _log.warning(LIMIT_DIFFERS, key=key, why=why, tenants=len(names))

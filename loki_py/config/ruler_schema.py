@@ -41,7 +41,7 @@ class AlertmanagerClientConfig(Section):
 
     Attributes:
         type: the first word of `Authorization` if there are `credentials`.
-        credentials_file: a file that contains them; read again while running.
+        credentials_file: a file with the credentials; read again while running.
     """
 
     tls_ca_path: str = ""
@@ -62,7 +62,7 @@ class AlertmanagerConfig(Section):
     Attributes:
         alertmanager_url: URLs, separated by commas; each gets every alert.
         enable_alertmanager_discovery: the hosts are names of SRV records.
-        refresh_ns: how old looked-up addresses may be.
+        refresh_ns: how long resolved addresses are cached.
         queue_max: the most alerts that wait for one Alertmanager.
         request_ns_max: the deadline of a request.
     """
@@ -168,10 +168,10 @@ class RemoteWriteQueueConfig(PrometheusSection):
     """`queue_config` of a receiver.
 
     Attributes:
-        samples_max: of one request.
-        wait_ns_max: how long samples wait for more.
-        pause_ns_min, pause_ns_max: between two attempts.
-        retry_on_http_429: whether a request that gets 429 is repeated, not dropped.
+        samples_max: the most samples in one request.
+        wait_ns_max: how long samples wait for a batch to fill.
+        pause_ns_min, pause_ns_max: the backoff between two attempts.
+        retry_on_http_429: whether a request that gets 429 is retried, not dropped.
     """
 
     without_effect: ClassVar[frozenset[str]] = frozenset(
@@ -242,10 +242,10 @@ class RulerWalConfig(Section):
 
 
 class RulerConfig(AlertmanagerConfig):
-    """`ruler`: when rules are evaluated, and what becomes of their results.
+    """`ruler`: when rules are evaluated, and where their results are sent.
 
     Attributes:
-        external_url: of the Grafana that links in alerts lead to.
+        external_url: the URL of the Grafana that alerts link to.
         datasource_uid: of this store in that Grafana.
         external_labels: added to alerts that do not have them.
         evaluation_ns: the interval of groups without one.
@@ -253,7 +253,8 @@ class RulerConfig(AlertmanagerConfig):
         outage_ns_max: older alert states are not restored.
         grace_ns: the minimum time an alert stays pending after such an outage.
         resend_ns: how often a firing alert is resent to Alertmanager.
-        enabled_tenants, disabled_tenants: names with commas; empty: all, and none.
+        enabled_tenants, disabled_tenants: comma-separated; if empty, all tenants are
+            enabled and none is disabled.
     """
 
     external_url: str = ""

@@ -81,11 +81,11 @@ class ServerConfig(Section):
 
     Attributes:
         http_read_ns_max: the longest time for a whole request with its body.
-        http_write_ns_max: the longest time until a client has read what waits for it.
+        http_write_ns_max: the longest time for a client to read buffered response data.
         http_idle_ns_max: the longest time without a request on a connection.
         http_path_prefix: every route is also served below this path.
-        admin_listen_address: a second listener for the routes about the process, which
-            the first then does not have. If empty, there is none.
+        admin_listen_address: a second listener for the admin routes, which the first
+            then does not serve. If empty, there is none.
         http_allowed_origins: other sites whose pages may send requests, and names under
             which browsers reach us.
     """
@@ -126,7 +126,7 @@ class CommonConfig(Section):
     Attributes:
         replication_factor: the number of ingesters that store each stream.
         instance_addr: the host at which other processes reach this one. If empty, the
-            address that gRPC listens on, or that of the machine's name.
+            address that gRPC listens on, or the one that the host name resolves to.
     """
 
     path_prefix: str = "./data"
@@ -141,7 +141,7 @@ GROUP_WAIT_NS_MAX = 200_000_000
 
 
 class DistributorConfig(Section):
-    """`distributor`: limits on the size of pushes, and on their wait for each other.
+    """`distributor`: limits on the size of pushes, and on their batching delay.
 
     Attributes:
         body_bytes_max: of a body as received.
@@ -162,9 +162,9 @@ class OtlpConfig(Section):
     """`otlp`: the gRPC listener for OpenTelemetry's logs.
 
     Attributes:
-        grpc_listen_address: if empty, that of HTTP.
+        grpc_listen_address: if empty, the HTTP listen address.
         grpc_listen_port: 0 turns it off. If another process uses the port, the start
-            fails, or with the default port logs a warning and goes on.
+            fails, or with the default port logs a warning and continues.
         message_bytes_max: of a message as received.
     """
 
@@ -212,16 +212,16 @@ class IngesterConfig(Section):
     """`ingester`: how long entries stay in memory and on local disk.
 
     Attributes:
-        head_bytes_max: lines in memory at which a generation is sealed.
+        head_bytes_max: bytes of lines in memory at which a generation is sealed.
         head_age_ns_max: age at which it is sealed anyway.
-        block_bytes_target: lines in one block of a block file.
-        pack_bytes_target: unflushed lines at which a tenant is flushed.
-        hot_tier_bytes_max: block files kept after their flush, for fast reads.
+        block_bytes_target: bytes of lines in one block of a block file.
+        pack_bytes_target: bytes of unflushed lines at which a tenant is flushed.
+        hot_tier_bytes_max: bytes of flushed block files retained for fast reads.
         chunk_idle_ns, chunk_age_ns_max: a tenant's data is flushed when nothing
             arrived for this long, or when its oldest part has this age.
         chunk_retain_ns: the minimum time that block files stay after their flush,
             whatever their size.
-        handover_bytes_max: when an ingester leaves for good, it sends a stream's
+        handover_bytes_max: when an ingester leaves permanently, it sends a stream's
             unflushed lines to the next owners if they are at most this large, and
             uploads them otherwise; 0 uploads all.
         unordered_window_ns: how far behind its stream's newest entry an entry may be; 0
@@ -265,8 +265,8 @@ class QuerierConfig(Section):
     Attributes:
         concurrent_max: the most queries that this process runs at the same time.
         threads_count: threads that read and evaluate; 0 means one per core.
-        memory_bytes_max: what running queries hold together; those of one tenant get
-            three quarters of it at most. 0 means half of the available memory.
+        memory_bytes_max: the total memory of running queries; one tenant gets at most
+            three quarters of it. 0 means half of the available memory.
         tail_ns_max: how long a tail may last; its client then opens a new one.
         takes_several_tenants: whether a query may name several tenants, as `a|b`.
     """
@@ -305,7 +305,7 @@ class DiskConfig(Section):
     """`storage`: how much of its disk one process may use.
 
     Attributes:
-        disk_share_max: 0 for all of it; beyond it, the oldest days are deleted.
+        disk_share_max: beyond this share, the oldest days are deleted; 0 for no limit.
     """
 
     disk_share_max: float = Field(0.0, ge=0, le=1)

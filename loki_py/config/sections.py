@@ -52,13 +52,13 @@ Ratio = Annotated[float, Field(gt=0, le=1)]
 Count = Annotated[int, Field(ge=1)]
 
 
-def _texts_in(value: object) -> object:
+def _split_commas(value: object) -> object:
     if isinstance(value, str):
         return [part.strip() for part in value.split(",") if part.strip()]
     return value
 
 
-Texts = Annotated[tuple[str, ...], BeforeValidator(_texts_in)]
+Texts = Annotated[tuple[str, ...], BeforeValidator(_split_commas)]
 """A list, or a comma-separated string."""
 
 HIDDEN = PlainSerializer(lambda value: "<secret>" if value else "")
@@ -73,8 +73,9 @@ ONLY_SET = PlainSerializer(
 class Section(BaseModel):
     """A section of the configuration; unknown keys are errors."""
 
-    # Built when first used, because an inner section is built with the outer one. As
-    # defaults, sections are made by `model_construct`: a call would build each alone.
+    # Validators are built on first use, because building an outer section also builds
+    # its inner ones. Defaults use `model_construct`, as a normal call would build each
+    # section's validator separately.
     model_config = ConfigDict(
         frozen=True,
         extra="forbid",

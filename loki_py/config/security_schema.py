@@ -28,7 +28,7 @@ class TokenConfig(Section):
         sha256: of the secret, 64 lower-case hex digits. A fast hash is enough
             because secrets are 256 random bits, made by `loki-py token`.
         tenants: the tenants that the token is valid for. `*` stands for all, and for
-            routes about the process. A token with only the scope `metrics` needs none.
+            the admin routes. A token with only the scope `metrics` needs none.
     """
 
     name: str = Field(min_length=1)

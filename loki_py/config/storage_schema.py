@@ -43,7 +43,7 @@ class S3HttpConfig(Section):
 
     Attributes:
         connect_ns_max: the longest time to connect.
-        silence_ns_max: the longest time without data; then the request is repeated.
+        silence_ns_max: the longest time without data; then the request is retried.
         connections_max: connections that are kept open.
         ca_file: certificates to trust instead of the system's.
     """
@@ -144,8 +144,8 @@ class StorageConfig(Section):
     Attributes:
         prefix: the folder, in the bucket or directory, that has all our objects; empty
             or ending in a slash.
-        former: not a key. Where versions that ignored Loki's prefixes and named stores
-            put the objects of this configuration, if that is elsewhere.
+        former: not a setting. Where versions that ignored Loki's prefixes and named
+            stores put the objects of this configuration, if that is elsewhere.
     """
 
     prefix: Annotated[str, AfterValidator(_check_prefix)] = ""
@@ -182,12 +182,12 @@ class MemcachedConfig(Section):
     Attributes:
         host: a name; every address that it resolves to is a server.
         service: the port of `host`, as a number or as a name in /etc/services;
-            `memcached` is 11211 whatever is there.
+            `memcached` always means 11211.
         addresses: `host:port`, separated by commas; `dns+host:port` stands for
             every address that the host resolves to.
         call_ns_max: how long a query waits for a response.
         connections_max: connections and threads that stay open.
-        resolve_ns: how old looked-up addresses may be.
+        resolve_ns: how long resolved addresses are cached.
         value_bytes_max: larger values are not stored (memcached's own `-I`).
     """
 

@@ -17,7 +17,7 @@ SECRET_SECTIONS = (
     "ruler_alertmanager_config", "ruler_remote_write_config",
 )  # fmt: skip
 
-# Errors about numbers, booleans and words, for which the value is shown.
+# Errors about numbers, booleans and enums, for which the value is shown.
 _SHOWN = {
     "bool_parsing", "bool_type", "enum", "finite_number", "float_parsing", "float_type",
     "greater_than", "greater_than_equal", "int_from_float", "int_parsing",
@@ -25,7 +25,7 @@ _SHOWN = {
 }  # fmt: skip
 
 # Errors for which neither value nor type helps.
-_ALONE = {"missing", "string_too_short", "too_short", "value_error"}
+_MESSAGE_ONLY = {"missing", "string_too_short", "too_short", "value_error"}
 
 _SECRET_PREFIXES = tuple(f"{section}." for section in SECRET_SECTIONS)
 
@@ -45,7 +45,7 @@ def error_messages(
         cause = item.get("ctx", {}).get("error")
         if hides and isinstance(cause, WrongValue):
             text = cause.redacted
-        elif item["type"] not in _ALONE:
+        elif item["type"] not in _MESSAGE_ONLY:
             may_show = item["type"] in _SHOWN and not hides
             given = item["input"]
             text = f"{text}: {shown(given) if may_show else kind_of(given)}"

@@ -14,8 +14,8 @@ from yaml.constructor import ConstructorError
 
 from loki_py.config.scalars import Plain
 
-# These errors of PyYAML cite the text, which may be a secret that lacks its quotes.
-_CITING = (
+# These errors of PyYAML quote the input, which may be a secret that lacks its quotes.
+_QUOTING_ERRORS = (
     "could not determine a constructor for the tag",
     "duplicate tag handle",
     "found duplicate anchor",
@@ -24,12 +24,12 @@ _CITING = (
 )
 
 REFERENCE = re.compile(r"\$(\$\{)|\$\{(\w+)(?::?[-=]([^}]*)|:([^}]*))?\}")
-_ALONE = re.compile(rf"^([ \t]*)({REFERENCE.pattern})[ \t]*$", re.MULTILINE)
+_REFERENCE_LINE = re.compile(rf"^([ \t]*)({REFERENCE.pattern})[ \t]*$", re.MULTILINE)
 
 _PRIVATE = range(0xE000, 0xF900)
 """Characters without a meaning in YAML, which any scalar may contain."""
 
-_MARK = re.compile(f"([{chr(_PRIVATE[0])}-{chr(_PRIVATE[-1])}])[0-9]+\\1")
+_PLACEHOLDER = re.compile(f"([{chr(_PRIVATE[0])}-{chr(_PRIVATE[-1])}])[0-9]+\\1")
 """A placeholder for a value of the environment until YAML is parsed."""
 
 
@@ -51,7 +51,7 @@ class _Loader(yaml.SafeLoader):
     def compose_scalar_node(self, anchor: Any) -> Any:
         """Replace placeholders by values of the environment."""
         event = self.peek_event()  # type: ignore[no-untyped-call]
-        expanded = _MARK.sub(
+        expanded = _PLACEHOLDER.sub(
             lambda mark: self.expansions.get(mark[0], mark[0]), event.value
         )
         if expanded != event.value:
@@ -78,7 +78,7 @@ class _Loader(yaml.SafeLoader):
             key.tag = "tag:yaml.org,2002:str"
         return node
 
-    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002  # as above it
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:  # noqa: FBT001, FBT002  # inherited
         """Return the value; if it is invalid for its tag, the error has its line."""
         try:
             value = super().construct_object(node, deep)
@@ -108,7 +108,7 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
     """
     expansions: dict[str, str] = {}
     if environment is not None:
-        text = _marked(text, environment, expansions)
+        text = _with_placeholders(text, environment, expansions)
     try:
         loader = _Loader(text)
         loader.expansions = expansions
@@ -120,7 +120,7 @@ def parse_yaml(text: str, environment: Mapping[str, str] | None = None) -> Any:
         mark = error.problem_mark
         where = f"line {mark.line + 1}, column {mark.column + 1}: " if mark else ""
         problem = str(error.problem)
-        uncited = next(filter(problem.startswith, _CITING), problem)
+        uncited = next(filter(problem.startswith, _QUOTING_ERRORS), problem)
         raise ValueError(where + uncited) from None
     except yaml.YAMLError as error:
         raise ValueError(" ".join(str(error).split())) from None
@@ -133,10 +133,10 @@ def parse_scalar(text: str) -> Any:
     return parse_yaml("${it}", {"it": text})
 
 
-def _marked(
+def _with_placeholders(
     text: str, environment: Mapping[str, str], expansions: dict[str, str]
 ) -> str:
-    """Return the text with a mark for each reference.
+    """Return the text with a placeholder for each reference.
 
     If a reference is alone on its line and its value is a YAML mapping, that is
     inserted as it is.
@@ -159,7 +159,7 @@ def _marked(
 
     unused = next(chr(code) for code in _PRIVATE if chr(code) not in text)
 
-    return REFERENCE.sub(mark_of, _ALONE.sub(part_of, text))
+    return REFERENCE.sub(mark_of, _REFERENCE_LINE.sub(part_of, text))
 
 
 def _either_of(text: str) -> str:
