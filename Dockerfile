@@ -5,9 +5,8 @@
 #   docker build --tag loki-py .
 #   docker run --publish 3100:3100 --volume logs:/var/loki-py loki-py
 #
-# Everything that is installed from the package index is in requirements.lock and
-# has the hash that is there: it is fetched and checked, and then installed without
-# the index.
+# Every package from the package index is pinned with its hash in requirements.lock.
+# Packages are downloaded and verified first, and then installed without the index.
 
 ARG PYTHON_IMAGE=python:3.11.11-slim-bookworm
 
@@ -19,7 +18,7 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 \
 
 WORKDIR /build
 
-# First, so that a change of the code alone fetches nothing again.
+# Download dependencies first, so that this layer stays cached when only the code changes.
 COPY requirements.lock ./
 RUN pip download --quiet --require-hashes --no-deps --only-binary :all: \
         --requirement requirements.lock --dest wheels
@@ -40,8 +39,8 @@ LABEL org.opencontainers.image.title="loki-py" \
       org.opencontainers.image.description="A multi-tenant, Loki-compatible log store on Arrow and Parquet" \
       org.opencontainers.image.licenses="Apache-2.0"
 
-# tini is process 1: it passes signals on and buries the dead. The file and /loki are
-# what containers have that are started with the arguments of Loki's image.
+# tini is PID 1: it forwards signals and reaps zombies. /etc/loki/local-config.yaml and
+# /loki exist for containers that are started with the arguments of Loki's image.
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends tini=0.19.0* \
     && rm -rf /var/lib/apt/lists/* \
@@ -60,7 +59,7 @@ ENV PATH=/opt/loki-py/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1
 
-# A number, so that Kubernetes can see that it is not root.
+# A numeric id, so that Kubernetes can verify that the user is not root.
 USER 10001:10001
 WORKDIR /var/loki-py
 VOLUME /var/loki-py

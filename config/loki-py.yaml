@@ -6,8 +6,8 @@
 # overrides this file; `--config.expand-env` replaces ${NAME} and ${NAME:default}.
 # Durations: 30s, 5m, 1h30m, 1w. Sizes: 256KB, 4MB, 2GB, powers of 1,024.
 
-# all; in a cluster also write (distributor, ingester), read (querier), backend
-# (compactor, ruler), or one of these components.
+# The components to run: all; in a cluster also write (distributor, ingester),
+# read (querier), backend (compactor, ruler), or one of these components.
 target: all
 
 # With tenancy on, every request names its tenant in X-Scope-OrgID.
@@ -17,7 +17,7 @@ no_auth_tenant: fake
 server:
   http_listen_address: 127.0.0.1    # 0.0.0.0 accepts remote connections
   http_listen_port: 3100
-  http_path_prefix: ""              # every route is also served below it, as /logs
+  http_path_prefix: ""              # every route is also served under this prefix, e.g. /logs
   http_tls_config:                  # files are read again while running
     cert_file: ""
     key_file: ""
@@ -27,7 +27,7 @@ server:
   admin_listen_port: 3101
   http_allowed_origins: []          # other origins that may send requests: https://logs.example.com
   grpc_listen_address: 127.0.0.1
-  grpc_listen_port: 9095            # what follows is used in a cluster only
+  grpc_listen_port: 9095            # the grpc_* keys are only used in a cluster
   grpc_server_max_recv_msg_size: 256MB
   grpc_server_max_concurrent_streams: 1000
   grpc_tls_config:
@@ -48,9 +48,9 @@ security:
   enabled: false
   # Made by `loki-py token`, for example:
   #   - {name: grafana, sha256: '9f86d0…', tenants: [team-a], scopes: [read]}
-  # "*" is every tenant, and the process itself; scopes are read, write, admin.
+  # "*" covers every tenant and the admin routes; scopes are read, write, metrics, admin.
   tokens: []
-  tokens_file: ""                   # more of them, a YAML list, read again while running
+  tokens_file: ""                   # more tokens, a YAML list, read again while running
   jwt:
     jwks_file: ""                   # public keys of an identity provider
     issuer: ""
@@ -119,7 +119,7 @@ common:
 distributor:
   max_recv_msg_size: 100MB          # a push body as received
   max_decompressed_size: 256MB      # and after decompression
-  max_inflight_size: 512MB          # all pushes at once; beyond, 503
+  max_inflight_size: 512MB          # all pushes in flight; beyond this, 503
   max_group_wait: 200ms             # how long a small push may wait for others
   otlp_config:
     default_resource_attributes_as_index_labels:
@@ -135,9 +135,9 @@ otlp:                               # OpenTelemetry logs; HTTP is always on
   grpc_server_max_recv_msg_size: 16MB
 
 ingester:
-  head_size: 32MB                   # lines in memory before they become a block file
+  head_size: 32MB                   # size of lines in memory before they become a block file
   head_max_age: 5m
-  block_size: 4MB                   # lines in one block of a block file
+  block_size: 4MB                   # size of lines in one block of a block file
   block_dir: ""                     # <path_prefix>/blocks
   pack_target_size: 256MB           # a tenant is flushed at this much unflushed data
   hot_tier_size: 2GB                # flushed block files retained for fast reads
@@ -149,7 +149,7 @@ ingester:
   handover_max_size: 0B             # largest chunk that a leaving ingester hands over
   unordered_writes_window: 1h       # how far behind its stream an entry may be; 0: any;
                                     # half of max_chunk_age if it is not set
-  memory_ceiling: 0B                # lines in memory; 0: a quarter of the memory
+  memory_ceiling: 0B                # limit for lines in memory; 0: a quarter of the memory
   disk_ceiling_ratio: 0.95          # pushes are refused beyond this disk usage
   stateful_set:                     # in Kubernetes: flush and leave if scaled away
     name: ""
@@ -178,7 +178,7 @@ querier:
   max_concurrent: 4                 # running queries; more are queued
   worker_threads: 0                 # threads that read and evaluate; 0: one per core
   memory_ceiling: 0B                # for running queries; 0: half of the memory
-  tail_max_duration: 1h             # a tail is closed after this; clients open the next
+  tail_max_duration: 1h             # a tail is closed after this; clients reconnect
   multi_tenant_queries_enabled: false   # X-Scope-OrgID: a|b queries several tenants
 
 compactor:
@@ -187,7 +187,7 @@ compactor:
   retention_delete_delay: 2h        # replaced packs stay this long for running queries
   retention_enabled: true           # lines expire as limits_config says, and can be deleted
   delete_request_cancel_period: 1d  # how long a delete request can be cancelled
-  delete_max_interval: 1d           # the longest max_interval of one
+  delete_max_interval: 1d           # the longest max_interval of a delete request
 
 storage:
   disk_share_max: 0.0               # 0.8: beyond 80 % of the disk, oldest days are deleted
@@ -270,7 +270,7 @@ chunk_store_config:
       host: ""                      # a name that resolves to all servers
       service: memcached            # their port: a number or a name
       addresses: ""                 # or host:port,host:port; dns+host:port for all addresses
-      timeout: 100ms                # a query waits no longer
+      timeout: 100ms                # the longest that a query waits for memcached
       max_idle_conns: 16
       update_interval: 1m           # names are looked up again after this
       max_item_size: 1MB            # larger values are not stored
@@ -278,8 +278,8 @@ chunk_store_config:
       enabled: false                # in the memory of this process, before memcached
       max_size_mb: 100
 
-# What every tenant may do unless its overrides say otherwise; the whole list
-# with its defaults is what `/config?mode=defaults` returns.
+# The limits of every tenant, unless its overrides change them.
+# `/config?mode=defaults` returns the full list with defaults.
 limits_config:
   ingestion_rate_mb: 4
   ingestion_burst_size_mb: 6

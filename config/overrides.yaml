@@ -1,7 +1,7 @@
-# Limits of single tenants: runtime_config.file names this file, and changes are
-# in force within runtime_config.period. A tenant starts from limits_config. A
-# file that is wrong changes nothing; the log and the metric
-# loki_runtime_config_last_reload_successful say so.
+# Per-tenant limits. runtime_config.file names this file, and changes take effect
+# within runtime_config.period. Unset limits come from limits_config. An invalid
+# file changes nothing; it is reported in the log and by the metric
+# loki_runtime_config_last_reload_successful.
 overrides:
   team-a:
     ingestion_rate_mb: 50

@@ -1,4 +1,4 @@
-# Many tenants on one machine, reachable from elsewhere, data on its own disk.
+# Many tenants on one machine, reachable over the network, with data on the local disk.
 auth_enabled: true
 
 server:
