@@ -41,7 +41,7 @@ class Agent:
 
 
 class Agents:
-    """Makes the requests of all agents, which begin at `start_ns`."""
+    """Builds the requests of all agents, which start at `start_ns`."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class Agents:
         return _push_of(agent.tenant, self._form, streams, self.lines)
 
     def history(self, until_ns: int) -> Iterator[Request]:
-        """Yield what the agents would have sent until then, in large JSON bodies."""
+        """Yield the entries up to `until_ns` as a backlog of large JSON pushes."""
         by_tenant = [[a for a in self.all if a.tenant == t] for t in self.tenants]
         body_s = max(BODY_LINES // (self.lines * len(by_tenant[0])), 1)
         sent_ns = self.all[0].sent_until_ns

@@ -23,7 +23,7 @@ Streams = Iterable[tuple[Mapping[str, str], list[Entry]]]
 
 @dataclass(frozen=True)
 class Body:
-    """One push body, ready to send, and what is in it."""
+    """One encoded push body, with the number and size of its lines."""
 
     data: bytes
     content_type: str

@@ -1,9 +1,9 @@
-"""What the bucket takes of log files, once their day is merged.
+"""Bucket space used by log files after their day is compacted.
 
     bucket.py FILE ...             a stream for each file
     bucket.py --repeats 50 FILE ...
 
-Files are repeated, each time with other numbers. Prints one JSON line.
+Each file is pushed repeatedly, with its digits permuted. Prints one JSON line.
 """
 
 import argparse
@@ -22,7 +22,7 @@ BODY_LINES = 10_000
 
 
 def with_other_numbers(text: str, rng: random.Random) -> str:
-    """Exchange the digits: equal numbers stay equal, and neighbours alike."""
+    """Permute the digits: equal numbers stay equal, and close ones stay similar."""
     return text.translate(str.maketrans(digits, "".join(rng.sample(digits, 10))))
 
 

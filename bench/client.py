@@ -1,4 +1,4 @@
-"""A client that costs little, so that what is measured is the server."""
+"""A low-overhead HTTP client, so that benchmarks measure the server."""
 
 import http.client
 import json
@@ -18,7 +18,7 @@ RESPONSE_S_MAX = 120
 
 @dataclass(frozen=True)
 class Target:
-    """A server that is reached over plain HTTP, by one tenant where it has several."""
+    """The plain HTTP address of a server, and optionally the tenant to use."""
 
     host: str
     port: int
@@ -37,7 +37,7 @@ def push_all(
 
     Each connection waits for a response before it sends the next body.
 
-    Raises: RuntimeError where a response is not 2xx.
+    Raises: RuntimeError if a response is not 2xx.
     """
     positions = iter(range(len(bodies)))
     failures: list[Exception] = []
@@ -82,7 +82,7 @@ class Pusher:
     def push(self, body: Body) -> None:
         """Push a body and wait for its response.
 
-        Raises: RuntimeError where the response is not 2xx.
+        Raises: RuntimeError if the response is not 2xx.
         """
         self._connection.sendall(_head(self._target, body, self._path))
         self._connection.sendall(body.data)
@@ -136,7 +136,7 @@ class QueryClient:
     def get(self, path: str, params: dict[str, str]) -> tuple[float, bytes]:
         """Return the seconds it took and the body.
 
-        Raises: RuntimeError where the response is not 200.
+        Raises: RuntimeError if the response is not 200.
         """
         query = urllib.parse.urlencode(params)
         begin = time.perf_counter()
@@ -150,7 +150,7 @@ class QueryClient:
         return seconds, body
 
     def post(self, path: str) -> int:
-        """Post nothing, return the status."""
+        """Send a POST without a body; return the status."""
         self._connection.request("POST", path, headers=self._headers)
         response = self._connection.getresponse()
         response.read()

@@ -1,13 +1,13 @@
 """Three ingesters, replication factor 3, against one process: CPU, latency, queries.
 
-    cluster.py                    everything below, over an etcd of its own
-    cluster.py --parts push       CPU of the same push by both, per round
-    cluster.py --parts latency    pushes of 100 kB at half of what the cluster takes
+    cluster.py                    everything below, with a temporary etcd
+    cluster.py --parts push       CPU per round of the same pushes to both setups
+    cluster.py --parts latency    pushes of 100 kB at half the maximum throughput
     cluster.py --parts query      the same queries to both, unflushed and flushed
     cluster.py --parts ring       replica sets of 1,000 streams
 
-Needs etcd (Debian: etcd-server) unless only the ring is asked for. Prints one JSON
-line for each measurement, with the bound that holds for it. fsync stays on.
+Needs etcd (Debian: etcd-server) unless only the ring is measured. Prints one JSON line
+for each measurement, with its bound. fsync stays on.
 """
 
 import argparse
@@ -84,10 +84,10 @@ class Cluster:
 
 @dataclasses.dataclass(frozen=True)
 class Side:
-    """One of the two that are compared.
+    """One of the two setups being compared: a single process or a cluster.
 
     Attributes:
-        pushes, queries: whom to push to, whom to ask.
+        pushes, queries: the servers that receive pushes and queries.
         servers: all processes, by name.
     """
 
@@ -106,7 +106,7 @@ class Side:
         }
 
     def flush(self) -> None:
-        """Have all that keep entries write them to the bucket."""
+        """Flush all ingesters to the bucket."""
         for name, server in self.servers.items():
             if name.startswith(("ingester", "single")):
                 client = QueryClient(Target.of(server.url))
@@ -132,7 +132,7 @@ def sides_of(settings: Mapping[str, str]) -> Iterator[tuple[Side, Side]]:
         )
 
 
-def spent(side: Side, bodies: Sequence[Body]) -> tuple[float, dict[str, float]]:
+def push_cost(side: Side, bodies: Sequence[Body]) -> tuple[float, dict[str, float]]:
     """Push the bodies; return the seconds, and the CPU seconds of each process."""
     before = side.cpu_s()
     wall_s = _pushed(side, bodies)
@@ -141,14 +141,14 @@ def spent(side: Side, bodies: Sequence[Body]) -> tuple[float, dict[str, float]]:
 
 
 def measure_push(sides: Sequence[Side], workload: Workload, rounds: int) -> None:
-    """Push the same bodies to both, some rounds; the first shows what warms up."""
+    """Push the same bodies to both setups in each round; the first includes warm-up."""
     for number in range(rounds):
         own = dataclasses.replace(workload, seed=number + 1)
         bodies = list(bodies_of(own, protobuf=False))
         sent_mb = sum(len(body.data) for body in bodies) / 1e6
         per_mb = {}
         for side in sides:
-            wall_s, cpu_s = spent(side, bodies)
+            wall_s, cpu_s = push_cost(side, bodies)
             per_mb[side.name] = sum(cpu_s.values()) / sent_mb * 1000
             report(
                 bench="cluster_push",
@@ -177,7 +177,7 @@ def _pushed(side: Side, bodies: Sequence[Body]) -> float:
 
 
 def measure_latency(side: Side, workload: Workload, seconds: float) -> None:
-    """Push bodies of about 100 kB at half of what the side takes."""
+    """Push bodies of about 100 kB at half the setup's maximum throughput."""
     bodies = list(bodies_of(workload, protobuf=False))
     _pushed(side, bodies[:WARM_BODIES])
     fast_s = _pushed(side, bodies)
@@ -201,7 +201,7 @@ def measure_latency(side: Side, workload: Workload, seconds: float) -> None:
 def paced(
     target: Target, bodies: Sequence[Body], *, count: int, period_s: float
 ) -> list[float]:
-    """Push one body a period; return how long after its time each was answered."""
+    """Push one body per period; return each latency, counted from when it was due."""
     begin = time.perf_counter() + period_s
     numbers = iter(range(count))
     times_ms: list[float] = []
@@ -232,11 +232,11 @@ def measure_queries(
     rounds: int,
     state: str,
 ) -> None:
-    """Ask both the same; the median of some warm rounds, in turns."""
+    """Run each query on both setups alternately; report the median of warm runs."""
     clients = [QueryClient(side.queries) for side in sides]
     for query in queries:
         path, params = query.path(), query.params(workload)
-        answers = [summary_of(client.get(path, params)[1]) for client in clients]
+        summaries = [summary_of(client.get(path, params)[1]) for client in clients]
         times_ms: list[list[float]] = [[], []]
         for _ in range(rounds):
             for client, times in zip(clients, times_ms, strict=True):
@@ -250,9 +250,9 @@ def measure_queries(
             cluster_ms=round(cluster, 1),
             ratio=round(cluster / single, 2),
             bound=QUERY_RATIO_MAX,
-            same_result=answers[0] == answers[1],
-            lines=answers[1].lines,
-            total=answers[1].total,
+            same_result=summaries[0] == summaries[1],
+            lines=summaries[1].lines,
+            total=summaries[1].total,
         )
     for client in clients:
         client.close()
@@ -320,15 +320,15 @@ RUNS = {"push": run_push, "latency": run_latency, "query": run_query}
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--parts", default=",".join(PARTS), help="with commas")
-    parser.add_argument("--lines", type=int, default=500_000, help="of a push round")
+    parser.add_argument("--parts", default=",".join(PARTS), help="comma-separated")
+    parser.add_argument("--lines", type=int, default=500_000, help="per push round")
     parser.add_argument("--query-lines", type=int, default=2_000_000)
     parser.add_argument("--push-rounds", type=int, default=4)
-    parser.add_argument("--rounds", type=int, default=7, help="of each query")
-    parser.add_argument("--states", default="pushed,flushed", help="asked in these")
-    parser.add_argument("--only", help="names of queries, with commas")
+    parser.add_argument("--rounds", type=int, default=7, help="runs of each query")
+    parser.add_argument("--states", default="pushed,flushed", help="states to query")
+    parser.add_argument("--only", help="comma-separated query names")
     parser.add_argument("--shape", choices=("logfmt", "json"), default="logfmt")
-    parser.add_argument("--seconds", type=float, default=8, help="of pushes at half")
+    parser.add_argument("--seconds", type=float, default=8, help="of the latency part")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
     settings = dict(one.split("=", 1) for one in args.set)

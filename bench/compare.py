@@ -5,7 +5,7 @@
                --real FILE ...           also real logs, see real_logs.py
 
 Prints a JSON line for each figure that became worse by more than a quarter, and one for
-each workload. Ends with status 1 if any figure did, or if NEW gave a wrong result.
+each workload. Exits with status 1 if any figure did, or if NEW gave a wrong result.
 """
 
 import argparse
@@ -68,7 +68,7 @@ def figures_of(records: Sequence[Mapping]) -> Figures:
 
 
 def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
-    """Yield what is wrong in `new`, and what is worse there than in `old`."""
+    """Yield the cases that are wrong in `new`, or slower there than in `old`."""
     for case, name in old | new:
         before, value = (each.get((case, name), math.nan) for each in (old, new))
         if math.isnan(value):
@@ -85,7 +85,7 @@ def slower_of(old: Figures, new: Figures) -> Iterator[dict]:
 
 
 def confirmed(rounds: Sequence[Sequence[dict]]) -> list[dict]:
-    """Return what was wrong in any round, and the mildest of what was always slower."""
+    """Return errors from any round, and slowdowns in all rounds at their mildest."""
     by_figure: dict[tuple, list[dict]] = {}
     for each in chain.from_iterable(rounds):
         by_figure.setdefault((each["case"], each.get("figure")), []).append(each)

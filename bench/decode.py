@@ -61,7 +61,7 @@ def push_of(streams: int, lines: int, *, metadata: bool = False):
 
 
 def report(name: str, size_bytes: int, run: Callable[[], object]) -> None:
-    """Print the least CPU time of many rounds."""
+    """Print the minimum CPU time over many rounds."""
     rounds = ROUNDS if size_bytes > MB // 5 else 20 * ROUNDS
     best = min(_seconds(run) for _ in range(rounds))
     print(
@@ -82,15 +82,15 @@ def _seconds(run: Callable[[], object]) -> float:
 
 
 class NowhereIngester:
-    """Takes everything and keeps nothing."""
+    """Accepts and discards every push."""
 
     async def push(self, _tenant, _batch):
-        """Take the batch."""
+        """Discard the batch."""
         return PushResult()
 
 
 def new_distributor() -> Distributor:
-    """Return a distributor whose limits are out of the way."""
+    """Return a distributor with rate limits too high to matter."""
     limits = Limits.from_mapping(
         {"ingestion_rate_mb": 1_000_000, "ingestion_burst_size_mb": 1_000_000}
     )
@@ -103,7 +103,7 @@ def new_distributor() -> Distributor:
 
 
 def report_push(shape: str, push, run: Callable[..., object]) -> None:
-    """Report decoding, and decoding with everything up to the ingester.
+    """Report the cost of decoding, of distributing, and of both together.
 
     Args:
         run: runs a coroutine.

@@ -1,4 +1,4 @@
-"""A proxy that makes a local S3 as slow to answer as a remote one, and counts reads.
+"""A proxy that gives a local S3 the latency of a remote one, and counts reads.
 
     delay_proxy.py PORT TARGET_PORT      both on 127.0.0.1; GET /_counts has the counts
 
@@ -42,13 +42,13 @@ class DelayProxy:
         far_reader, far_writer = await asyncio.open_connection(
             "127.0.0.1", self._target_port, limit=BUFFER_BYTES
         )
-        is_answered = True
+        has_responded = True
 
         async def respond() -> None:
-            nonlocal is_answered
+            nonlocal has_responded
             with contextlib.suppress(OSError), contextlib.closing(writer):
                 while response := await far_reader.read(BUFFER_BYTES):
-                    is_answered = True
+                    has_responded = True
                     self._counts["read_bytes"] += len(response)
                     writer.write(response)
                     await writer.drain()
@@ -56,8 +56,8 @@ class DelayProxy:
         responding = asyncio.create_task(respond())
         try:
             while data:
-                if is_answered:
-                    is_answered = False
+                if has_responded:
+                    has_responded = False
                     self._counts["requests"] += 1
                     await asyncio.sleep(DELAY_S)
                 far_writer.write(data)

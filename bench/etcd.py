@@ -1,4 +1,4 @@
-"""An etcd for the benchmarks of clusters, and the settings of their members."""
+"""An etcd for cluster benchmarks, and the settings of the cluster's processes."""
 
 import shutil
 import socket
@@ -13,7 +13,7 @@ ETCD_S_MAX = 20.0
 
 
 class Etcd:
-    """One member below a folder; a context manager."""
+    """A single etcd member with its data in `folder`; a context manager."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -55,7 +55,7 @@ class Etcd:
         self._end()
 
     def member_settings(self, name: str, replicas: int, chunks: Path) -> dict[str, str]:
-        """Return the settings of a process whose cluster stores in a directory."""
+        """Return the settings of a cluster member that stores packs in `chunks`."""
         return {
             "common.instance_id": name,
             "common.replication_factor": str(replicas),

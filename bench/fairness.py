@@ -1,13 +1,13 @@
-"""What one tenant's load does to another's small pushes and queries.
+"""How one tenant's load affects another tenant's small pushes and queries.
 
-    fairness.py                          every scenario, on a server of its own
-    fairness.py --only heavy_queries     some of them, with commas
+    fairness.py                          every scenario, on a temporary server
+    fairness.py --only heavy_queries     only these, comma-separated
     fairness.py --seconds 20             how long each lasts
     fairness.py --program PATH/loki-py   another version of the server
 
-The quiet tenant pushes 10 lines and asks for 100 of its own, again and again, each
-over one connection. First it does so alone; then, in each scenario, beside a noisy
-tenant whose clients are processes of their own. Prints one JSON line a scenario.
+The quiet tenant repeatedly pushes 10 lines and queries 100 of its own, each over one
+connection. It runs alone first; then, in each scenario, alongside a noisy tenant whose
+clients are separate processes. Prints one JSON line per scenario.
 """
 
 import argparse
@@ -33,7 +33,7 @@ from generate import Body, Workload, bodies_of, body_of, labels_of, workload_unt
 from server import Server, cpu_s_of, forget_highest_memory, memory_of
 
 PAUSE_S = 0.02
-"""Between two requests of the quiet tenant."""
+"""The pause between two requests of the quiet tenant."""
 
 NOISY, LIMITED, QUIET = "noisy", "limited", "quiet"
 OVERRIDES = f"""overrides:
@@ -55,7 +55,7 @@ SLOW_BODIES_BYTES = (
     *[16 << 20] * 16,
     *(size for n in range(23, 7, -1) for size in [1 << n] * 2),
 )
-"""They take all of `distributor.max_inflight_size`, the small ones what is left."""
+"""Together they fill `distributor.max_inflight_size`; the small ones fill the rest."""
 
 ALL = '{env=~"prod|dev"}'
 HEAVY = (
@@ -68,14 +68,14 @@ HEAVY = (
 
 @dataclasses.dataclass(frozen=True)
 class Noise:
-    """What a noisy tenant does.
+    """The load that a noisy tenant generates.
 
     Attributes:
-        clients: processes that do it at once.
-        run: does it once, given the target, the workload and a number that rises.
-        tenant: who does it.
-        prepare: makes what all clients send.
-        lead_s: how long it lasts before the quiet tenant is looked at.
+        clients: the number of concurrent client processes.
+        run: one iteration, given the target, the workload and an iteration counter.
+        tenant: the tenant that generates the load.
+        prepare: builds the body that all clients send.
+        lead_s: how long the load runs before the quiet tenant is measured.
     """
 
     clients: int
@@ -123,7 +123,7 @@ def _push(
 
 
 def _send_slowly(target: Target, _workload: Workload, _number: int) -> None:
-    """Send all of some bodies but their last byte."""
+    """Send several bodies except for their last byte, and stall."""
     with contextlib.ExitStack() as stack:
         for size in SLOW_BODIES_BYTES:
             head = (
@@ -138,7 +138,7 @@ def _send_slowly(target: Target, _workload: Workload, _number: int) -> None:
         time.sleep(20)
 
 
-def _asks(*queries: tuple[str, Mapping[str, str]]) -> Callable[..., None]:
+def _query(*queries: tuple[str, Mapping[str, str]]) -> Callable[..., None]:
     def run(target: Target, workload: Workload, number: int) -> None:
         path, params = queries[number % len(queries)]
         span = {"start": str(workload.start_ns), "end": str(workload.end_ns)}
@@ -160,15 +160,15 @@ SCENARIOS = {
     "large_exports": Noise(2, _push(_otlp_body, _EXPORT), NOISY, _otlp_body),
     "unfinished_pushes": Noise(1, _send_slowly, lead_s=4),
     "heavy_queries": Noise(
-        8, _asks(*((_RANGE, {"query": query, "step": "10"}) for query in HEAVY))
+        8, _query(*((_RANGE, {"query": query, "step": "10"}) for query in HEAVY))
     ),
-    "large_answers": Noise(4, _asks((_RANGE, {"query": ALL, "limit": "500000"}))),
+    "large_answers": Noise(4, _query((_RANGE, {"query": ALL, "limit": "500000"}))),
     "many_series": Noise(
-        4, _asks((_RANGE, {"query": f"rate({ALL}[5m])", "step": "60"}))
+        4, _query((_RANGE, {"query": f"rate({ALL}[5m])", "step": "60"}))
     ),
     "labels": Noise(
         8,
-        _asks(
+        _query(
             (f"{_INDEX}/series", {"match[]": ALL}),
             (f"{_INDEX}/labels", {}),
             (f"{_INDEX}/label/pod/values", {"query": ALL}),
@@ -180,13 +180,13 @@ SCENARIOS = {
         ),
     ),
     "detected_fields": Noise(
-        8, _asks((f"{_INDEX}/detected_fields", {"query": ALL, "line_limit": "50000"}))
+        8, _query((f"{_INDEX}/detected_fields", {"query": ALL, "line_limit": "50000"}))
     ),
 }
 
 
 def _make_noise(noise: Noise, target: Target, workload: Workload, first: int) -> None:
-    """Do it again and again, until the process is ended."""
+    """Generate the load until the process is killed."""
     for number in itertools.count(first):
         noise.run(target, workload, number)
 
@@ -200,24 +200,24 @@ def _small_body(number: int) -> Body:
 
 
 def _push_small(target: Target, _workload: Workload) -> Callable[[int], None]:
-    """Return what pushes a small body."""
+    """Return a function that pushes a small body."""
     pusher = Pusher(target)
     return lambda number: pusher.push(_small_body(number))
 
 
-def _ask_small(target: Target, workload: Workload) -> Callable[[int], None]:
-    """Return what asks a small query."""
+def _query_small(target: Target, workload: Workload) -> Callable[[int], None]:
+    """Return a function that sends a small query."""
     client = QueryClient(target)
     span = {"start": str(workload.start_ns), "end": str(workload.end_ns)}
     params = {**span, "query": '{app="app7"} |= "status=200"', "limit": "100"}
 
-    def ask(_number: int) -> None:
+    def send(_number: int) -> None:
         client.get(_RANGE, params)
 
-    return ask
+    return send
 
 
-SMALL = {"push": _push_small, "query": _ask_small}
+SMALL = {"push": _push_small, "query": _query_small}
 
 
 def measure(target: Target, workload: Workload, seconds: float) -> dict[str, float]:
@@ -254,10 +254,10 @@ def _figures_of(took_ms: Sequence[float]) -> dict[str, float]:
     return {"p50": p50, "p95": p95, "max": max(took_ms)}
 
 
-def beside(
+def measure_with_noise(
     noise: Noise, target: Target, workload: Workload, *, seconds: float
 ) -> dict[str, float]:
-    """Return what `measure` finds beside the noise."""
+    """Return the result of `measure` while the noisy tenant is active."""
     noise.prepare(workload)
     noisy = dataclasses.replace(target, tenant=noise.tenant)
     clients = [
@@ -266,10 +266,10 @@ def beside(
         )
         for number in range(noise.clients)
     ]
-    usual = signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    previous_handler = signal.signal(signal.SIGTERM, signal.SIG_DFL)
     for client in clients:
         client.start()
-    signal.signal(signal.SIGTERM, usual)
+    signal.signal(signal.SIGTERM, previous_handler)
     try:
         time.sleep(noise.lead_s)
         return measure(target, workload, seconds)
@@ -296,7 +296,7 @@ def main() -> None:
     parser.add_argument("--program", type=Path, help="the loki-py that is measured")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # and end the server
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
     workload = workload_until(
         time.time_ns(), lines_count=args.lines, streams_count=args.streams
     )
@@ -316,7 +316,9 @@ def main() -> None:
                 alone = measure(target, small, args.seconds / 2)
                 forget_highest_memory(server.pid)
                 before_s, begin = cpu_s_of(server.pid), time.perf_counter()
-                found = beside(SCENARIOS[name], target, small, seconds=args.seconds)
+                found = measure_with_noise(
+                    SCENARIOS[name], target, small, seconds=args.seconds
+                )
                 cores = (cpu_s_of(server.pid) - before_s) / (
                     time.perf_counter() - begin
                 )

@@ -1,4 +1,4 @@
-"""Objects through the feeder, with kills and repeated events: none lost, none twice.
+"""Check that the feeder loses and duplicates nothing despite kills and repeated events.
 
     feeder.py --objects 1000 --lines 200 --kills 5
 
@@ -43,7 +43,7 @@ def key_of(number: int) -> str:
 
 
 def lines_of(number: int, count: int) -> list[str]:
-    """Return lines of which every second is also in all other objects, many times."""
+    """Return an object's lines; every second one is repeated in and across objects."""
     return [
         f"2024-03-01T10:{at // 20 % 60:02}:00Z level=info "
         + (f"object={number} line={at}" if at % 2 else "msg=heartbeat")
@@ -71,7 +71,7 @@ def repeat(server: Server, bucket: str, numbers: range) -> int:
 
 
 def differences(server: Server, objects: int, lines: int) -> dict[str, int]:
-    """Compare what the store has with what was uploaded."""
+    """Compare the stored lines with the uploaded ones."""
     wanted = Counter(
         (key_of(number), line)
         for number in range(objects)

@@ -1,10 +1,10 @@
 """Lines of one format, for benchmarks that vary something other than the lines.
 
-    generate.py --lines 1000                   lines, to look at
+    generate.py --lines 1000                   print sample lines
     generate.py --lines 100000 --folder DIR    push bodies as files
 
 A line is logfmt of about 210 bytes with a random trace id, user and duration, or its
-twin in JSON with the same fields. A stream has the labels app (app0 to app19), env
+JSON equivalent with the same fields. A stream has the labels app (app0 to app19), env
 (prod for three of four streams), region (four, a quarter of the streams each), pod.
 """
 
@@ -52,14 +52,14 @@ SHAPES = {"logfmt": LOGFMT, "json": JSON}
 
 @dataclass(frozen=True)
 class Workload:
-    """What is pushed.
+    """The lines to push, and how they are split into streams and bodies.
 
     Attributes:
-        lines_count: of all bodies together.
+        lines_count: the total over all bodies.
         streams_count: label sets; each gets equally many lines.
         body_lines: lines of one push body.
         body_streams: streams of one push body.
-        start_ns, end_ns: all timestamps lie in [start_ns, end_ns), rising.
+        start_ns, end_ns: all timestamps are in [start_ns, end_ns), ascending.
         line_shape: "logfmt" or "json".
     """
 
@@ -94,7 +94,7 @@ class Workload:
             yield labels_of(number), pairs
 
     def needle(self) -> str:
-        """Return a trace id that one line, in the middle, has."""
+        """Return a trace id that occurs in one line, in the middle of the workload."""
         middle = self.bodies_count // 2
         return _columns(self.body_lines, seed=(self.seed, middle))["trace"][77]
 
@@ -127,7 +127,7 @@ def _columns(count: int, *, seed: tuple[int, int]) -> dict[str, list]:
 def logfmt_lines(
     times_ns: npt.NDArray[np.int64], *, seed: tuple[int, int]
 ) -> pl.Series:
-    """Return the lines of a body with these times, as columns make them."""
+    """Return logfmt lines with these timestamps, built column by column."""
     columns = _columns(len(times_ns), seed=seed)
     status = columns["status"]
     parts = {
@@ -160,8 +160,8 @@ _seconds: dict[int, str] = {}
 def _second(timestamp_s: int) -> str:
     text = _seconds.get(timestamp_s)
     if text is None:
-        moment = datetime.fromtimestamp(timestamp_s, UTC)
-        text = _seconds[timestamp_s] = moment.strftime("%Y-%m-%dT%H:%M:%S")
+        timestamp = datetime.fromtimestamp(timestamp_s, UTC)
+        text = _seconds[timestamp_s] = timestamp.strftime("%Y-%m-%dT%H:%M:%S")
     return text
 
 

@@ -1,12 +1,12 @@
-"""Pushes at half of what one process sustains, with queries beside them.
+"""Pushes at half the maximum throughput of one process, with concurrent queries.
 
     half_load.py                  bodies of 5,000 lines; also --body-lines, --load
 
-Pushes 2,000,000 lines as fast as they are taken and flushes them; the rate of both
-together is the full load. Then it pushes as many again on a schedule, twice: alone, and
-with four queries a second about the first lines. A push's time counts from when it
-was due. Prints JSON lines: percentiles of pushes, medians of queries. These are
-asked alone before and afterwards, which shows how much the machine varies.
+Pushes 2,000,000 lines as fast as possible and flushes them; the rate of both together
+is the full load. Then it pushes as many again on a schedule, twice: alone, and with
+four queries a second over the first lines. A push's latency counts from when it was
+due. Prints JSON lines: percentiles of pushes, medians of queries. The queries also run
+alone before and afterwards, which shows how much the machine varies.
 """
 
 import argparse
@@ -33,7 +33,7 @@ QUERIES = [
 
 
 def paced(target: Target, bodies: list[Body], every_s: float) -> dict[str, float]:
-    """Push a body every so often; return percentiles of how late answers came."""
+    """Push a body every `every_s` seconds; return latency percentiles."""
     began_s = time.perf_counter()
 
     def run(first: int) -> list[float]:
@@ -51,10 +51,10 @@ def paced(target: Target, bodies: list[Body], every_s: float) -> dict[str, float
     return {f"p{p}_ms": round(np.percentile(times, p), 1) for p in (50, 90, 99)}
 
 
-def asked(
+def query_latencies(
     target: Target, workload: Workload, is_over: Callable[[], bool]
 ) -> dict[str, float]:
-    """Ask the queries in turns; return the median of each."""
+    """Run the queries round-robin; return the median latency of each."""
     client = QueryClient(target)
     times: dict[str, list[float]] = {query.name: [] for query in QUERIES}
     for query in itertools.takewhile(lambda _: not is_over(), itertools.cycle(QUERIES)):
@@ -67,7 +67,7 @@ def asked(
 
 def query_alone(target: Target, workload: Workload) -> None:
     end_s = time.perf_counter() + ALONE_S
-    found = asked(target, workload, lambda: time.perf_counter() > end_s)
+    found = query_latencies(target, workload, lambda: time.perf_counter() > end_s)
     report(queries="alone", **found)
 
 
@@ -94,7 +94,9 @@ def main() -> None:
         rate = round(len(first[0].data) / every_s / 1e6, 1)
         report(pushes="alone", mb_per_s=rate, **paced(target, second, every_s))
         pushes = pool.submit(paced, target, third, every_s)
-        report(queries="beside pushes", **asked(target, hours[0], pushes.done))
+        report(
+            queries="beside pushes", **query_latencies(target, hours[0], pushes.done)
+        )
         report(pushes="beside queries", **pushes.result(), **memory_of(server.pid))
         QueryClient(target).post("/flush")
         query_alone(target, hours[0])

@@ -1,7 +1,7 @@
 """Speed and memory of `loki-py import`, into a store with default settings.
 
     imports.py --megabytes 2000     one text file with the lines of the mixed workload
-    imports.py --loki DIRECTORY     what a Loki has stored, such as after `mixed.py`
+    imports.py --loki DIRECTORY     the storage of a Loki, for example after `mixed.py`
 
 Prints one JSON line. CPU seconds are given for the command and for the store.
 """
@@ -45,7 +45,7 @@ def main() -> None:
 
 
 def write_log(path: Path, workload: Workload) -> None:
-    """Write each line behind its time, in milliseconds."""
+    """Write each line prefixed with its timestamp, in millisecond precision."""
     when = pl.col("timestamp_ns").cast(pl.Datetime("ns")).dt.strftime("%FT%T%.3fZ ")
     with path.open("wb") as file:
         for frame in workload.frames():

@@ -12,7 +12,7 @@ EXCEPTION = "NullPointerException: card is null\n\tat Pay.charge(Pay.java:42)"
 
 @dataclass(frozen=True)
 class Scenario:
-    """A workload whose last fifth has an incident; `cause` is a part of its text."""
+    """A workload with an incident in its last fifth; `cause` should be reported."""
 
     workload: Workload
     incident: Incident
@@ -25,7 +25,7 @@ def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
     Args:
         kind: a new `exception`, one `pod` that fails with the usual errors, or one
             `route` that is slow and does not fail.
-        options: those of `Workload`.
+        options: passed to `Workload`.
     """
     calm = Workload(**options)
     service = calm.services_of(shape)[0].name
@@ -44,6 +44,6 @@ def scenario_of(kind: str, *, shape: str = "nested", **options) -> Scenario:
 
 
 def rank_of(cause: str, changes: Sequence[Mapping]) -> int | None:
-    """Return the place, from 1, of the first change whose value names the cause."""
+    """Return the 1-based rank of the first change whose value names the cause."""
     places = (n for n, change in enumerate(changes, 1) if cause in change["value"])
     return next(places, None)

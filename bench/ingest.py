@@ -1,9 +1,9 @@
 """Ingestion: bytes of body per CPU second of the server, memory, and bytes stored.
 
-    ingest.py                      2,000,000 lines as JSON, to a server of its own
+    ingest.py                      2,000,000 lines as JSON, to a temporary server
     ingest.py --format protobuf    the same lines as snappy protobuf
     ingest.py --format small       100 streams x 1 line a body, from 16 connections
-    ingest.py --url URL --pid PID  to a server that runs already
+    ingest.py --url URL --pid PID  to a running server
 
 Prints one JSON line before the flush and one after it. fsync stays on.
 """
@@ -24,7 +24,7 @@ CONNECTIONS_SMALL = 16
 
 
 def workload_of(form: str, lines: int, streams: int, shape: str) -> Workload:
-    """Return what is pushed; small bodies hold one line of each of 100 streams."""
+    """Return the workload; small bodies hold one line of each of 100 streams."""
     options = {"lines_count": lines, "streams_count": streams, "line_shape": shape}
     if form == "small":
         options.update(body_lines=100)
@@ -74,7 +74,7 @@ def flush(target: Target, pid: int) -> dict[str, object]:
 
 
 def folders(data: Path) -> dict[str, float]:
-    """Return MB below each folder of the data directory."""
+    """Return the size in MB of each folder in the data directory."""
     return {
         f"{folder.name}_mb": round(bytes_below(folder) / 1e6, 1)
         for folder in sorted(data.iterdir())

@@ -1,6 +1,6 @@
-"""The lake: a day of lines into Polars by Flight and by JSON, and a large snapshot.
+"""Lake: read a day into Polars via Flight and JSON, and publish a large snapshot.
 
-The lines are the mixed workload, compacted. The snapshot names that day's pack 10,000
+The lines are the mixed workload, compacted. The snapshot lists that day's pack 10,000
 times, through hard links. Prints a JSON line for each measurement.
 """
 

@@ -51,7 +51,7 @@ Tree = dict[str, "pl.Expr | Tree"]
 
 @dataclass(frozen=True)
 class Schema:
-    """Where the services of one shape put the common fields."""
+    """The names and nesting of the common fields in the services of one shape."""
 
     paths: Mapping[str, tuple[str, ...]]
 
@@ -65,7 +65,7 @@ class Schema:
         return cls(paths)
 
     def label(self, field: str) -> str:
-        """Return the label that LogQL's `json` or `logfmt` makes of a field."""
+        """Return the label that LogQL's `json` or `logfmt` extracts for a field."""
         return "_".join(self.paths[field])
 
     def dotted(self, field: str) -> str:
@@ -179,7 +179,7 @@ def _quoted(value: pl.Expr, field: str) -> pl.Expr:
 
 
 def _joined(*parts: str | pl.Expr) -> pl.Expr:
-    """Concatenate; null where a part is null."""
+    """Concatenate; null if any part is null."""
     return pl.concat_str(pl.lit(p) if isinstance(p, str) else p for p in parts)
 
 

@@ -1,15 +1,15 @@
-"""Agents that push every second while a dashboard refreshes, beside Loki.
+"""Agents push every second while a dashboard refreshes; compared with Loki.
 
     live.py                          one process: 100 agents, 20 lines a push
             --replicas 3             three processes with etcd, replication factor 3
             --agents 40 --lines 5 --tenants 50 --format otlp
-            --seconds 300            of each paced phase
+            --seconds 300            duration of each paced phase
             --phases agents,panels   only some of the phases
             --program PATH           the `loki-py` of another version
             --loki URL PID           an empty Loki; once for each replica
 
 Stores run one after the other. Prints a JSON line for each phase, then one for each
-target. Ends with status 1 if this store lost a line. README.md describes the method.
+target. Exits with status 1 if this store lost a line. README.md describes the method.
 """
 
 import argparse
@@ -50,7 +50,7 @@ PHASES = ("agents", "panels", "most_panels", "most_pushes", "half_load", "merge"
 CLIENTS = 50
 """Connections of the phase `most_pushes`."""
 REFRESH_S = 5
-"""As in Grafana, a refresh is left out while the one before is running."""
+"""As in Grafana, a refresh is skipped while the previous one is running."""
 BURST_S = 8
 """The length of `most_panels`, `most_pushes` and `half_load`."""
 BURST_PUSHES_MAX, BURST_LINES_MAX = 25_000, 1_000_000
@@ -172,12 +172,12 @@ class Run:
         return await self._push_paced(push_of, count, len(agents))
 
     def _prepared_pushes(self, count: int) -> list[Request]:
-        """Return pushes that were made beforehand, so that the client costs little."""
+        """Build pushes in advance, so that the client uses little CPU when sending."""
         agents = itertools.islice(itertools.cycle(self._agents.all), count)
         return [self._agents.push(agent, time.time_ns()) for agent in agents]
 
     async def _history(self) -> None:
-        """Push the minutes before the run, and let the store flush what it would."""
+        """Push the history before the run, and wait for the store's own flushes."""
         for wait_s in (self._args.settle, 0):
             await self._push_all(self._agents.history(time.time_ns()), 1)
             await asyncio.sleep(wait_s)
@@ -256,7 +256,7 @@ class Run:
         return figures
 
     async def _wrong_counts(self) -> str:
-        """Describe the first tenant that has other lines than were acknowledged."""
+        """Describe the first tenant whose line count is not the acknowledged one."""
         times = {"start_ns": self._start_ns, "end_ns": time.time_ns()}
         with self._connections(1) as [connection]:
             for tenant, expected in self._acknowledged.items():
@@ -268,7 +268,7 @@ class Run:
         return ""
 
     def _counters(self) -> dict[str, int]:
-        """Return how often the housekeeping of this store has taken part."""
+        """Return how many cuts, flushes and merges this store has run."""
         if self._nodes[0].name != Store.name:
             return {}
         text = "".join(request(f"{node.url}/metrics").decode() for node in self._nodes)
@@ -301,7 +301,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--replicas", type=int, default=1)
     parser.add_argument("--agents", type=int, default=100)
-    parser.add_argument("--lines", type=int, default=20, help="of a push")
+    parser.add_argument("--lines", type=int, default=20, help="lines per push")
     parser.add_argument("--tenants", type=int, default=1)
     parser.add_argument("--format", choices=FORMATS, default="protobuf")
     parser.add_argument("--seconds", type=int, default=300)

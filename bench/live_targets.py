@@ -1,4 +1,4 @@
-"""Hold the records of `live.py` against the project's targets."""
+"""Compare the records of `live.py` with the project's targets."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -9,7 +9,7 @@ class Target(NamedTuple):
 
     Attributes:
         ratio: "of Loki's", "times as fast as Loki", or "" for the figure itself.
-        must, aim: it should reach `must`; `aim` says in which direction.
+        must, aim: the required value and the goal; `aim` gives the better direction.
     """
 
     phase: str

@@ -1,19 +1,19 @@
-"""The mixed workload in each state of the store, beside Loki and VictoriaLogs.
+"""The mixed workload in each state of the store, compared with Loki and VictoriaLogs.
 
     mixed.py --megabytes 400 --seed 7        this store alone, in all states
              --states hot,compacted          in some of them
              --days 30                       the same megabytes over a month
              --real FILE ...                 real logs, see real_logs.py
              --sparse                        50 even streams, see sparse_logs.py
-             --repeat 5                      the median of so many runs of a query
+             --repeat 5                      the median of this many runs of a query
              --program PATH                  the `loki-py` of another version
              --loki URL PID                  an empty Loki that stores on disk
-             --loki-s3 URL PID PROXY_URL     one that stores behind a delay_proxy.py
+             --loki-s3 URL PID PROXY_URL     a Loki whose S3 is behind delay_proxy.py
              --victorialogs URL PID          an empty VictoriaLogs
 
 Stores are filled and queried one after the other, so they do not share the cores.
-Prints a JSON line for each write and query, then those of `targets.py`. Ends with
-status 1 if this store got a query wrong. README.md describes the method.
+Prints a JSON line for each write and query, then the records of `targets.py`. Exits
+with status 1 if this store got a query wrong. README.md describes the method.
 """
 
 import argparse
@@ -173,7 +173,7 @@ def measure_gil(run: Run, store: Store) -> None:
         "--idle", "--nonblocking", "--format=raw", f"--output={run.folder}/stacks",
     ]  # fmt: skip
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as sampler:
-        sampler.stdout.readline()  # it has begun
+        sampler.stdout.readline()  # sampling has started
         before = runnable_s_of(store.pid)
         try:
             for query in run.queries:
@@ -194,7 +194,7 @@ def measure_gil(run: Run, store: Store) -> None:
 
 @contextlib.contextmanager
 def delayed_bucket(folder: Path):
-    """Yield MinIO, a new bucket in it, and the port of a delay proxy before it."""
+    """Yield MinIO, a new bucket in it, and the port of a delay proxy in front of it."""
     sys.path.append(str(Path(__file__).parents[1] / "tests"))
     from fakes.minio_server import MinioServer  # noqa: PLC0415
     from fakes.programs import start_listening  # noqa: PLC0415
@@ -263,7 +263,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--megabytes", type=float, default=400)
     parser.add_argument("--days", type=int, default=1)
-    parser.add_argument("--flushes", type=int, default=12, help="of a day")
+    parser.add_argument("--flushes", type=int, default=12, help="flushes per day")
     parser.add_argument("--seed", type=int, default=1)
     logs = parser.add_mutually_exclusive_group()
     logs.add_argument("--real", type=Path, nargs="+", metavar="FILE")

@@ -1,4 +1,4 @@
-"""Command-line options that several benchmarks take."""
+"""Command-line options shared by several benchmarks."""
 
 import argparse
 from pathlib import Path
@@ -14,7 +14,7 @@ def add_server_options(parser: argparse.ArgumentParser) -> None:
 
 
 def some_of(*names: str) -> dict[str, object]:
-    """Return the arguments of an option that lists some names; by default all."""
+    """Return `add_argument` options for a comma-separated subset; by default all."""
 
     def parsed(text: str) -> list[str]:
         if unknown := set(text.split(",")) - set(names):

@@ -1,12 +1,12 @@
-"""The page in a browser: its first view, and scrolling through many lines.
+"""The web UI in a browser: its first view, and scrolling through many lines.
 
     page.py                     100,000 lines of the last hour
     page.py --lines 10000       fewer
 
-`first_ms` is the time from the request until the first lines are drawn, the best and
-the median of several visits by a browser that is open and has nothing cached.
-`frame_ms` is the longest task of the page's main thread while it scrolls, by the clock
-and as CPU time, which other programs do not change.
+`first_ms` is the time from the request until the first lines are drawn: the best and
+the median of several visits by a running browser with an empty cache. `frame_ms` is the
+longest task of the page's main thread while it scrolls, as wall time and as CPU time,
+which other programs do not affect.
 """
 
 import argparse
@@ -48,10 +48,10 @@ SCROLL = """async () => {
 
 
 def first_view_ms(browser: Browser, url: str) -> float:
-    """Return how long a visit waits for its lines.
+    """Return the time until a new page shows its first lines.
 
-    The browser's own work for a new window, and what Playwright runs in a page that it
-    is asked about, take as long as the page: neither is done meanwhile.
+    Opening a window and evaluating a Playwright script each take as long as loading the
+    page, so neither is done during the load.
     """
     page = browser.new_page()
     page.add_init_script(MARK_LINES)
@@ -65,7 +65,7 @@ def first_view_ms(browser: Browser, url: str) -> float:
 
 
 def longest_tasks_ms(browser: Browser, page: Page, script: str) -> tuple[float, float]:
-    """Return the longest task of the main thread, by the clock and in CPU time."""
+    """Return the longest task of the main thread, in wall time and in CPU time."""
     browser.start_tracing(page=page, categories=["toplevel"])
     page.evaluate(script)
     events: list[dict[str, Any]] = json.loads(browser.stop_tracing())["traceEvents"]
@@ -90,7 +90,7 @@ def main() -> None:
     args = parser.parse_args()
     end_ns = time.time_ns()
     workload = Workload(end_ns - 3_000 * NS_PER_S, end_ns, args.lines)
-    unboxed = ["--no-sandbox"] if os.geteuid() == 0 else []
+    sandbox_args = ["--no-sandbox"] if os.geteuid() == 0 else []
     with Server() as server, sync_playwright() as playwright:
         server.start()
         push_all(
@@ -99,7 +99,7 @@ def main() -> None:
             connections=1,
         )
         program = shutil.which("chromium")
-        browser = playwright.chromium.launch(executable_path=program, args=unboxed)
+        browser = playwright.chromium.launch(executable_path=program, args=sandbox_args)
         times = [first_view_ms(browser, server.url) for _ in range(VISITS)]
         report(
             bench="page",

@@ -1,9 +1,9 @@
-"""Ports for servers that tests and benchmarks start: nobody else takes them.
+"""Reserve ports for the servers that tests and benchmarks start.
 
-The kernel hands out ports of its ephemeral range to outgoing connections, at
-any moment, so that a port of that range that was free a moment ago may not be
-when a server binds it. These lie below. A port is promised to one process of
-this machine while that process lives: it holds a socket of that name.
+The kernel can assign a port of its ephemeral range to an outgoing connection at any
+time, so such a port may be taken by the time a server binds it. These ports are below
+that range. A process reserves a port for its lifetime by binding an abstract Unix
+socket named after the port.
 """
 
 import itertools
@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PORT_MIN = 15_000
-"""Below are the well-known ones, and those that people give to servers by hand."""
+"""Lower ports are well-known, or often assigned to servers by hand."""
 
 PORTS_TRIED_MAX = 10_000
 
@@ -21,9 +21,9 @@ _RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on, and that nobody was told of."""
+    """Return a port that is neither in use nor reserved, and reserve it."""
     for port in itertools.islice(_CANDIDATES, PORTS_TRIED_MAX):
-        if _is_bindable(port) and _promise(port):
+        if _is_bindable(port) and _reserve(port):
             return port
     raise OSError(f"none of {PORTS_TRIED_MAX} ports is free")
 
@@ -34,14 +34,14 @@ def ephemeral_port_min() -> int:
 
 
 def _candidates() -> Iterator[int]:
-    """Yield ports, those of another process at other times, for ever."""
+    """Cycle through the ports, starting at an offset that depends on the pid."""
     ports = range(PORT_MIN, max(ephemeral_port_min(), PORT_MIN + 1_000))
     begin = os.getpid() * 97 % len(ports)
     return itertools.cycle([*ports[begin:], *ports[:begin]])
 
 
 def _is_bindable(port: int) -> bool:
-    """Whether a server that insists on being alone could listen, on any address."""
+    """Whether the port can be bound on all addresses without SO_REUSEADDR."""
     with socket.socket() as listener:
         try:
             listener.bind(("", port))
@@ -50,8 +50,8 @@ def _is_bindable(port: int) -> bool:
     return True
 
 
-def _promise(port: int) -> bool:
-    """Hold the port's name until this process ends; False where it is held."""
+def _reserve(port: int) -> bool:
+    """Reserve the port until this process ends; False if it is already reserved."""
     name = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
         name.bind(f"\0loki-py-port-{port}")

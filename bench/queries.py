@@ -2,8 +2,8 @@
 
     queries.py --seed 7        print them
 
-Each has its LogQL, its twin in LogsQL for VictoriaLogs, and its meaning in terms of the
-workload's events, from which `reference.py` computes the right result.
+Each has its LogQL, its equivalent in LogsQL for VictoriaLogs, and its meaning in terms
+of the workload's events, from which `reference.py` computes the right result.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from bench.workload import HOUR_NS, NS_PER_S, Logs, Workload
 
 API = "/loki/api/v1/"
 STEPS = 288
-"""Of a range query: five minutes each over a day."""
+"""Steps per range query: five minutes each over a day."""
 ANY = pl.lit(True)
 LINE, STATUS, DURATION = pl.col("line"), pl.col("status"), pl.col("duration")
 IS_REQUEST = STATUS.is_not_null()
@@ -35,7 +35,7 @@ class Query:
         kind: "limit" stops at its limit; "scan" depends on all selected entries;
             "index" needs only label sets.
         selected: the entries that the stream selector and the time range select.
-        where: those of them that pass the pipeline.
+        where: the selected entries that pass the pipeline.
     """
 
     name: str
@@ -63,7 +63,7 @@ class Query:
         kind: str = "scan",
         route: str = "query_range",
     ) -> "Query":
-        """Return a query without a twin in LogsQL; by default over the whole time."""
+        """Return a query with no LogsQL equivalent; by default over the whole range."""
         times = times or (logs.start_ns, logs.end_ns)
         selected = streams & TIMESTAMP.is_between(*times, "left")
         return cls(name, kind, logql, "", reference, selected, where, *times, route)
@@ -96,7 +96,7 @@ class Expected:
 
 
 class _Scope:
-    """Makes queries about some streams and a time range.
+    """Builds queries over some streams and a time range.
 
     In a query, `$S` is the selector and `$step` the step; `$status` and so on are the
     names that the fields of the shape have in each language.

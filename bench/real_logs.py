@@ -23,7 +23,7 @@ GAP_NS_MAX = NS_PER_S
 SAMPLED_LINES = 5_000
 SHORT_ID_CHARACTERS = 12
 FIELD_VALUES_MAX = 50
-"""Of the JSON field that queries group by."""
+"""The maximum number of distinct values in the JSON field that queries group by."""
 NUMBER = r"\b(?P<n>[0-9]{2,3})\b"
 LABEL_NAME = "[a-z]+(_[a-z]+)*"
 ALL = '{service_name=~".+"}'
@@ -198,7 +198,7 @@ class RealLogs:
 
 
 def _records_of(file: Path) -> list[_Record]:
-    """Return the entries in order of time; end the program if the file is invalid."""
+    """Return the entries in order of time; exit if the file is invalid."""
     decoder, records, number = msgspec.json.Decoder(_Record, strict=False), [], 0
     try:
         with (lzma.open if file.suffix == ".xz" else open)(file, "rb") as lines:

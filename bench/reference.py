@@ -43,7 +43,7 @@ class Samples:
     """An aggregate for each group and step; the range is as long as the step.
 
     Attributes:
-        by: label of the result to column of the events.
+        by: maps each label of the result to a column of the events.
         value: aggregates the rows of a group; by default it counts them.
         summed_over: labels that the events do not determine; their series are added.
     """

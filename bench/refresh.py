@@ -1,11 +1,11 @@
-"""A dashboard over 24 hours: what it costs first, and refreshed with new lines.
+"""A 24-hour dashboard: the cost of its first load, and of refreshes with new lines.
 
     refresh.py                  ten panels over 720,000 lines
-    refresh.py --rounds 5       refreshed so often
-    refresh.py --url URL        a server that runs already
+    refresh.py --rounds 5       number of refreshes
+    refresh.py --url URL        against a running server
 
-Prints the milliseconds of each panel, and of all. Between two rounds the range of time
-moves on by a step, and lines arrive.
+Prints the milliseconds of each panel, and their total. Between two rounds the time
+range advances by one step, and new lines arrive.
 """
 
 import argparse
@@ -46,8 +46,8 @@ def hours_until(end_ns: int, lines_count: int) -> Iterator[list[Body]]:
         yield list(bodies_of(workload, protobuf=True))
 
 
-def asked_ms(client: QueryClient, end_ns: int) -> dict[str, float]:
-    """Ask for every panel once; return what each took."""
+def panel_times_ms(client: QueryClient, end_ns: int) -> dict[str, float]:
+    """Query every panel once; return the milliseconds of each."""
     span = {"start": str(end_ns - HOURS * 3_600 * NS_PER_S), "end": str(end_ns)}
     return {
         name: client.get(
@@ -78,14 +78,14 @@ def main() -> None:
             push_all(target, bodies, connections=1)
             client.post("/flush")
         client.get("/loki/api/v1/labels", {})
-        first = asked_ms(client, end_ns)
+        first = panel_times_ms(client, end_ns)
         report(bench="refresh", round=0, **_rounded(first))
         for number in range(1, args.rounds + 1):
             start_ns, end_ns = end_ns, end_ns + step_ns
             count = args.lines * STEP_S // (HOURS * 3_600)
             new = Workload(start_ns, end_ns, count, 100, count, seed=HOURS + number)
             push_all(target, list(bodies_of(new, protobuf=True)), connections=1)
-            again = asked_ms(client, end_ns)
+            again = panel_times_ms(client, end_ns)
             share = sum(again.values()) / sum(first.values())
             figures = {**_rounded(again), "of_first": round(share, 3), "must": 0.1}
             report(bench="refresh", round=number, **figures)

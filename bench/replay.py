@@ -3,10 +3,10 @@
     replay.py                 everything in the write-ahead log, nothing cut
     replay.py --as-shipped    with the default settings, which keep the log short
 
-Prints one JSON line. `replay_mb_per_s` is bytes of lines by `ready_s`, all the seconds
-from the start of the process until /ready says yes and every line can be asked for;
-`empty_start_s` of them a start with nothing to replay takes too. As after any kill of
-a process, but not of its machine, the system still has the files in memory.
+Prints one JSON line. `ready_s` is the time from the start of the process until /ready
+succeeds and every line can be queried; `replay_mb_per_s` is the size of the lines
+divided by it. `empty_start_s` is the time of a start with nothing to replay. The files
+are still in the page cache, as after any kill of a process without a reboot.
 """
 
 import argparse

@@ -1,13 +1,13 @@
-"""What many groups of rules cost beside normal load, and how late they are.
+"""The cost and evaluation delay of many rule groups under normal load.
 
     rules.py                     1,000 groups of 5 rules, each evaluated every minute
-    rules.py --groups 100        as many
+    rules.py --groups 100        number of groups
     rules.py --seconds 30        how long each part lasts
 
-The load is lines that are pushed at a steady rate, and a query a second. Its first part
-is without rules, its second with them, on one server. Three rules of a group have
-alerts, two record series; each looks at the streams of one app. Nobody receives
-anything. Prints JSON lines.
+The load is a steady rate of pushes and one query a second. The first part runs without
+rules, the second with them, on the same server. Each group has three alerting rules and
+two recording rules, over the streams of one app. No receiver of alerts or samples is
+configured. Prints JSON lines.
 """
 
 import argparse
@@ -36,7 +36,7 @@ DELAY = "loki_py_rule_group_last_delay_seconds"
 
 
 def group_of(number: int) -> RuleGroup:
-    """Return a group about one app."""
+    """Return a rule group over one app."""
     selector = f'{{app="app{number % APPS}"}}'
     errors = f"sum by (app) (rate({selector} |= `level=error` [5m]))"
     slow = f"sum by (app) (count_over_time({selector} | logfmt | took > 900 [1m]))"
@@ -53,14 +53,14 @@ def group_of(number: int) -> RuleGroup:
 
 
 class Load:
-    """Pushes lines and asks queries until told to end."""
+    """Pushes lines and sends queries until the context exits."""
 
     def __init__(self, port: int) -> None:
         self._port = port
-        self._ends = threading.Event()
+        self._stopped = threading.Event()
         self.pushes = 0
         self.query_ms: list[float] = []
-        self._threads = [threading.Thread(target=f) for f in (self._push, self._ask)]
+        self._threads = [threading.Thread(target=f) for f in (self._push, self._query)]
 
     def __enter__(self) -> Self:
         for thread in self._threads:
@@ -68,13 +68,13 @@ class Load:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._ends.set()
+        self._stopped.set()
         for thread in self._threads:
             thread.join()
 
     def _push(self) -> None:
         with Api(self._port) as api:
-            while not self._ends.wait(PAUSE_S):
+            while not self._stopped.wait(PAUSE_S):
                 now_ns = time.time_ns()
                 streams = [
                     (
@@ -88,9 +88,9 @@ class Load:
                 assert api.push(streams).status == 204
                 self.pushes += 1
 
-    def _ask(self) -> None:
+    def _query(self) -> None:
         with Api(self._port) as api:
-            while not self._ends.wait(1):
+            while not self._stopped.wait(1):
                 begin_s = time.perf_counter()
                 api.get(
                     "/loki/api/v1/query",
@@ -100,19 +100,23 @@ class Load:
 
 
 def delays(server: Server) -> list[float]:
-    """Return how late each group was the last time, in seconds."""
+    """Return the delay of each group's last evaluation, in seconds."""
     with Api(server.port) as api:
         lines = api.get("/metrics").text.splitlines()
     return [float(line.rpartition(" ")[2]) for line in lines if line.startswith(DELAY)]
 
 
 def measure(name: str, server: Server, load: Load, seconds: float) -> None:
-    """Print what the server costs meanwhile."""
-    begin_s, cpu_s, asked = time.monotonic(), cpu_s_of(server.pid), len(load.query_ms)
+    """Print the server's CPU use and delays over the next `seconds`."""
+    begin_s, cpu_s, queries_before = (
+        time.monotonic(),
+        cpu_s_of(server.pid),
+        len(load.query_ms),
+    )
     time.sleep(seconds)
     passed_s = time.monotonic() - begin_s
     late = sorted(delays(server)) or [0.0]
-    answers = sorted(load.query_ms[asked:])
+    latencies_ms = sorted(load.query_ms[queries_before:])
     with Api(server.port) as api:
         missed = api.metric("loki_prometheus_rule_group_iterations_missed_total")
         failed = api.metric("loki_prometheus_rule_evaluation_failures_total")
@@ -124,7 +128,7 @@ def measure(name: str, server: Server, load: Load, seconds: float) -> None:
         late_s_max=round(late[-1], 3),
         missed=int(missed),
         failed=int(failed),
-        query_ms_p50=round(answers[len(answers) // 2], 1),
+        query_ms_p50=round(latencies_ms[len(latencies_ms) // 2], 1),
     )
 
 

@@ -1,4 +1,4 @@
-"""A real server process: start it, stop it, kill it, and read what it costs.
+"""A real server process: start it, stop it, kill it, and read its resource use.
 
 Figures come from /proc and count the process and all its children.
 """
@@ -25,7 +25,7 @@ STOP_S_MAX = 60.0
 SETTLE_STEP_S = 0.5
 SETTLE_STEPS_MAX = 240
 
-# What benchmarks and tests push is neither new nor slow enough for the defaults.
+# Benchmarks and tests push older entries, and faster, than the default limits allow.
 UNLIMITED = {
     "limits_config.ingestion_rate_mb": "100000",
     "limits_config.ingestion_burst_size_mb": "100000",
@@ -40,13 +40,13 @@ UNLIMITED = {
 
 
 class Server:
-    """One `loki-py serve`, on a free port, below its own directory.
+    """One `loki-py serve`, on a free port, with its own data directory.
 
     Use it as a context manager; leaving it kills the process and removes the
     directory, unless the directory was given.
 
     Attributes:
-        prefix: what comes before the command, as `ip netns exec NAME` does.
+        prefix: arguments put before the command, such as `ip netns exec NAME`.
     """
 
     prefix: tuple[str, ...] = ()
@@ -83,7 +83,7 @@ class Server:
         return self.process.pid
 
     def start(self, *, ready_s_max: float = READY_S_MAX) -> float:
-        """Start it and return the seconds until /ready said yes."""
+        """Start it and return the seconds until /ready succeeded."""
         assert self.process is None
         settings = {
             "common.path_prefix": str(self.data),
@@ -121,9 +121,9 @@ class Server:
             time.sleep(0.01)
 
     def _lost_its_port(self, logged_bytes: int) -> bool:
-        """Whether what was logged since then says that a port was taken."""
-        said = self.log.read_bytes()[logged_bytes:]
-        return b"address already in use" in said or b"can not listen" in said
+        """Whether the log after offset `logged_bytes` reports a port conflict."""
+        logged = self.log.read_bytes()[logged_bytes:]
+        return b"address already in use" in logged or b"can not listen" in logged
 
     def stop(self) -> int:
         """SIGTERM, wait, and return the exit status."""
@@ -131,7 +131,7 @@ class Server:
         return self._reap()
 
     def kill(self) -> None:
-        """Kill -9, and wait until it is gone."""
+        """Kill -9, and wait for it to exit."""
         self.process.kill()
         self._reap()
 
@@ -183,7 +183,7 @@ def tree_of(pid: int) -> Iterator[int]:
 
 @contextlib.contextmanager
 def _unless_ended(one: int, root: int) -> Iterator[None]:
-    """Ignore that a child, such as the compactor's, ends while it is looked at."""
+    """Ignore errors from a child, such as the compactor's, that has just exited."""
     try:
         yield
     except OSError:
@@ -192,7 +192,7 @@ def _unless_ended(one: int, root: int) -> Iterator[None]:
 
 
 def cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds of the tree, with those of children that have ended."""
+    """Return the CPU seconds of the process tree, including exited children."""
     used_s = 0.0
     for one in tree_of(pid):
         with _unless_ended(one, pid):
@@ -203,7 +203,7 @@ def cpu_s_of(pid: int) -> float:
 
 
 def settled_cpu_s_of(pid: int) -> float:
-    """Return the CPU seconds once the process is idle; a start goes on after /ready."""
+    """Return the CPU seconds once the process is idle; startup outlasts /ready."""
     used_s = cpu_s_of(pid)
     for _ in range(SETTLE_STEPS_MAX):
         time.sleep(SETTLE_STEP_S)
@@ -214,8 +214,8 @@ def settled_cpu_s_of(pid: int) -> float:
 
 
 def cpu_ms_of(pid: int) -> float:
-    """Return the CPU milliseconds of the process alone, more exactly."""
-    clock = ~pid << 3 | 2  # as the kernel numbers the clocks of processes
+    """Return the CPU milliseconds of the process alone, from its precise CPU clock."""
+    clock = ~pid << 3 | 2  # the kernel's id for the CPU clock of a process
     return time.clock_gettime_ns(clock) / 1e6
 
 
@@ -235,10 +235,10 @@ def runnable_s_of(pid: int) -> dict[str, float]:
 
 
 def memory_of(pid: int) -> dict[str, float]:
-    """Return resident memory now and at its highest, in MiB.
+    """Return current and peak resident memory, in MiB.
 
-    Pages of memory-mapped files count as resident, though the system takes
-    them back when it needs them; `anonymous` is what it cannot take back.
+    Pages of memory-mapped files count as resident, though the kernel can reclaim them;
+    `anonymous` is the part that it cannot reclaim.
     """
     kib = {"VmRSS": 0, "VmHWM": 0, "RssAnon": 0}
     for one in tree_of(pid):
@@ -255,7 +255,7 @@ def memory_of(pid: int) -> dict[str, float]:
 
 
 def forget_highest_memory(pid: int) -> None:
-    """Let VmHWM start anew from what is resident now."""
+    """Reset VmHWM to the current resident size."""
     for one in tree_of(pid):
         with _unless_ended(one, pid):
             Path(f"/proc/{one}/clear_refs").write_text("5")

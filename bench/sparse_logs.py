@@ -1,7 +1,7 @@
 """Few lines over a long time, as a workload of `mixed.py`.
 
-Fifty streams log the lines of `generate.py` evenly. Over a month or a year, the time of
-a query is then mostly what its packs and chunks cost, and not its lines.
+Fifty streams log the lines of `generate.py` evenly. Over a month or a year, query time
+is then dominated by the overhead per pack and chunk, not by the lines.
 """
 
 from collections.abc import Iterator

@@ -64,7 +64,7 @@ class Store:
     def fill(
         self, form: str, bodies: Sequence[Path], flushes: int, *, phase: float = 0
     ) -> float:
-        """Push and flush in turns; return the CPU seconds.
+        """Push and flush alternately; return the CPU seconds.
 
         Args:
             phase: from 0 to 1; replicas with different phases flush at different times.
@@ -134,7 +134,7 @@ class Store:
         request(self.url + "/flush", b"", self._headers())
 
     def _await_disk(self) -> None:
-        """Wait for what a flush has left to the background."""
+        """Wait for the background work of a flush to finish."""
 
     def _compact(self) -> None:
         request(self.url + "/compactor/run?closed=true", b"", self._headers())
@@ -166,7 +166,7 @@ class Loki(Store):
 
 
 class VictoriaLogs(Store):
-    """It splits JSON lines into fields when they are pushed, so lines do not compare.
+    """Splits JSON lines into fields at ingestion, so lines cannot be compared.
 
     Results are checked by the sum of a column named `value`, or by their row count.
     """

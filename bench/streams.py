@@ -1,15 +1,14 @@
-"""Many streams: what a push, memory and a start cost when each log has its own.
+"""Many streams with few lines each: push CPU, memory and startup time.
 
     streams.py                        100,000 streams of 20 lines, 5,000 streams a body
     streams.py --streams 1000000 --lines 2
-    streams.py --streams 1000         the same number of lines, to compare with
+    streams.py --streams 1000         the same number of lines, as a baseline
 
-A body holds one line of each of its streams, as from agents that gather for a second,
-or `--lines-at-once`. Prints a JSON line for the pushes, one for the start after
-kill -9, which ends when /ready says yes, and one for a flush. Each time all lines are
-counted and one stream is asked for; a line each follows for queries over all streams,
-before and after the flush: CPU and time, and nothing is taken from results that were
-kept. fsync stays on.
+A body holds one line of each of its streams, as from agents that batch for a second, or
+`--lines-at-once` lines. Prints a JSON line for the pushes, one for the restart after
+kill -9, which ends when /ready succeeds, and one for a flush. After each, all lines are
+counted and one stream is queried. Queries over all streams run before and after the
+flush, without the result cache; each prints its CPU and time. fsync stays on.
 """
 
 import argparse
@@ -34,7 +33,7 @@ COUNTABLE = {"limits_config.max_chunks_per_query": "100000000"}
 """So that one query may count all lines of a million streams."""
 HOUR_NS = 3_600 * NS_PER_S
 ONE_ROUNDS = 9
-"""So many times a single stream is asked for."""
+"""How many times the query for a single stream is repeated."""
 QUERY_ROUNDS = 9
 QUERIES = {
     "count_by_app": (
@@ -53,14 +52,14 @@ QUERIES = {
 
 @dataclass(frozen=True)
 class Rounds:
-    """Bodies that give every stream a line, again and again.
+    """Push bodies that add lines to all streams, round after round.
 
     Attributes:
         streams_count: label sets.
         body_streams: streams of a body.
         lines_each: lines of each stream.
-        lines_at_once: those of them that a body has.
-        start_ns: of the first line; the last is an hour later at most.
+        lines_at_once: lines of each stream in one body.
+        start_ns: the timestamp of the first line; the last is at most an hour later.
     """
 
     streams_count: int
@@ -121,9 +120,9 @@ def pushed(server: Server, bodies: list[Body]) -> dict[str, object]:
 
 
 def checked(server: Server, rounds: Rounds) -> dict[str, float]:
-    """Return how long all lines take to count, and those of one stream to read.
+    """Return the time to count all lines, and to read the lines of one stream.
 
-    Raises: RuntimeError where the server has other lines than were pushed.
+    Raises: RuntimeError if the line counts differ from what was pushed.
     """
     client = QueryClient(Target.of(server.url))
     params = {
@@ -141,12 +140,14 @@ def checked(server: Server, rounds: Rounds) -> dict[str, float]:
         "end": str(rounds.start_ns + HOUR_NS),
         "limit": str(rounds.lines_each + 1),
     }
-    asked = [client.get("/loki/api/v1/query_range", params) for _ in range(ONE_ROUNDS)]
+    responses = [
+        client.get("/loki/api/v1/query_range", params) for _ in range(ONE_ROUNDS)
+    ]
     client.close()
-    found = summary_of(asked[-1][1]).lines
+    found = summary_of(responses[-1][1]).lines
     if found != rounds.lines_each:
         raise RuntimeError(f"{found} lines of a stream, not {rounds.lines_each}")
-    one_s = [seconds for seconds, _ in asked]
+    one_s = [seconds for seconds, _ in responses]
     return {
         "count_ms": round(count_s * 1000),
         "one_stream_first_ms": round(one_s[0] * 1000, 1),
@@ -187,7 +188,7 @@ def main() -> None:
     parser.add_argument("--body-streams", type=int, default=5_000)
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # and end the server
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
     rounds = Rounds(
         args.streams,
         min(args.body_streams, args.streams),

@@ -22,7 +22,7 @@ LOKI_STATES = {
     "s3": "s3",
     "s3_compacted": "s3",
 }
-"""With which state of Loki each of ours is compared; Loki always has one copy."""
+"""Maps each of our states to the Loki state it is compared with; Loki has one copy."""
 
 PRUNED = ("id_in_metadata", "errors_of_one_hour", "errors_of_one_service")
 NESTED = (

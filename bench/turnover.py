@@ -1,13 +1,13 @@
-"""Memory over an hour in which streams come and go, as containers do.
+"""Memory use over an hour of stream churn, as caused by short-lived containers.
 
     turnover.py                  3,000 live streams, a tenth of them new each minute
     turnover.py --minutes 5      shorter
-    turnover.py --minute-s 5     minutes of five seconds; `SETTINGS` are shortened alike
+    turnover.py --minute-s 5     minutes of five seconds; `AGES_S` are scaled to match
 
-Each live stream gets a line a second, and a dashboard's queries are asked beside.
-Block files, streams and results that nobody needs go within ten minutes by `SETTINGS`,
-so what the server holds is the same from then on. Prints a JSON line each minute, and
-one that compares the last ten minutes with those after the tenth.
+Each live stream gets a line a second, while a dashboard's queries run. With `AGES_S`
+and `SETTINGS`, unused block files, streams and results are dropped within ten minutes,
+so the server's state has a constant size from then on. Prints a JSON line each minute,
+and the means of the ten minutes after the tenth and of the last ten.
 """
 
 import argparse
@@ -26,7 +26,7 @@ from server import Server, cpu_s_of, memory_of
 
 NEW_A_MINUTE = 0.1
 SETTLED_MINUTES = 10
-"""After these, memory shall not grow."""
+"""Memory should not grow after this many minutes."""
 
 LIVE = "loki_ingester_memory_streams"
 AGES_S = {
@@ -49,19 +49,19 @@ QUERIES = (
 
 
 @dataclass(frozen=True)
-class Life:
-    """Which streams live when.
+class Churn:
+    """Which streams are active at what time.
 
     Attributes:
-        streams_count: that live at once.
-        minute_s: seconds of what counts as a minute.
+        streams_count: the number of streams that are active at the same time.
+        minute_s: the length of a simulated minute, in seconds.
     """
 
     streams_count: int
     minute_s: float
 
     def body(self, second: int) -> Body:
-        """Return a line of each stream that lives now."""
+        """Return a line of each stream that is active now."""
         count = self.streams_count
         first = int(second / self.minute_s * NEW_A_MINUTE * count)
         times = time.time_ns() + np.arange(count)
@@ -74,8 +74,8 @@ class Life:
         return Body(data, "application/json", count, sum(map(len, lines)))
 
 
-def ask(client: QueryClient, number: int, span_s: float) -> None:
-    """Ask one query of a dashboard about the last minutes."""
+def send_query(client: QueryClient, number: int, span_s: float) -> None:
+    """Send one dashboard query over the last `span_s` seconds."""
     path, query = QUERIES[number % len(QUERIES)]
     now_ns = time.time_ns()
     span = {"start": str(now_ns - int(span_s * NS_PER_S)), "end": str(now_ns)}
@@ -83,7 +83,7 @@ def ask(client: QueryClient, number: int, span_s: float) -> None:
 
 
 def streams_of(server: Server) -> int:
-    """Return how many streams the server knows."""
+    """Return the number of streams in the server's memory."""
     client = QueryClient(Target.of(server.url))
     _, text = client.get("/metrics", {})
     client.close()
@@ -96,20 +96,20 @@ def mean_of(samples: list[dict[str, float]]) -> dict[str, float]:
     return {key: round(statistics.mean(s[key] for s in samples), 1) for key in keys}
 
 
-def run(server: Server, life: Life, minutes: int) -> list[dict[str, float]]:
-    """Push and ask for so long; return the mean memory of each minute."""
+def run(server: Server, churn: Churn, minutes: int) -> list[dict[str, float]]:
+    """Push and query for `minutes`; return the mean memory of each minute."""
     client = QueryClient(Target.of(server.url), uses_cache=True)
     found: list[dict[str, float]] = []
     samples = []
     begin = time.monotonic()
     with Pusher(Target.of(server.url)) as pusher:
         for second in itertools.count():
-            pusher.push(life.body(second))
+            pusher.push(churn.body(second))
             if second % 5 == 4:
-                ask(client, second // 5, 10 * life.minute_s)
+                send_query(client, second // 5, 10 * churn.minute_s)
             samples.append(memory_of(server.pid))
             passed_s = time.monotonic() - begin
-            if passed_s >= (len(found) + 1) * life.minute_s:
+            if passed_s >= (len(found) + 1) * churn.minute_s:
                 found.append(mean_of(samples))
                 samples = []
                 extra = {"streams": streams_of(server), "cpu_s": cpu_s_of(server.pid)}
@@ -128,7 +128,7 @@ def main() -> None:
     parser.add_argument("--minute-s", type=float, default=60)
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
     args = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # and end the server
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # also stops the server
     ages = {
         key: f"{max(1, round(seconds * args.minute_s / 60))}s"
         for key, seconds in AGES_S.items()
@@ -136,7 +136,7 @@ def main() -> None:
     settings = {**ages, **SETTINGS, **dict(one.split("=", 1) for one in args.set)}
     with Server(settings) as server:
         server.start()
-        found = run(server, Life(args.streams, args.minute_s), args.minutes)
+        found = run(server, Churn(args.streams, args.minute_s), args.minutes)
     if len(found) <= SETTLED_MINUTES:
         return
     parts = {"settled": found[SETTLED_MINUTES:][:10], "last": found[-10:]}

@@ -1,4 +1,4 @@
-"""Queries about the lines of `generate.py`."""
+"""Queries over the lines of `generate.py`."""
 
 import json
 from dataclasses import dataclass
@@ -14,10 +14,10 @@ class Query:
     """One range query.
 
     Attributes:
-        name: in results.
+        name: identifies the query in the output.
         logql: the query; TRACE stands for the trace id that is looked for.
-        limit: of lines; None for metrics.
-        step_s: of metrics.
+        limit: the maximum number of lines; None for metric queries.
+        step_s: the step of metric queries.
     """
 
     name: str

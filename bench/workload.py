@@ -1,13 +1,13 @@
 """The mixed workload: one day of a cluster, the same bytes for the same seed.
 
-    workload.py --megabytes 1      print the lines, to look at
+    workload.py --megabytes 1      print sample lines
 
 48 services in about 290 streams of very different sizes log nested JSON, flat JSON,
 logfmt, access logs, plain text, and sentences with eight metadata fields. Each shape
 has its own namespace. A few lines of every service are not in its format.
 
 A frame has a row for each entry: `stream` (a position in `streams`), `timestamp_ns`
-(rising, unique), `line`, the columns of METADATA, and the event that the line was
+(ascending, unique), `line`, the columns of METADATA, and the event that the line was
 printed from. `queries.py` computes the right results from the events, without a parser.
 """
 
@@ -98,10 +98,10 @@ class Service:
 
 @dataclass(frozen=True)
 class Incident:
-    """A time in which some requests to a service, its pod or its route are slow.
+    """A period in which some requests to a service, its pod or its route are slow.
 
-    They also fail with `error`, or with the usual errors if that is empty, unless it is
-    None.
+    Unless `error` is None, they also fail: with `error`, or with the usual errors if it
+    is empty.
     """
 
     service: str
@@ -115,7 +115,7 @@ class Incident:
 
 
 class Logs(Protocol):
-    """Entries in [start_ns, end_ns); `metadata` has the frames' column of each name."""
+    """Entries in [start_ns, end_ns); `metadata` maps names to frame columns."""
 
     start_ns: int
     end_ns: int
