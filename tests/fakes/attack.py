@@ -1,4 +1,4 @@
-"""Ways to damage bytes; every reader of a format is attacked with all of them."""
+"""Ways to corrupt bytes; every reader of a format is tested with all of them."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def bit_flips(data, *, start=0, end=None, bits=ALL_BITS):
 
 
 def byte_flips(data, *, start=0, end=None):
-    """Yield (position, data with all bits of that byte turned) for [start, end)."""
+    """Yield (position, data with all bits of that byte flipped) for [start, end)."""
     for position in range(start, len(data) if end is None else end):
         changed = bytearray(data)
         changed[position] ^= 0xFF
@@ -36,7 +36,7 @@ def assert_cuts_are_noticed(data, read, error, *, start=0):
 
 
 def assert_flips_are_noticed(data, read, error, *, start=0, end=None):
-    """Assert that `read` raises `error` whichever bit of [start, end) is turned."""
+    """Assert that `read` raises `error` whichever bit of [start, end) is flipped."""
     for position, changed in bit_flips(data, start=start, end=end):
         if not _raises(error, read, changed):
             pytest.fail(f"a flip in byte {position} was not noticed")

@@ -21,7 +21,7 @@ class Bucket:
         self.serial = 0
 
     def flush(self, batch, tenant="t", replaces=(), **how):
-        """Write one pack and its index file; returns key and bytes of the latter."""
+        """Write one pack and its index file; return the index file's key and bytes."""
         self.serial += 1
         ulid = ulid_of(NOW, self.serial.to_bytes(10, "big"))
         batch, _ = sort_and_deduplicate(batch)

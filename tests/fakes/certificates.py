@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority, and who it vouches for."""
+"""A certificate authority for tests, and the certificates that it issues."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -9,7 +9,7 @@ from cryptography.x509.oid import NameOID
 
 
 class Authority:
-    """Signs certificates; files go below `folder`, by name."""
+    """Signs certificates and writes them to `folder`, each under its name."""
 
     def __init__(self, folder, name="authority"):
         self.folder = folder
@@ -20,7 +20,7 @@ class Authority:
         self.file.write_bytes(_pem(self.certificate))
 
     def issue(self, name, *, host="localhost", days=2):
-        """Return the files of a new certificate, good for some days, and of its key."""
+        """Return the paths of a new certificate, valid for `days`, and of its key."""
         key = ec.generate_private_key(ec.SECP256R1())
         signed = self._sign(host, key.public_key(), is_authority=False, days=days)
         files = self.folder / f"{name}.crt", self.folder / f"{name}.key"

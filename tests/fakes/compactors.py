@@ -31,7 +31,7 @@ CANCEL = HOUR
 
 
 def rows(hour, *, apps=3, count=5, extra=""):
-    """One line a second of each app, from so many hours after NOON on."""
+    """One line a second for each app, starting `hour` hours after NOON."""
     return [
         ({"app": f"app{app}"}, NOON + hour * HOUR + n * S, f"{app} {n}{extra}")
         for app in range(apps)
@@ -41,7 +41,7 @@ def rows(hour, *, apps=3, count=5, extra=""):
 
 @dataclass
 class SettableClock:
-    """Time passes by `advance`; `error_ns` makes the wall clock alone wrong."""
+    """`advance` moves both clocks; `error_ns` skews only the wall clock."""
 
     time_ns: int
     error_ns: int = 0
@@ -103,7 +103,7 @@ class World:
         self.set_limits()
         self.set_overrides()
         self.restart()
-        self.compactor.tools.policy.holds.update()  # it has been running
+        self.compactor.tools.policy.holds.update()  # as if it had run before
         self.restart()
 
     def restart(self, *, is_enabled=True, **options):
@@ -178,7 +178,7 @@ class World:
         return [*await self.run(), *await self.run(after=DELAY)]
 
     async def rows(self, tenant="t"):
-        """The rows in live packs, each once; nothing is hidden as queries would."""
+        """The rows in live packs, deduplicated; tombstones are not applied."""
         return await rows_stored(self.store, now_ns=self.clock.now_ns(), tenant=tenant)
 
     def objects(self, kind="", tenant="t"):

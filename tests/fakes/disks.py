@@ -1,4 +1,4 @@
-"""A disk that does what a test tells it to: fails, stalls, takes half."""
+"""A disk with injectable faults: errors, stalls and short writes."""
 
 import errno
 import os
@@ -8,13 +8,13 @@ from loki_py.ingester.wal.segment_file import Disk
 
 
 class FakeDisk:
-    """Writes to the real one until told otherwise.
+    """Writes to the real disk unless a fault is set.
 
     Attributes:
         sync_error, write_error: raised by the next calls while they are set.
-        taken_max: bytes that one write takes before `write_error`, or at all.
-        gate: syncs wait for it.
-        syncs: how many succeeded.
+        taken_max: the most bytes that one write stores; `write_error` is raised after.
+        gate: syncs block until this event is set.
+        syncs: the number of successful syncs.
     """
 
     def __init__(self):

@@ -1,4 +1,4 @@
-"""Entry batches made from rows that a person can read, and back."""
+"""Convert between entry batches and readable rows."""
 
 import numpy as np
 import pyarrow as pa
@@ -31,7 +31,7 @@ def batch_of(rows, *, streams=None):
 
 
 def selected(batch, scan):
-    """Return bool[n]: what of the batch a scan asks for, row by row."""
+    """Return bool[n]: whether each row of the batch matches the scan."""
     wanted = np.array([selects(scan.matchers, labels) for labels in batch.streams])
     is_in_time = (batch.timestamp_ns >= scan.start_ns) & (
         batch.timestamp_ns < scan.end_ns
@@ -40,7 +40,7 @@ def selected(batch, scan):
 
 
 def rows_of(batch):
-    """Return what `batch_of` takes; absent metadata is left out."""
+    """Return the rows in the form that `batch_of` accepts, without absent metadata."""
     metadata = {name: values.to_pylist() for name, values in batch.metadata.items()}
     n = len(batch)
     lines = [None] * n if batch.line is None else batch.line.to_pylist()
@@ -62,7 +62,7 @@ def rows_of(batch):
 
 
 def file_order(row):
-    """Return what rows of `rows_of` are sorted by in files."""
+    """Return the key by which files sort a row of `rows_of`."""
     labels = LabelSet.of(row[0])
     return labels.fingerprint, labels.text, row[1]
 

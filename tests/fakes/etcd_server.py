@@ -29,7 +29,7 @@ class EtcdServer(Program):
         return f"127.0.0.1:{self.port}"
 
     def start(self) -> None:
-        """Start it; a first start may choose other ports, a later one does not."""
+        """Start the member; only its first start may switch to other ports."""
         is_first = not (self._folder / "data").exists()
         self._process = start_listening(
             self._command, move=self._move if is_first else None

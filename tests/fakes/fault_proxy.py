@@ -1,4 +1,4 @@
-"""A byte-forwarding proxy that breaks what passes it, as it is told."""
+"""A TCP proxy that injects faults into the HTTP requests passing through it."""
 
 import socket
 import threading
@@ -12,14 +12,14 @@ ERROR_503 = b"HTTP/1.1 503 Busy\r\nContent-Length: 0\r\nConnection: close\r\n\r\
 
 @dataclass
 class Faults:
-    """What happens to the next connections; change it at any time.
+    """The faults to inject; may be changed at any time.
 
     Attributes:
-        fate: given the number of the request and its first bytes, one of "",
-            "503", "stall" (nothing is answered), "cut" (half an answer, then the
-            end), "lost" (the other side does it; its answer is dropped).
-        delay_s: before each piece of an answer.
-        rewrite: what answers become.
+        fate: given the number of a request and its first bytes, returns "" (no fault),
+            "503", "stall" (no response), "cut" (half the response, then a close) or
+            "lost" (the server executes the request, but its response is dropped).
+        delay_s: the delay before each chunk of a response.
+        rewrite: transforms each chunk of a response.
     """
 
     fate: Callable[[int, bytes], str] = lambda _number, _first: ""
@@ -30,10 +30,10 @@ class Faults:
 
 
 class FaultProxy:
-    """Listens on `port`, forwards to `target_port`; one fate for one request.
+    """Listens on `port`, forwards to `target_port`; picks a fault for each request.
 
-    A request is what a client sends after it was answered last; so connections
-    may be kept and each request on them meets its own fate.
+    A request starts with the first bytes that a client sends after a response, so each
+    request on a keep-alive connection gets its own fault.
     """
 
     def __init__(self, target_port: int) -> None:
@@ -104,15 +104,15 @@ class _Connection:
     def __init__(self, proxy, client, server) -> None:
         self.proxy, self.client, self.server = proxy, client, server
         self.fate = ""
-        self.answered = True
+        self.has_responded = True
         self.ends = 0
         self.lock = threading.Lock()
 
     def upstream(self) -> None:
         try:
             while data := self.client.recv(CHUNK_BYTES):
-                if self.answered:
-                    self.answered = False
+                if self.has_responded:
+                    self.has_responded = False
                     self.fate = self.proxy.next_fate(data)
                 if self.fate == "503":
                     self.client.sendall(ERROR_503)
@@ -130,7 +130,7 @@ class _Connection:
                 if data.startswith(b"HTTP/1.1 100"):
                     self.client.sendall(data)
                     continue
-                fate, self.answered = self.fate, True
+                fate, self.has_responded = self.fate, True
                 if fate == "lost":
                     break
                 if fate == "cut":

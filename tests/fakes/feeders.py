@@ -1,4 +1,4 @@
-"""What feeders are tested with: events, and a MinIO that sends them."""
+"""Test helpers for the feeder: S3 events, and a MinIO that sends them."""
 
 import json
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Packs and index files as flushes write them, and all that a store then holds."""
+"""Write packs and index files as a flush does, and read all stored rows back."""
 
 import io
 
@@ -15,7 +15,7 @@ from loki_py.querier.sources.packs import StoreReader
 
 
 def flush(store, rows, *, now_ns, tenant="t", writer="i-0", **how):
-    """Write a pack of rows as `batch_of` takes them; return the index file's key."""
+    """Write `batch_of` rows as a pack; return the key of its index file."""
     serial = sum(1 for _ in store.list("")) + 1
     ulid = ulid_of(now_ns, serial.to_bytes(10, "big"))
     batch, _ = sort_and_deduplicate(batch_of(rows))

@@ -1,4 +1,4 @@
-"""A wire that can be cut: forwards bytes from a port of its own to another."""
+"""A TCP forwarder whose connections can be cut."""
 
 import asyncio
 import contextlib

@@ -20,7 +20,7 @@ class Recorded(BatchFragment):
 
 @dataclass(frozen=True, slots=True)
 class OfPeer(Recorded, PeerFragment):
-    """The same in another process."""
+    """A `Recorded` fragment that belongs to a peer process."""
 
     has_our_hash: bool = True
     call_key = None

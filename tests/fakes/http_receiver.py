@@ -1,4 +1,4 @@
-"""A server that takes requests as Alertmanager and Prometheus do, and fails as told."""
+"""A fake Alertmanager or Prometheus that records requests and can return errors."""
 
 import ssl
 import threading
@@ -12,7 +12,7 @@ from typing import Self
 
 @dataclass(frozen=True)
 class Taken:
-    """A request, and how it was answered."""
+    """A received request, and the status of its response."""
 
     path: str
     headers: Mapping[str, str]
@@ -22,15 +22,15 @@ class Taken:
 
 @dataclass
 class HttpReceiver:
-    """Answers on a port of loopback, until it is left.
+    """Serves on a loopback port until the context exits.
 
     Attributes:
-        statuses: of the next answers; afterwards it is 204.
+        statuses: status codes for the next responses; afterwards the default is 204.
         refuses: returns whether a body gets a 400.
-        headers: of every answer.
-        answer: the body of answers other than 204.
-        port: 0 for any.
-        certificate: its file and that of the key; None for plain HTTP.
+        headers: added to every response.
+        answer: the body of responses other than 204.
+        port: 0 for any free port.
+        certificate: the certificate and key files; None for plain HTTP.
     """
 
     statuses: list[int] = field(default_factory=list)
@@ -43,18 +43,18 @@ class HttpReceiver:
 
     def __enter__(self) -> Self:
         receiver = self
-        self._goes_on = threading.Event()
-        self._goes_on.set()
+        self._unblocked = threading.Event()
+        self._unblocked.set()
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
 
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
-                receiver._goes_on.wait(60)
+                receiver._unblocked.wait(60)
                 status = receiver._status_of(body)
-                told = dict(self.headers.items())
-                receiver.taken.append(Taken(self.path, told, body, status))
+                headers = dict(self.headers.items())
+                receiver.taken.append(Taken(self.path, headers, body, status))
                 self.send_response(status)
                 answer = b"" if status == 204 else receiver.answer
                 for header in receiver.headers.items():
@@ -79,7 +79,7 @@ class HttpReceiver:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._goes_on.set()
+        self._unblocked.set()
         self._server.shutdown()
         self._server.server_close()
 
@@ -89,14 +89,14 @@ class HttpReceiver:
         return f"{scheme}://127.0.0.1:{self.port}"
 
     def hang(self) -> None:
-        """Answer nothing until told to go on."""
-        self._goes_on.clear()
+        """Hold back all responses until `go_on` is called."""
+        self._unblocked.clear()
 
     def go_on(self) -> None:
-        self._goes_on.set()
+        self._unblocked.set()
 
     def bodies(self) -> list[bytes]:
-        """Return what was taken."""
+        """Return the bodies of the accepted requests."""
         return [each.body for each in self.taken if each.status < 300]
 
     def _status_of(self, body: bytes) -> int:

@@ -1,4 +1,4 @@
-"""Ingesters made for tests: they keep what they are given, or fail as told."""
+"""Fake ingesters that store pushes in memory, or fail on demand."""
 
 import asyncio
 
@@ -42,7 +42,7 @@ def rows_of(batch):
 
 
 class FakeIngester:
-    """Keeps batches in memory. `error` is raised, `hangs` waits for ever."""
+    """Stores batches in memory. Calls raise `error` if set, or block if `hangs`."""
 
     def __init__(self, origin="head"):
         self.origin = origin
@@ -63,18 +63,18 @@ class FakeIngester:
         return tail
 
     async def push(self, tenant, batch):
-        await self._trouble()
+        await self._inject_fault()
         self.batches.append((tenant, batch))
         return self.answer
 
     async def take_over(self, tenant, batch):
-        await self._trouble()
+        await self._inject_fault()
         self.taken_over.append((tenant, batch))
         return self.answer
 
     async def select(self, tenant, scan):
-        await self._trouble()
-        units = []
+        await self._inject_fault()
+        fragments = []
         for number, (owner, batch) in enumerate(self.batches):
             wanted = np.array([selects(scan.matchers, s) for s in batch.streams])
             mask = wanted[batch.stream]
@@ -82,17 +82,17 @@ class FakeIngester:
             mask &= batch.timestamp_ns < scan.end_ns
             if owner == tenant and mask.any():
                 rows = batch.take(np.flatnonzero(mask))
-                units.append(BatchFragment(rows, origin=f"{self.origin}/{number}"))
+                fragments.append(BatchFragment(rows, origin=f"{self.origin}/{number}"))
         return Selection(
-            units,
+            fragments,
             self.packs_covered,
-            len(units),
+            len(fragments),
             self.missing,
             skipped=self.skipped,
         )
 
     async def series(self, tenant, matchers, *, start_ns, end_ns):
-        await self._trouble()
+        await self._inject_fault()
         found = [
             labels
             for owner, batch in self.batches
@@ -102,14 +102,14 @@ class FakeIngester:
         return WithWarnings(found, self.missing)
 
     async def flush(self):
-        await self._trouble()
+        await self._inject_fault()
         self.flushed += 1
 
     def held(self, tenant):
         own = [rows_of(b) for owner, b in self.batches if owner == tenant]
         return sorted(row for rows in own for row in rows)
 
-    async def _trouble(self):
+    async def _inject_fault(self):
         if self.hangs:
             await asyncio.Event().wait()
         if self.error is not None:
@@ -117,7 +117,7 @@ class FakeIngester:
 
 
 class FakeTail:
-    """Follows a FakeIngester: what tests `bring` arrives."""
+    """A tail of a FakeIngester; it delivers the batches passed to `bring`."""
 
     def __init__(self, ingester, tenant, matchers):
         self.asked = (tenant, tuple(matchers))
@@ -126,13 +126,13 @@ class FakeTail:
         self._queue = asyncio.Queue()
 
     async def begun(self):
-        await self._ingester._trouble()
+        await self._ingester._inject_fault()
 
     async def arrivals(self):
-        came = await self._queue.get()
-        if isinstance(came, Exception):
-            raise came
-        return came
+        item = await self._queue.get()
+        if isinstance(item, Exception):
+            raise item
+        return item
 
     def close(self):
         self.closed = True
@@ -146,5 +146,5 @@ class FakeTail:
 
 def read_all(selection, columns, stats):
     """Return all rows of a selection as `rows_of` does."""
-    found = [rows_of(unit.read(columns, stats)) for unit in selection.fragments]
+    found = [rows_of(fragment.read(columns, stats)) for fragment in selection.fragments]
     return sorted(row for rows in found for row in rows)

@@ -1,4 +1,4 @@
-"""As much of Kubernetes' API as a stopping ingester uses: the scale of StatefulSets."""
+"""The part of the Kubernetes API that a stopping ingester uses: StatefulSet scale."""
 
 import json
 import re

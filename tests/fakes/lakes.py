@@ -56,7 +56,7 @@ def lines_of(table):
 
 
 def entries_of(count=3_000):
-    """Three services across midnight; `status` is a field here and metadata there."""
+    """Three services across midnight; `status` is a field, in one also metadata."""
     for n in range(count):
         service = ("cart", "checkout", "search")[n % 3]
         level = ("info", "info", "warn", "info", "error")[n % 5]
@@ -145,7 +145,7 @@ def frame_counts(frame: pl.DataFrame):
 
 
 def counts_of(rows):
-    """Of rows of service, level, hour and count."""
+    """Convert rows of (service, level, hour, count) to a mapping of counts."""
     return {(service, level, int(hour)): int(n) for service, level, hour, n in rows}
 
 

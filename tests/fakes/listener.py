@@ -1,4 +1,4 @@
-"""Routes with the front of a listener, and nothing else of a process."""
+"""Routes behind a `Front`, without the rest of a server process."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The engine over batches in memory, answering in plain Python values."""
+"""Run the LogQL engine over batches in memory; return plain Python values."""
 
 from itertools import pairwise
 
@@ -11,35 +11,35 @@ from loki_py.scan.fragments import BatchFragment
 
 
 def fragment_source_of(batches):
-    """Return the function that finds the units of a scan in the batches."""
+    """Return the function that finds the fragments of a scan in the batches."""
 
     def find(scan):
-        units = []
+        fragments = []
         for one in batches:
             wanted = np.array([selects(scan.matchers, s) for s in one.streams])
             times = one.timestamp_ns
             inside = (times >= scan.start_ns) & (times < scan.end_ns)
             part = one.filter(wanted[one.stream] & inside)
             if len(part):
-                units.append(BatchFragment(part))
+                fragments.append(BatchFragment(part))
         if scan.newest_first:
-            return sorted(units, key=lambda unit: unit.max_ns)[::-1]
-        return sorted(units, key=lambda unit: unit.min_ns)
+            return sorted(fragments, key=lambda fragment: fragment.max_ns)[::-1]
+        return sorted(fragments, key=lambda fragment: fragment.min_ns)
 
     return find
 
 
-def engine_result(question, batches):
-    """Return the engine's answer in the shape of the naive one."""
+def engine_result(case, batches):
+    """Return the engine's result in the same shape as the naive evaluator's."""
     plan = plan_of(
-        question.expr,
-        start_ns=question.start_ns,
-        end_ns=question.end_ns,
-        step_ns=question.step_ns,
-        limit=question.limit,
-        forward=question.forward,
-        interval_ns=question.interval_ns,
-        instant=question.instant,
+        case.expr,
+        start_ns=case.start_ns,
+        end_ns=case.end_ns,
+        step_ns=case.step_ns,
+        limit=case.limit,
+        forward=case.forward,
+        interval_ns=case.interval_ns,
+        instant=case.instant,
     )
     data = run(plan, fragment_source_of(batches)).data
     match data:
@@ -57,10 +57,10 @@ def engine_result(question, batches):
             return {
                 labels: {
                     when: float(value)
-                    for when, value, there in zip(
+                    for when, value, is_present in zip(
                         times, data.values[i], data.present[i], strict=True
                     )
-                    if there
+                    if is_present
                 }
                 for i, labels in enumerate(data.labels)
             }

@@ -1,4 +1,4 @@
-"""Scripts of LogQL: entries, queries and their answers, as a user would write them.
+"""LogQL test scripts: entries, queries and expected results in a readable format.
 
     # A line filter keeps lines that contain the text.
     load {app="api"}
@@ -8,9 +8,9 @@
     ----
     {app="api", id="7"} 10s GET /login 500
 
-`query` asks for all lines, oldest first; `at 60s` evaluates at one time;
-`from 0s to 60s by 30s` over a range. `(name=value, …)` is structured metadata,
-`␛` the escape character. A refused query answers `error: …`.
+`query` returns all lines, oldest first; `at 60s` is an instant query;
+`from 0s to 60s by 30s` is a range query. `(name=value, …)` is structured metadata,
+`␛` the escape character. The result of a rejected query is `error: …`.
 """
 
 import re
@@ -22,13 +22,13 @@ from loki_py.logql.parser import parse
 
 SECOND_NS = 1_000_000_000
 LOADED = re.compile(r"\s+([0-9.]+)s(?: \(([^)]*)\))?(?: (.*))?")
-ASKED = re.compile(
+QUERY_COMMAND = re.compile(
     r"(query|at ([0-9]+)s|from ([0-9]+)s to ([0-9]+)s by ([0-9]+)s) (.*)", re.DOTALL
 )
 
 
 def cases_of(text):
-    """Yield (entries so far, how, query, expected lines) of each question."""
+    """Yield (entries so far, time arguments, query, expected lines) for each query."""
     entries = []
     for block in re.split(r"\n\n+", text.strip()):
         lines = [line for line in block.split("\n") if not line.startswith("#")]
@@ -37,11 +37,11 @@ def cases_of(text):
         if lines[0].startswith("load "):
             entries += loaded(lines)
             continue
-        question, _, answer = "\n".join(lines).partition("\n----\n")
-        asked = ASKED.fullmatch(question)
-        assert asked is not None, question
-        numbers = [int(one) * SECOND_NS for one in asked.groups()[1:5] if one]
-        yield list(entries), numbers, asked[6], answer.split("\n")
+        command, _, expected = "\n".join(lines).partition("\n----\n")
+        parsed = QUERY_COMMAND.fullmatch(command)
+        assert parsed is not None, command
+        numbers = [int(one) * SECOND_NS for one in parsed.groups()[1:5] if one]
+        yield list(entries), numbers, parsed[6], expected.split("\n")
 
 
 def loaded(lines):
@@ -54,12 +54,12 @@ def loaded(lines):
         yield Entry(stream, int(float(seconds) * SECOND_NS), text, dict(pairs))
 
 
-def shown(answer):
-    """Return an answer's lines."""
-    if isinstance(answer, float):
-        return [print_float(answer)]
+def shown(result):
+    """Format a result as the lines of a script."""
+    if isinstance(result, float):
+        return [print_float(result)]
     found = []
-    for labels, value in answer.items():
+    for labels, value in result.items():
         name = escaped("{" + ", ".join(f'{n}="{v}"' for n, v in labels) + "}")
         if isinstance(value, float):
             found.append(f"{name} {rounded(value)}")
@@ -85,13 +85,13 @@ def escaped(line):
     return line.replace("\x1b", "␛").replace("\n", "␤")
 
 
-def leaf_spec_of(numbers, query, question):
-    """Return the Question of a script's query."""
+def leaf_spec_of(numbers, query, new_case):
+    """Return the `QueryCase` of a script's query, built with `new_case`."""
     expr = parse(query)
     match numbers:
         case []:
-            return question(expr, 0, 1000 * SECOND_NS, forward=True)
+            return new_case(expr, 0, 1000 * SECOND_NS, forward=True)
         case [when]:
-            return question(expr, when, when, instant=True)
+            return new_case(expr, when, when, instant=True)
         case [start, end, step]:
-            return question(expr, start, end, step)
+            return new_case(expr, start, end, step)

@@ -1,4 +1,4 @@
-"""Buckets that Loki wrote, and its answers."""
+"""Buckets that Loki wrote, and the entries that Loki returned from them."""
 
 import gzip
 import json
@@ -10,7 +10,7 @@ NAMES = sorted(path.name.removesuffix(".tar.gz") for path in FOLDER.glob("*.tar.
 
 
 def unpacked(name, folder):
-    """Return the directory that has `index/`."""
+    """Extract a bucket; return the directory that contains `index/`."""
     with tarfile.open(FOLDER / f"{name}.tar.gz") as archive:
         archive.extractall(folder, filter="data")
     return next(folder.rglob("index")).parent

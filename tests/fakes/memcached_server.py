@@ -9,7 +9,7 @@ from bench.ports import free_port
 
 
 class MemcachedServer(Program):
-    """One server; what it holds ends with `kill`."""
+    """One server; `kill` loses its contents."""
 
     def __init__(self) -> None:
         self.port = free_port()

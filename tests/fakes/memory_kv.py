@@ -32,10 +32,9 @@ class _Lease:
 class MemoryKv:
     """A `KvStore` that lives as long as the process.
 
-    Leases run out when the clock says so and the next verb, or
-    `expire_leases`, looks. Setting `is_reachable` to False makes every verb and
-    every watch raise KvUnavailable until it is set again: the store is away,
-    and keeps what it has. With `is_full` it refuses puts.
+    Leases expire by the clock, checked on each call and by `expire_leases`. While
+    `is_reachable` is False, every call and every watch raises KvUnavailable, but the
+    data is retained. While `is_full` is set, puts are rejected.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -53,7 +52,7 @@ class MemoryKv:
 
     @property
     def is_reachable(self) -> bool:
-        """Whether the store answers."""
+        """Whether the store responds."""
         return self._is_reachable
 
     @is_reachable.setter
@@ -62,8 +61,8 @@ class MemoryKv:
         self._wake()
 
     async def read(self, prefix: str) -> KvListing:
-        """Return the entries of this moment."""
-        await self._answer()
+        """Return the current entries under the prefix."""
+        await self._round_trip()
         found = {k: e for k, e in self._entries.items() if k.startswith(prefix)}
         return KvListing(self._revision, found)
 
@@ -74,8 +73,8 @@ class MemoryKv:
         lease: int = 0,
         expected: Mapping[str, int] | None = None,
     ) -> int:
-        """Put all or none."""
-        await self._answer()
+        """Apply all puts atomically."""
+        await self._round_trip()
         if self.is_full and any(value is not None for value in puts.values()):
             raise KvUnavailable("database space exceeded")
         for key, revision in (expected or {}).items():
@@ -101,14 +100,14 @@ class MemoryKv:
         return self._revision
 
     async def delete(self, key: str) -> bool:
-        """Forget a key."""
-        await self._answer()
+        """Delete a key."""
+        await self._round_trip()
         return self._remove([key])
 
     async def watch(
         self, prefix: str, *, after_revision: int
     ) -> AsyncGenerator[Sequence[KvChange], None]:
-        """Yield from the history, then as changes come."""
+        """Yield past changes from the history, then new ones as they happen."""
         wakeup = asyncio.Event()
         self._wakeups[wakeup] = prefix
         try:
@@ -137,7 +136,7 @@ class MemoryKv:
 
     async def grant(self, ttl_s: int) -> int:
         """Return a lease number never used before."""
-        await self._answer()
+        await self._round_trip()
         self._lease_last += 1
         ttl_ns = ttl_s * NS_PER_S
         ends_ns = self._clock.monotonic_ns() + ttl_ns
@@ -145,8 +144,8 @@ class MemoryKv:
         return self._lease_last
 
     async def keep_alive(self, lease: int) -> None:
-        """Move the lease's end."""
-        await self._answer()
+        """Renew the lease."""
+        await self._round_trip()
         found = self._leases.get(lease)
         if found is None:
             raise LeaseGone(f"lease {lease:x} is gone")
@@ -157,7 +156,7 @@ class MemoryKv:
         self.is_reachable = False
 
     def expire_leases(self) -> None:
-        """Remove what belongs to leases that have run out."""
+        """Remove expired leases and their keys."""
         now_ns = self._clock.monotonic_ns()
         ended = {n for n, lease in self._leases.items() if lease.ends_ns <= now_ns}
         for lease in ended:
@@ -165,7 +164,7 @@ class MemoryKv:
         self._remove([key for key, n in self._lease_of.items() if n in ended])
 
     def snapshot(self):
-        """Return what `restore` takes."""
+        """Return a copy of the state, for `restore`."""
         state = self._revision, self._entries, self._lease_of, self._leases
         return copy.deepcopy(state)
 
@@ -178,12 +177,12 @@ class MemoryKv:
         self.compact()
 
     def compact(self) -> None:
-        """Forget the history."""
+        """Discard the history."""
         self._history.clear()
         self._compacted = self._revision
 
-    async def _answer(self) -> None:
-        """Let others run, as every call of a real store does."""
+    async def _round_trip(self) -> None:
+        """Yield to the event loop, as every call to a real store does."""
         await asyncio.sleep(0)
         self._check_reachable()
 
@@ -193,14 +192,14 @@ class MemoryKv:
         self.expire_leases()
 
     def _remove(self, keys: Sequence[str]) -> bool:
-        there = [key for key in keys if key in self._entries]
-        if not there:
+        existing = [key for key in keys if key in self._entries]
+        if not existing:
             return False
         self._revision += 1
-        for key in there:
+        for key in existing:
             self._lease_of.pop(key, None)
             self._change(key, None)
-        self._wake(there)
+        self._wake(existing)
         return True
 
     def _change(self, key: str, entry: KvEntry | None) -> None:

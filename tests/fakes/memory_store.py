@@ -20,14 +20,14 @@ class MemoryStore:
         self._objects: dict[str, bytes] = {}
 
     def put(self, key: str, source: bytes | Path) -> None:
-        """Keep the bytes, or the bytes of the file."""
+        """Store the bytes, or the contents of the file."""
         check_key(key)
         data = source.read_bytes() if isinstance(source, Path) else source
         with self._lock:
             self._objects[key] = data
 
     def get(self, key: str) -> bytes:
-        """Return the object itself."""
+        """Return the stored bytes, without copying."""
         check_key(key)
         try:
             return self._objects[key]
@@ -39,19 +39,19 @@ class MemoryStore:
         return pa.BufferReader(self.get(key))
 
     def list(self, prefix: str) -> Iterator[str]:
-        """Yield the keys of one moment."""
+        """Yield a sorted snapshot of the keys under the prefix."""
         check_prefix(prefix)
         with self._lock:
             keys = sorted(key for key in self._objects if key.startswith(prefix))
         yield from keys
 
     def folders(self, prefix: str) -> Iterator[str]:
-        """Yield those of one moment."""
+        """Yield a sorted snapshot of the folders directly under the prefix."""
         below = (key.removeprefix(prefix) for key in self.list(prefix))
         yield from sorted({key.partition("/")[0] for key in below if "/" in key})
 
     def delete(self, key: str) -> None:
-        """Forget the object."""
+        """Delete the object, if it exists."""
         check_key(key)
         with self._lock:
             self._objects.pop(key, None)

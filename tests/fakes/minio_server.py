@@ -1,4 +1,4 @@
-"""A real MinIO on loopback, without console, update checks or calls home."""
+"""A real MinIO on loopback, without console, update checks or telemetry."""
 
 import http.client
 import time

@@ -1,8 +1,8 @@
 """A clock that a test moves, for running Python processes and their children.
 
-Only `time.time_ns` and `time.monotonic_ns` follow it, which the store's clock calls.
-Timers of asyncio, deadlines of gRPC and signatures of S3 requests keep the machine's
-time, so it can be years off. `skewed_clock.py` shifts the time of a whole process.
+It affects only `time.time_ns` and `time.monotonic_ns`, which the store's clock calls.
+asyncio timers, gRPC deadlines and S3 request signatures use the real time, so this
+clock can be years off. `skewed_clock.py` shifts the time of a whole process.
 """
 
 import struct
@@ -33,7 +33,7 @@ class MovedClock:
 
     @property
     def prefix(self) -> tuple[str, ...]:
-        """What to put before a command."""
+        """The command prefix that makes a process use this clock."""
         return ("env", f"PYTHONPATH={self._folder}")
 
     def now_ns(self) -> int:

@@ -1,7 +1,7 @@
 """Network namespaces of Linux: one for each process, with links that can be cut.
 
-Each has two links: an outer one to whoever tests, and one to the peers, over a
-bridge that nobody else is on. Needs root and iproute2.
+Each has two links: an outer one to the test process, and one to the peers over a
+private bridge. Needs root and iproute2.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ TAG = f"lp{os.getpid() % 10_000}"
 
 
 class NotPossible(Exception):
-    """The machine does not allow it; says why."""
+    """Namespaces cannot be created on this machine; the message says why."""
 
 
 class Namespaces:
@@ -26,27 +26,27 @@ class Namespaces:
         self._undo = contextlib.ExitStack()
 
     def prefix(self, number: int) -> tuple[str, ...]:
-        """Return what runs a command in a namespace."""
+        """Return the command prefix that runs a program in a namespace."""
         return ("ip", "netns", "exec", f"{TAG}n{number}")
 
     def outside(self, number: int) -> str:
-        """Return the address at which a namespace reaches who tests."""
+        """Return the address at which a namespace reaches the test process."""
         return f"10.{SUBNET}.{number}.1"
 
     def inside(self, number: int) -> str:
-        """Return the address at which who tests reaches a namespace."""
+        """Return the address at which the test process reaches a namespace."""
         return f"10.{SUBNET}.{number}.2"
 
     def among_peers(self, number: int) -> str:
-        """Return the address of a namespace for the others."""
+        """Return the address at which its peers reach a namespace."""
         return f"10.{SUBNET}.255.{number + 1}"
 
     def cut(self, number: int) -> None:
-        """Take down the link of one to all of its peers."""
+        """Take down the link between a namespace and all of its peers."""
         _ip("link", "set", f"{TAG}p{number}", "down")
 
     def heal(self, number: int) -> None:
-        """Take it up again."""
+        """Bring the link to the peers back up."""
         _ip("link", "set", f"{TAG}p{number}", "up")
 
     def __enter__(self) -> Self:
@@ -70,7 +70,7 @@ class Namespaces:
         for number in range(self._count):
             space = f"{TAG}n{number}"
             _ip("netns", "add", space)
-            # Links go with the namespace that one end of them is in.
+            # Deleting a namespace also deletes the veth pairs that end in it.
             self._undo.callback(_ip, "netns", "del", space)
             _ip("-n", space, "link", "set", "lo", "up")
             self._link(space, f"{TAG}o{number}", "outer", self.inside(number))

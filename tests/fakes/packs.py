@@ -1,4 +1,4 @@
-"""Packs to read: all rows of one, and those that the released commits wrote."""
+"""Helpers to select the rows of a pack, and to load packs of released versions."""
 
 import tarfile
 from functools import cache

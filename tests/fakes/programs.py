@@ -1,4 +1,4 @@
-"""Start a server of others, and wait until it listens."""
+"""Start a third-party server, and wait until it listens."""
 
 import contextlib
 import os
@@ -15,7 +15,7 @@ PAUSE_S = 0.5
 
 
 class Program:
-    """A server of others, once it is started: killed, frozen."""
+    """A third-party server process that can be killed or frozen."""
 
     _process: subprocess.Popen | None = None
 
@@ -24,7 +24,7 @@ class Program:
         return self._process is not None
 
     def kill(self) -> None:
-        """As `kill -9` and the end of the process; nothing where there is none."""
+        """Send SIGKILL and wait for the exit; do nothing if it is not running."""
         if self._process is not None:
             self.resume()
             self._process.kill()
@@ -32,7 +32,7 @@ class Program:
             self._process = None
 
     def pause(self) -> None:
-        """Connections stay open and nobody answers on them."""
+        """Freeze the process: connections stay open but get no responses."""
         freeze(self._process.pid)
 
     def resume(self) -> None:
@@ -60,11 +60,11 @@ def start_listening(
     *,
     move: Callable[[], None] | None = None,
 ) -> subprocess.Popen:
-    """Return the process once it listens; one that ended before is tried again.
+    """Return the process once it listens; retry if it exits before that.
 
     Args:
-        command_of: what to run, and the port that it shall listen on.
-        move: chooses other ports for the next try, where that may be.
+        command_of: returns the command, and the port that it will listen on.
+        move: chooses other ports for the next attempt, if they may change.
     """
     for number in range(STARTS_MAX):
         command, port = command_of()
@@ -82,7 +82,7 @@ def start_listening(
 
 
 def _listens(process: subprocess.Popen, port: int) -> bool:
-    """Wait until the process listens; return False where it ended instead."""
+    """Wait until the process listens; return False if it exited instead."""
     deadline_s = time.monotonic() + READY_S_MAX
     while True:
         if process.poll() is not None:

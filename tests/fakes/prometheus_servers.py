@@ -36,14 +36,14 @@ class WebProgram(Program):
         self._process = start_listening(self._command)
 
     def get(self, path: str, **parameters: str):
-        """Return the answer; None while it can not answer."""
+        """Return the decoded response; None unless the status is 200."""
         connection = http.client.HTTPConnection(
             "127.0.0.1", self.port, timeout=RESPONSE_S_MAX
         )
         try:
             connection.request("GET", f"{path}?{urllib.parse.urlencode(parameters)}")
-            answer = connection.getresponse()
-            return json.loads(answer.read()) if answer.status == 200 else None
+            response = connection.getresponse()
+            return json.loads(response.read()) if response.status == 200 else None
         finally:
             connection.close()
 
@@ -60,7 +60,7 @@ class WebProgram(Program):
 
 
 class Alertmanager(WebProgram):
-    """Tells nobody of alerts, and belongs to no cluster."""
+    """An Alertmanager without notifications and without clustering."""
 
     binary = "prometheus-alertmanager"
     config = "route: {receiver: none}\nreceivers: [{name: none}]\n"
@@ -75,7 +75,7 @@ class Alertmanager(WebProgram):
 
 
 class Prometheus(WebProgram):
-    """Takes remote writes."""
+    """A Prometheus that accepts remote writes."""
 
     binary = "prometheus"
     config = "{}\n"
@@ -83,8 +83,8 @@ class Prometheus(WebProgram):
     def series(self, query: str, *, at_s: float | None = None) -> dict[str, float]:
         """Return the values that an instant query finds, by their labels in JSON."""
         time_s = time.time() if at_s is None else at_s
-        answer = self.get("/api/v1/query", query=query, time=str(time_s))
-        found = answer["data"]["result"] if answer else []
+        response = self.get("/api/v1/query", query=query, time=str(time_s))
+        found = response["data"]["result"] if response else []
         return {
             json.dumps(one["metric"], sort_keys=True): float(one["value"][1])
             for one in found
@@ -92,8 +92,8 @@ class Prometheus(WebProgram):
 
     def points(self, selector: str) -> list[float]:
         """Return the values of all series of the last hour, in the order of time."""
-        answer = self.get("/api/v1/query", query=f"{selector}[1h]")
-        found = answer["data"]["result"] if answer else []
+        response = self.get("/api/v1/query", query=f"{selector}[1h]")
+        found = response["data"]["result"] if response else []
         points = sorted((float(t), float(v)) for one in found for t, v in one["values"])
         return [value for _, value in points]
 

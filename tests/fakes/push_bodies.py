@@ -1,4 +1,4 @@
-"""Bodies as the routes hand them to a distributor."""
+"""Push bodies in the form in which the routes pass them to a distributor."""
 
 from loki_py.api.http.bodies import BodyReservation, BytesInFlight
 from loki_py.api.push.bodies import PushBody, PushCaps

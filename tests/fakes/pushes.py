@@ -1,8 +1,8 @@
-"""What stores pushes, for routes that only hand them over."""
+"""A fake push backend, for testing routes that only forward pushes."""
 
 
 class Pushes:
-    """Keeps what is pushed, or raises what it is told to."""
+    """Records each push, or raises `error` if it is set."""
 
     def __init__(self, error=None):
         self.error = error

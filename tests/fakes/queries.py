@@ -1,4 +1,4 @@
-"""A querier that remembers what it was asked."""
+"""A fake querier that records its requests."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ from loki_py.querier.requests import QueryCost, QueryResponse
 
 
 class FakeQueries:
-    """Answers with a fixed stream; raises what it is told to."""
+    """Returns a fixed stream, or raises `error` if it is set."""
 
     def __init__(self):
         self.asked = []

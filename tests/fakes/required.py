@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "tools" / "bin"
-"""Where `scripts/programs` installs what comes from conda-forge."""
+"""Where `scripts/programs` installs programs from conda-forge."""
 
 DEBIAN = {
     "cc": "gcc",

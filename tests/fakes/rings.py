@@ -23,7 +23,7 @@ def ring_of(*instances, as_of_s=0):
 
 
 def joined(count, *, tokens_count=128, zones=1, first=()):
-    """Return instances that came one after the other and chose their tokens."""
+    """Return instances that joined one after the other and chose their tokens."""
     found = list(first)
     for number in range(len(found), count):
         zone = f"zone-{number % zones}" if zones > 1 else ""

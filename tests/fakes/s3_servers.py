@@ -1,4 +1,4 @@
-"""Servers that speak S3: rclone, which checks signatures; moto; one that knows less."""
+"""S3 servers: rclone, which checks signatures; moto; moto without checksum support."""
 
 import http.client
 import os
@@ -38,7 +38,7 @@ class _Server:
         self._process.wait()
 
     def config(self, *, port: int | None = None, **changes: object) -> S3Config:
-        """Settings for a bucket, by the keys of a configuration file."""
+        """Return the settings for a bucket; `changes` uses configuration file keys."""
         settings = {
             "bucketnames": f"bucket-{uuid.uuid4().hex[:8]}",
             "endpoint": f"127.0.0.1:{port or self.port}",
@@ -84,16 +84,16 @@ class MotoServer(_Server):
 
 
 class OldServer(MotoServer):
-    """moto behind what refuses headers with checksums, as Backblaze B2 does.
+    """moto behind a proxy that rejects checksum headers, as Backblaze B2 does.
 
     Attributes:
-        refused: the headers that were.
+        refused: the names of the rejected headers.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.refused: list[str] = []
-        behind, refused = self.port, self.refused
+        moto_port, refused = self.port, self.refused
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
@@ -101,7 +101,7 @@ class OldServer(MotoServer):
             def log_message(self, *_: object) -> None:
                 pass
 
-            def answer(self) -> None:
+            def forward(self) -> None:
                 body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 for name in self.headers:
                     if "checksum" in name.lower():
@@ -113,11 +113,13 @@ class OldServer(MotoServer):
                         )
                         self.send(400, [], text.encode())
                         return
-                asked = http.client.HTTPConnection("127.0.0.1", behind, timeout=30)
-                asked.request(self.command, self.path, body, dict(self.headers))
-                found = asked.getresponse()
+                upstream = http.client.HTTPConnection(
+                    "127.0.0.1", moto_port, timeout=30
+                )
+                upstream.request(self.command, self.path, body, dict(self.headers))
+                found = upstream.getresponse()
                 self.send(found.status, found.getheaders(), found.read())
-                asked.close()
+                upstream.close()
 
             def send(self, status: int, headers: list, body: bytes) -> None:
                 self.send_response_only(status)
@@ -129,7 +131,7 @@ class OldServer(MotoServer):
                 self.end_headers()
                 self.wfile.write(body)
 
-            do_GET = do_PUT = do_POST = do_DELETE = do_HEAD = answer  # noqa: N815
+            do_GET = do_PUT = do_POST = do_DELETE = do_HEAD = forward  # noqa: N815
 
         self._front = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self.port = self._front.server_address[1]

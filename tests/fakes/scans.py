@@ -15,7 +15,7 @@ ALL = Scan((), -(1 << 63), (1 << 63) - 1)
 
 
 class Inline(Executor):
-    """Runs everything at once, on the calling thread."""
+    """Runs each task immediately, on the calling thread."""
 
     def submit(self, fn, /, *args):
         future = Future()
@@ -60,7 +60,7 @@ def run_leaf(
     stops_early=False,
     **how,
 ):
-    """Return the finished run; `how` is for `LeafScan`. Blocking."""
+    """Return the finished run; `how` is passed to `LeafScan`. Blocking."""
     packs = [each for each in fragments if isinstance(each, PackFragment)]
     recent = [each for each in fragments if not isinstance(each, PackFragment)]
     leaf = LeafScan(scan, evaluator, evaluator if stops_early else None, **how)

@@ -42,11 +42,11 @@ time_t time(time_t *found) {
 
 
 class NoCompiler(Exception):
-    """There is none here."""
+    """No C compiler is installed."""
 
 
 def prefix_of(folder: Path, *, skew_s: int) -> tuple[str, ...]:
-    """Return what to put before a command.
+    """Return the command prefix that skews a process's clock by `skew_s` seconds.
 
     Raises: NoCompiler.
     """

@@ -1,17 +1,17 @@
-"""What tests of sums in packs share: threads that are none, and points to compare."""
+"""Helpers for rollup tests: an inline executor, and comparable matrix points."""
 
 import numpy as np
 
 
 class Threads:
-    """Calls at once what an executor calls on threads."""
+    """An executor that calls each function inline, without threads."""
 
     async def call(self, function):
         return function()
 
 
 def points_of(matrix):
-    """Return the values of each series, and at which points it has them."""
+    """Return the values of each series, and the indices of their steps."""
     return {
         labels: (values[present].tolist(), np.flatnonzero(present).tolist())
         for labels, values, present in zip(

@@ -12,7 +12,7 @@ from loki_py.logql.template.utf8 import valid
 
 
 def made_by(source, labels, line, timestamp_ns, *, name="line", now_ns=None):
-    """Return what a template makes of an entry, or raise its error."""
+    """Return a template's output for an entry, or raise its error."""
     tree = compile_template(source, name=name)
     columns = {name: [value] for name, value in labels.items()}
     entry = TemplateInputs(columns, [line], [timestamp_ns], now_ns or time.time_ns())

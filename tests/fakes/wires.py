@@ -1,4 +1,4 @@
-"""A wire between processes that can be cut without either end hearing of it."""
+"""A TCP link between processes that can be cut without either end noticing."""
 
 import socket
 import threading
@@ -10,10 +10,10 @@ LISTEN_S_MAX = 5
 
 
 class Wire:
-    """Forwards bytes from an address of its own to another one.
+    """Forwards bytes from its own address to a target address.
 
-    Cut, it takes connections and bytes and delivers neither; healed, it delivers
-    what it kept, as a network does that was away for a while.
+    While cut, it accepts connections and bytes but forwards neither. Once healed, it
+    delivers what it has buffered, like a network after a short outage.
     """
 
     def __init__(
@@ -27,8 +27,8 @@ class Wire:
         self.port = port or free_port()
         self._target_host = target_host
         self._target_port = target_port
-        self._whole = threading.Event()
-        self._whole.set()
+        self._connected = threading.Event()
+        self._connected.set()
         self._lock = threading.Lock()
         self._open: set[socket.socket] = set()
         self._stopped = False
@@ -37,10 +37,10 @@ class Wire:
         self._spawn(self._accept)
 
     def cut(self) -> None:
-        self._whole.clear()
+        self._connected.clear()
 
     def heal(self) -> None:
-        self._whole.set()
+        self._connected.set()
 
     def stop(self) -> None:
         with self._lock:
@@ -64,7 +64,7 @@ class Wire:
 
     def _connect(self, near: socket.socket) -> None:
         """Forward both ways until one end closes."""
-        self._whole.wait()
+        self._connected.wait()
         try:
             address = (self._target_host, self._target_port)
             far = socket.create_connection(address, LISTEN_S_MAX)
@@ -89,7 +89,7 @@ class Wire:
     def _pump(self, source: socket.socket, sink: socket.socket) -> None:
         try:
             while data := source.recv(CHUNK_BYTES):
-                self._whole.wait()
+                self._connected.wait()
                 sink.sendall(data)
         except OSError:
             pass

@@ -1,4 +1,4 @@
-"""The entry of `scripts/simulate`; the standard library is replaced before all else."""
+"""The entry point of `scripts/simulate`; it patches the standard library first."""
 
 import sys
 

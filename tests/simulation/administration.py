@@ -1,4 +1,4 @@
-"""What operators do in the ordinary course: flush, compact, restart, scale."""
+"""Routine operator actions: flush, compact, restart, scale."""
 
 from simulation.nodes import Node
 from simulation.platform.scheduler import SCHEDULER
@@ -43,7 +43,7 @@ def skip(world, _rng, *, hours):
 
 @step(1, share=0.4, fits=in_cluster, node=NODES, disk=("empty", "old"))
 def add_node(world, _rng, *, node, disk):
-    """Start another node; an old disk is that of an ingester that has left for good."""
+    """Start another node; an old disk is that of a decommissioned ingester."""
     vacant = [each for each in world.nodes if not (each.is_member or each.is_reserved)]
     if not vacant:
         raise NotPossible
@@ -56,7 +56,7 @@ def add_node(world, _rng, *, node, disk):
 
 @step(1, share=0.4, fits=in_cluster, node=NODES, by=("request", "signal"))
 def remove_node(world, _rng, *, node, by):
-    """Have an ingester leave for good; start it again if that is interrupted."""
+    """Decommission an ingester; restart it and retry if that is interrupted."""
     chosen = world.member(node, "ingester")
     if not can_spare(world, chosen):
         raise NotPossible

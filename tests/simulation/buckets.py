@@ -43,7 +43,7 @@ class Contents:
         return set().union(*(self.index[key].packs for key in self.live_index()))
 
     def rows(self, keys: Iterable[str]) -> list[Row]:
-        """Return the rows of those of the packs that exist."""
+        """Return the rows of these packs, skipping any that do not exist."""
         return [
             row for key in keys if key in self.packs for row in self.packs[key].rows
         ]

@@ -6,7 +6,7 @@ from simulation.runs import EVENTS
 from simulation.steps import KINDS
 
 LONG_RUN_STEPS = 50_000
-"""A run of so many steps fails if something was never reached."""
+"""A run of this many steps fails if something was never reached."""
 
 _MESSAGE_FAULTS = ("request lost", "response lost", "request delayed", "cut off")
 _CRASH_POINTS = (

@@ -36,28 +36,30 @@ DEFECTS: dict[str, dict[str, object]] = {
     "reused-block-number": {
         "chunks.block.reader.BlockFile.__init__": _name_by_generation
     },
-    # A start deletes the segments up to a block file's last one, read or not.
+    # Startup deletes WAL segments up to a block file's last one, even unread ones.
     "unread-wal-segments": {"ingester.service.delete_cut_segments": _delete_by_number},
-    # A processed request justifies its merges for ever, also when a backup has them.
+    # A processed request justifies its merges forever, even after a restore from
+    # backup.
     "restore-after-delete": {
         "compaction.cleaning.Cleaner.erased": lambda _: frozenset()
     },
     # An ingester that returns with another disk starts no repair.
     "empty-disk": {"ring.repairs.cause_of": lambda *_, **__: None},
-    # Entries count as replicated as is configured now, not as they were written.
+    # Entries are assumed to have the current replication factor, not the one they were
+    # written with.
     "raised-factor": {
         "ring.replication.placement_of": lambda _, configured: configured,
         "ring.desc.Placement.covers": lambda *_: True,
         "ring.desc.Placement.weakest": lambda _before, now: now,
     },
-    # A process serves calls that are meant for the one that had its address.
+    # A process serves calls that are meant for the previous owner of its address.
     "reused-address": {
         "app.cluster._ThisCallee.identity": property(lambda _: _Anybody())
     },
     "no-wal-fsync": {"ingester.wal.log.SegmentWriter._sync_now": lambda *_: None},
     "one-replica": {"distributor.replication.quorum_of": lambda _: 1},
 }
-"""By name: what is replaced in `loki_py`, and by what."""
+"""For each defect: the attributes of `loki_py` to patch, and their replacements."""
 
 
 def put_in(name: str) -> None:

@@ -1,4 +1,4 @@
-"""What hides and removes entries: delete requests, retention and size limits."""
+"""Steps that hide and remove entries: delete requests, retention and size limits."""
 
 import math
 
@@ -12,7 +12,7 @@ from simulation.world import DEFAULT_RETENTION_HOURS, Violation, World
 DELETE = "/loki/api/v1/delete"
 
 SPREAD_S, SLOW_SPREAD_S = 2, 30
-"""docs/deletion.md: when a cluster knows of a request, with and without etcd."""
+"""docs/deletion.md: the time until all nodes know a request, with and without etcd."""
 
 
 @step(3, node=NODES, tenant=("large", *TENANTS))
@@ -141,7 +141,7 @@ def empty_overrides(world, _rng, *, seconds):
 
 
 def identity_of(request: DeleteRequest) -> tuple:
-    """Return what tells a request from the others in their list."""
+    """Return the key that identifies a request in the list of delete requests."""
     return (
         request.filter.text,
         request.start_ns // SECOND_NS,
@@ -150,7 +150,7 @@ def identity_of(request: DeleteRequest) -> tuple:
 
 
 def compare_requests(world: World, tenant: TenantModel) -> list[DeleteRequest]:
-    """Resolve all doubts by the list of requests; return those that are processed."""
+    """Resolve in-doubt requests from the store's list; return the processed ones."""
     node = world.serving(0, "querier")
     listed = {
         (each["query"], int(each["start_time"]), int(each["end_time"])): each

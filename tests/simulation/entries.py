@@ -38,11 +38,11 @@ Row = tuple[Pairs, int, str, Pairs]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Entry:
-    """One entry; no other has its line.
+    """One entry; its line is unique.
 
     Attributes:
         id: a string that only this line contains.
-        labels: those of its stream and its metadata, with `detected_level`.
+        labels: its stream labels and its metadata, with `detected_level`.
         parser: the parser that finds `fields`; the other one finds none of them.
     """
 
@@ -83,7 +83,7 @@ def random_entries(
 
 
 def _timestamp_ns(rng: random.Random, span: range) -> int:
-    """Many lie exactly where a day, a step or a rollup begins, or just after it."""
+    """Some fall exactly on the start of a day, step or rollup, or just after it."""
     timestamp_ns = rng.choice(span)
     if rng.random() < 0.1:
         unit_ns = rng.choice((SECOND_NS, 5 * MINUTE_NS, HOUR_NS))
@@ -96,7 +96,7 @@ def _entry(rng: random.Random, stream: Pairs, timestamp_ns: int, parser: str) ->
     id_ = f"id{rng.getrandbits(128):032x}"
     level, status = rng.choice(LEVELS), rng.choice(STATUSES)
     took, words = rng.randrange(2000), " ".join(rng.choices(WORDS, k=2))
-    # Fields are only promoted if their columns are small beside the lines.
+    # Fields are only promoted if their columns are small relative to the lines.
     session = f"{rng.getrandbits(320):080x}"
     fields = {"level": level, "status": status, "http_ms": str(took)}
     if parser == "json":

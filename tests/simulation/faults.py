@@ -1,4 +1,4 @@
-"""What goes wrong for a while: processes, disks, links, servers and clocks."""
+"""Temporary faults of processes, disks, links, servers and clocks."""
 
 import contextlib
 from functools import partial
@@ -17,17 +17,17 @@ SECONDS = (1, 8, 30, 150)
 
 DOWN_SECONDS = (0, 0, 2, 20, 150)
 CRASH_S_MAX = 5.0
-"""A process that writes too little for its crash is killed after this time."""
+"""A process that does not reach its crash point is killed after this time."""
 
 TOLERATED_S_MAX = 600
 
 BACKOFF_S = 6.0
-"""How long the store may go on refusing after a disk or a link works again."""
+"""How long requests may keep failing after a disk or a link works again."""
 
 
 @step(4, share=0.9, node=NODES, how=("stop", *ENDINGS), seconds=DOWN_SECONDS)
 def restart(world, _rng, *, node, how, seconds=0):
-    """End a process, and start it again after so many seconds."""
+    """End a process, and start it again after `seconds`."""
     chosen = world.member(node)
     with chosen.reserved():
         world.disturb()
@@ -195,7 +195,7 @@ def etcd_trouble(world, _rng, *, state, seconds):
     seconds=SECONDS,
 )
 def jump_clock(world, _rng, *, node, by_seconds, seconds):
-    """Set a wall clock wrong, and right again."""
+    """Skew a node's wall clock for a while, then correct it."""
     chosen = world.member(node)
     if chosen.skew_ns:
         raise NotPossible
@@ -281,7 +281,7 @@ def _bad_weather(world: World, link: str, weather: Weather, seconds: int) -> Non
 
 @contextlib.contextmanager
 def _fault(world: World, seconds: int, *, lingers_s: float = 0):
-    """Begin a fault in the block; return when it is to end."""
+    """Start a fault in the block; on exit, wait until the fault should end."""
     world.disturb()
     yield
     world.last(seconds)

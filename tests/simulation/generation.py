@@ -36,7 +36,7 @@ SETTINGS = {
     "pattern_ingester.enabled": ("true",),
     "limits_config.tsdb_max_bytes_per_shard": ("2KB", "50KB"),
 }
-"""Other values than the defaults; a seed takes about half of the keys."""
+"""Non-default values; a seed uses about half of the keys."""
 
 EAGER_SETTINGS = {
     "ingester.pack_target_size": ("10KB", "200KB"),

@@ -1,4 +1,4 @@
-"""What the store relies on in gRPC; prints what happens on a real or simulated network.
+"""Print how the gRPC features that the store uses behave, for real or simulated.
 
 python -m simulation.grpc_scenario real|simulated PORT
 """

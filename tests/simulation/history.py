@@ -1,8 +1,8 @@
-"""A history: what is simulated, and the steps that happen to it. As values and as text.
+"""A history: the simulated setup and its steps, as values and as text.
 
     setup seed=7 nodes=3 factor=3 …
     set ingester.head_size=4KB
-    threshold chunks.pack_order.ROW_GROUP_ROWS_MAX=16
+    threshold chunks.pack.order.ROW_GROUP_ROWS_MAX=16
     push node=1 tenant=large lines=20 … then_ms=300 seed=4711
 
 Every step has a seed of its own, so it does much the same when others are left out.
@@ -27,7 +27,7 @@ class Setup:
         zones: 0 without zone awareness.
         store: `bucket`, or `directory` for the disk of a single process.
         jitter_us: the typical delay before a thread runs.
-        settings: as `--set` takes them.
+        settings: keys and values as for `--set`.
         thresholds: values for constants of `loki_py`, by module and name.
     """
 

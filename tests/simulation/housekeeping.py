@@ -15,14 +15,14 @@ from simulation.world import Violation, World
 TEMPORARY = ("flush", "compactor", "chunks/.unfinished")
 
 ROUND_HOURS, ROUND_S, ROUNDS_MAX = 13, 6.0, 40
-"""The housekeeping gets so many rounds, each of a skip and some seconds of work."""
+"""Housekeeping gets this many rounds, each a time skip and some seconds of work."""
 
 
 def finish(world: World) -> None:
     """Let time pass until all that is due is flushed, merged and deleted."""
     rng = random.Random(world.setup.seed)
     for node in world.members():
-        if node.disk.has_failed:  # docs/deletion.md: only a start removes what is left
+        if node.disk.has_failed:  # docs/deletion.md: only a restart removes leftovers
             world.disturb()
             node.end("stop")
     recover(world, rng)

@@ -14,15 +14,16 @@ from simulation.steps import NODES, NotPossible, in_cluster, step
 from simulation.world import World
 
 COPY_S_MAX = 0.05
-"""For one file of a backup."""
+"""The maximum time to copy one file of a backup."""
 
 
 @dataclass
 class DiskBackup:
-    """The files by their paths.
+    """The files of a backup, by path.
 
     Attributes:
-        safe, etcd_faults: by tenant what was safe, and a count, when the copy began.
+        safe, etcd_faults: each tenant's safe entries, and the number of etcd faults,
+            when the copy began.
     """
 
     safe: dict[str, set]
@@ -45,7 +46,7 @@ def lose_disk(world, _rng, *, node, how, seconds=0):
 
 @step(0.5, share=0.3, fits=in_cluster, node=NODES)
 def forget_node(world, _rng, *, node):
-    """The node is gone for good, with its disk."""
+    """The node and its disk are lost permanently."""
     chosen = world.member(node, "ingester")
     if not can_spare(world, chosen):
         raise NotPossible
@@ -152,7 +153,7 @@ def restore_disk(world, _rng, *, node, how):
             _note_restored_process(world, chosen.backup)
             return
         world.note_lost_disk(chosen)
-        # docs/operations.md, "Known limitations": such a copy passes for the disk.
+        # docs/operations.md, "Known limitations": such a copy looks like the original.
         if is_recent or _etcd_faults_of(world) > chosen.backup.etcd_faults:
             _forget(world, chosen)
 
@@ -188,7 +189,7 @@ def _take_down(world: World, node: Node, how: str) -> None:
     node.end(how)
     node.end("stop")
     while world.pushes_count and not world.setup.is_cluster:
-        SCHEDULER.sleep(0.01)  # or the model would hear of a push after its loss
+        SCHEDULER.sleep(0.01)  # or the model would record a push after its loss
 
 
 def _forget(world: World, node: Node) -> None:

@@ -2,7 +2,7 @@
 
 An entry *may* be returned once it was sent, and *must* be once it was acknowledged. A
 rule (a delete request, retention, a size limit) lifts the *must* while any process may
-apply it, and the *may* while every process surely does.
+be applying it, and the *may* while every process certainly applies it.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ from simulation.entries import DAY_NS, HOUR_NS, Entry, Row
 from simulation.queries import Filter
 
 SPARED_AFTER_S = 15
-"""A line that is pushed so long after a rule was lifted is safe from it."""
+"""A line that is pushed this long after a rule was lifted is safe from it."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -28,8 +28,8 @@ class Rule(ABC):
         is_certain: every process applies it.
         ended_s: when it was lifted; a compactor may have to bring entries back.
         spared: entries that were pushed well after that, which it cannot destroy.
-        destroys: whether entries may be gone for good once it has been in force for the
-            delete delay.
+        destroys: whether entries may be permanently deleted once it has been in force
+            for the delete delay.
     """
 
     since_s: float
@@ -44,7 +44,7 @@ class Rule(ABC):
 
     @abstractmethod
     def hidden(self, sent: Iterable[Entry], now_ns: int) -> set[Entry]:
-        """Return the entries that it hides by a clock that shows that time."""
+        """Return the entries that it hides at the time `now_ns`."""
 
 
 @dataclass(eq=False)
@@ -54,8 +54,8 @@ class DeleteRequest(Rule):
     Attributes:
         id: "" while it is not known whether the request was stored.
         is_in_doubt: whether only the list of requests can say if it is in force.
-        earlier: matched entries that were stored before it was made without a fault
-            or a running push, and that were neither pushed nor restored since.
+        earlier: matched entries that were stored before the request and neither pushed
+            nor restored since. Empty if the request was made during a fault or a push.
     """
 
     filter: Filter
@@ -131,7 +131,7 @@ class Absence(Rule):
 
 @dataclass(eq=False)
 class Bounds:
-    """What a response must and may have, whenever in its time the store read it.
+    """The entries that a response must and may have, at any time during its request.
 
     Attributes:
         at_risk: may be missing if the response warns of that.
@@ -152,12 +152,12 @@ class TenantModel:
     """Everything that was sent for one tenant.
 
     Attributes:
-        clocks_ns: returns the earliest and the latest time that a process may go by.
-        sent: by their rows, in the order of their first push.
+        clocks_ns: returns the earliest and the latest time that a process may be using.
+        sent: the entries by row, in the order of their first push.
         safe: acknowledged, and neither destroyed by a rule nor given up after a loss.
-        at_risk: were sent before more disks were lost than is tolerated.
-        unflushed_at_loss: those of them that may be gone for good. The others may be
-            missing until every querier has listed their flush.
+        at_risk: entries that were sent before more disks were lost than is tolerated.
+        unflushed_at_loss: the entries at risk that may be lost permanently. The others
+            may be missing until every querier has listed their flush.
         lifted: delete requests that a restored directory would bring back.
     """
 
@@ -223,7 +223,7 @@ class TenantModel:
 
     @contextlib.contextmanager
     def observed(self) -> Iterator[Bounds]:
-        """Yield bounds that, after the block, hold for all of its time."""
+        """Yield bounds that, after the block, hold for its whole duration."""
         self._observed.append(bounds := self.bounds())
         try:
             yield bounds
@@ -233,7 +233,7 @@ class TenantModel:
 
     @contextlib.contextmanager
     def changing(self) -> Iterator[None]:
-        """Surround every change but a push with this, for the requests that run."""
+        """Wrap every change except a push in this, to widen running queries' bounds."""
         self._widen()
         yield
         self._widen()

@@ -80,7 +80,7 @@ class Node:
 
     @contextlib.contextmanager
     def reserved(self) -> Iterator[None]:
-        """Keep the supervisor and other steps away. Raises: NotPossible."""
+        """Lock out the supervisor and other steps. Raises: NotPossible."""
         if self.is_reserved:
             raise NotPossible
         self.is_reserved = True

@@ -36,7 +36,7 @@ PUSH, BACKFILL = "/loki/api/v1/push", "/loki/api/v1/backfill"
 QUERY_RANGE, SERIES = "/loki/api/v1/query_range", "/loki/api/v1/series"
 
 LINES_MAX = {"large": 4_000, "small": 400, "tiny": 20}
-"""What a tenant pushes in one history."""
+"""The number of lines after which a tenant pushes only single lines in a history."""
 
 DASHBOARD_DAYS = 12
 RETRY_S = 2.0
@@ -57,7 +57,7 @@ OPTIMIZATIONS = {
     "result cache": ("cache", "result", "entriesFound"),
     "shards": ("summary", "shards"),
 }
-"""Where the statistics of a response show that each was used."""
+"""For each optimization, the path of the query statistic that shows its use."""
 
 
 @step(
@@ -144,11 +144,11 @@ def query(world, rng, *, node, tenant, kind):
 
 @step(5, share=0.3, node=NODES, tenant=("large", *TENANTS), after_ms=(1, 3, 10, 30))
 def abandon_query(world, rng, *, node, tenant, after_ms):
-    """The client leaves before the response; later queries must not notice."""
+    """The client disconnects before the response; later queries must be unaffected."""
     start_ns = world.first_day_ns
-    asked = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
+    chosen = rng.choice(dashboard(start_ns, start_ns + DASHBOARD_DAYS * DAY_NS))
     server = world.serving(node, "querier").server
-    response = server.abandon(after_ms / 1e3, QUERY_RANGE, tenant, **asked.params())
+    response = server.abandon(after_ms / 1e3, QUERY_RANGE, tenant, **chosen.params())
     world.reached["query abandoned"] += not response.is_whole
 
 
@@ -174,7 +174,7 @@ def tail(world, _rng, *, node, tenant, seconds):
     lines = (v[1] for f in frames for stream in f["streams"] for v in stream["values"])
     shown = Counter(ID.search(line.encode())[0].decode() for line in lines)
     world.note(f"  tail of {tenant}: {shown.total()} lines")
-    # A tail shows a push that is repeated, by its client or by the network, again.
+    # If the client or the network repeats a push, a tail shows its lines again.
     may_repeat |= world.reached["nodes: request repeated"] > repeats
     allowed = Counter(
         {e.id: model.sendings[e] * (1 + may_repeat) for e in model.sent.values()}
@@ -245,10 +245,10 @@ def _refusals_in(response: Response, path: str) -> str:
     return response.body.decode() if response.is_refused else ""
 
 
-def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> None:
-    is_series = isinstance(asked, SeriesQuery)
+def check_query(world: World, node: Node, tenant: TenantModel, chosen: Query) -> None:
+    is_series = isinstance(chosen, SeriesQuery)
     path = SERIES if is_series else QUERY_RANGE
-    params, may_warn = asked.params(), world.lost_s is not None
+    params, may_warn = chosen.params(), world.lost_s is not None
     with tenant.observed() as bounds:
         response = world.request(node, "GET", path, tenant.name, **params)
     what = f"{tenant.name} at {node}, {params}"
@@ -267,7 +267,7 @@ def check_query(world: World, node: Node, tenant: TenantModel, asked: Query) -> 
             raise Violation(f"a response warns without cause: {what}: {warnings}")
         world.reach("response with a warning")
         bounds.must -= bounds.at_risk
-    if difference := asked.difference(result, bounds.must, bounds.may):
+    if difference := chosen.difference(result, bounds.must, bounds.may):
         raise Violation(f"{difference}; {what}")
     world.reach("responses compared")
     if not is_series:

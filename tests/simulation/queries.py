@@ -1,4 +1,4 @@
-"""LogQL queries, each with plain Python that says what is wrong with a result.
+"""LogQL queries, each with plain Python that checks its result.
 
 A result is right if it has all entries that it `must`, and only those that it `may`.
 """
@@ -225,7 +225,7 @@ class MetricQuery:
 
 @dataclass(frozen=True)
 class SeriesQuery:
-    """All streams; start and end must lie beyond all entries."""
+    """All streams; the time range must cover all entries."""
 
     start_ns: int
     end_ns: int
@@ -266,7 +266,7 @@ def dashboard(start_ns: int, end_ns: int) -> list[Query]:
 
 
 def random_query(rng: random.Random, sample: Entry) -> Query:
-    """Return a query about the time around an entry."""
+    """Return a query over the time around an entry."""
     filter_ = random_filter(rng, sample)
     lengths_ns = (0, 1, 7 * MINUTE_NS, 3 * HOUR_NS, 3 * DAY_NS, 3 * DAY_NS)
     start_ns = sample.timestamp_ns - rng.choice(lengths_ns)

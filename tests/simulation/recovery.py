@@ -11,7 +11,7 @@ from simulation.steps import NODES, step
 from simulation.world import Violation, World
 
 RECOVERY_S_MAX = 600
-"""For the steps that still run, and again for readiness and all repairs."""
+"""The deadline for running steps to end, and again for readiness and all repairs."""
 
 POLL_S, LOOK_S = 2.0, 5.0
 INDEX_S = 31.0
@@ -20,7 +20,7 @@ INDEX_S = 31.0
 
 @step(3, share=1, is_exclusive=True)
 def recover(world, rng):
-    """End all faults, wait until the store is whole, and use every node."""
+    """End all faults, wait until the store is healthy, and use every node."""
     heal(world)
     for tenant in world.tenants.values():
         _check_processed(world, tenant, compare_requests(world, tenant))
@@ -53,7 +53,7 @@ def heal(world: World) -> None:
     end_steps(world)
     if not world.is_calm:
         _wait_for("the store does not recover", lambda: _problem_of(world))
-        _note_whole(world)
+        _note_healthy(world)
 
 
 def note_calm(world: World) -> None:
@@ -65,10 +65,10 @@ def note_calm(world: World) -> None:
     if _problem_of(world) or world.disturbances != disturbances:
         world.quiet_s = max(world.quiet_s, SCHEDULER.now_s + LOOK_S)
     else:
-        _note_whole(world)
+        _note_healthy(world)
 
 
-def _note_whole(world: World) -> None:
+def _note_healthy(world: World) -> None:
     world.is_calm, world.weakest_factor = True, world.factor
     world.lost_disks.clear()
 
@@ -87,7 +87,7 @@ def run_compactors(world: World) -> None:
 
 
 def wait_for_index(world: World) -> None:
-    """Wait until changes of the bucket that others have made are known to all."""
+    """Wait until every process has seen the changes that others made to the bucket."""
     SCHEDULER.sleep(INDEX_S)
     for tenant in world.tenants.values():
         with tenant.changing():
@@ -104,7 +104,7 @@ def _wait_for(failure: str, problem_of: Callable[[], str]) -> None:
 
 
 def _problem_of(world: World) -> str:
-    """Return why an operator would not call the store whole; "" if it is."""
+    """Return why an operator would not call the store healthy; "" if it is."""
     if SCHEDULER.now_s < world.quiet_s:
         return "the last fault may still have effects"
     members = world.members()
@@ -136,7 +136,7 @@ def _problem_of_compactors(world: World) -> str:
 
 
 def _forget_ended_rules(world: World) -> None:
-    """Have the merges of lifted rules undone; their entries must be back then."""
+    """Undo the merges of lifted rules; their entries must then be visible again."""
     tenants = world.tenants.values()
     ended = [(each, rule) for each in tenants for rule in each.rules if rule.has_ended]
     if not ended:
@@ -148,7 +148,7 @@ def _forget_ended_rules(world: World) -> None:
         wait_for_index(world)
     for tenant, rule in ended:
         is_ripe = (undone_s - rule.since_s) * 1e9 >= world.config.compactor.grace_ns
-        if isinstance(rule, DeleteRequest):  # no delay saves what it has processed
+        if isinstance(rule, DeleteRequest):  # once processed, no delay applies
             is_ripe = bool(rule.id) and (is_ripe or was_processed(world, tenant, rule))
         tenant.forget(rule, has_destroyed=rule.destroys and is_ripe)
 

@@ -1,8 +1,7 @@
 """Run one history, in a forked process.
 
-So no cache or constant carries over to the next run, and killed servers need not be
-taken apart. For the same reason a run collects no garbage: that would run their
-`finally` blocks.
+This way no cache or constant carries over to the next run, and killed servers need no
+cleanup. A run disables garbage collection, which would execute their `finally` blocks.
 """
 
 import contextlib
@@ -45,10 +44,10 @@ STEP_S_MAX = 2.0
 """How long the next step waits for the end of one that is not exclusive."""
 
 REAL_S_MAX = 300
-"""A run that takes longer spins."""
+"""A run that takes more real time than this is assumed to hang."""
 
 PRELOADED = ("loki_py.app.cluster", "loki_py.app.routes", "anyio._backends._asyncio")
-"""What servers import only when they need it."""
+"""Modules that servers import lazily."""
 
 MEMORY_FOLDER = Path("/dev/shm")
 FORESEEN = (LokiError, OSError, grpc.aio.AioRpcError, Broken)
@@ -68,7 +67,7 @@ EVENTS = {
 
 @dataclass
 class Outcome:
-    """What came of a history.
+    """The result of running a history.
 
     Attributes:
         failure: "" if the store kept its promises.
@@ -90,7 +89,7 @@ class Outcome:
 
     @property
     def kind(self) -> str:
-        """What failed, without the particulars."""
+        """What failed, without the details."""
         return self.failure.partition(":")[0]
 
 
@@ -132,7 +131,7 @@ class Run:
             finish(world)
 
     def on_event(self, _logger: object, level: str, event: dict) -> None:
-        """Take an event of a server's log; a processor of structlog."""
+        """Handle a log event of a server; a structlog processor."""
         fiber, message = SCHEDULER.current, event.pop("event")
         if fiber is not None and fiber.process.is_alive and level != "debug":
             if event.pop("exc_info", None) and (error := sys.exception()):
@@ -198,7 +197,7 @@ def constant_of(path: str) -> tuple[object, str]:
 
 
 def prepare() -> None:
-    """Do once what every run would, as far as it starts no threads."""
+    """Do the setup that all runs share, except for anything that starts threads."""
     for name in PRELOADED:
         importlib.import_module(name)
     for path in THRESHOLDS:

@@ -61,7 +61,7 @@ class Response:
 
     @property
     def is_refused(self) -> bool:
-        """Whether it blames the request; 499 is for a client that has left."""
+        """Whether it is a client error; 499 only means that the client disconnected."""
         return self.is_whole and 400 <= self.status < 499
 
     def json(self):
@@ -74,7 +74,7 @@ class Response:
         return f"{self.status} {text}".strip()
 
     def add(self, message: Mapping) -> None:
-        """Take a message of ASGI."""
+        """Apply an ASGI message to the response."""
         kind = message["type"].removeprefix("websocket.")
         if kind == "http.response.start":
             self.status = message["status"]
@@ -153,7 +153,7 @@ class Server:
     def request(
         self, method, path, tenant="", *, body=b"", idle_s=0, **params
     ) -> Response:
-        """Return the response when it is whole, or when the process has ended."""
+        """Return the response when it is complete, or when the process has ended."""
         scope = _scope_of("http", path, tenant, params) | {"method": method}
         scope[IDLE_KEY] = idle_s
         with self._opened(scope, {"type": "http.request", "body": body}) as response:

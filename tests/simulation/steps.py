@@ -15,7 +15,7 @@ TENANTS = ("large", "small", "tiny")
 NODES = range(NODES_MAX)
 
 ONLY_CHOICES = ("node", "taken_by", "factor")
-"""Numbers that a written history cannot choose freely."""
+"""Numeric arguments that a written history must take from the listed choices."""
 
 
 class NotPossible(Exception):
@@ -28,8 +28,9 @@ class Kind:
 
     Attributes:
         weight: how often, relative to the others.
-        share: of the seeds that have such steps at all.
-        follows: a kind without which this one makes no sense; `share` is of its seeds.
+        share: the fraction of seeds that have such steps at all.
+        follows: a kind that this one requires; `share` then refers to that kind's
+            seeds.
         fits: returns whether a setup can have them.
         is_exclusive: no later step begins before it has ended.
     """

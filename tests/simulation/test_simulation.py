@@ -54,7 +54,7 @@ def test_histories_that_once_failed_pass():
     assert (status, text, summary["seeds"]) == (0, "", len(HISTORIES))
 
 
-def test_history_does_the_same_in_another_interpreter_and_after_other_runs(tmp_path):
+def test_replay_is_deterministic_across_interpreters_and_runs(tmp_path):
     history = next(each for each in map(history_of, range(99)) if each.setup.nodes == 3)
     history = replace(history, steps=history.steps[:40])
     (path := tmp_path / "history.txt").write_text(str(history))
@@ -128,7 +128,7 @@ def test_invalid_history_is_refused(text, error):
 @pytest.mark.parametrize(
     "line", ["set ingester.head_size=banana", "threshold errors.X=1"]
 )
-def test_invalid_setting_is_no_failure_of_the_store(tmp_path, line):
+def test_invalid_setting_is_a_usage_error(tmp_path, line):
     (path := tmp_path / "history.txt").write_text(f"{line}\nrecover")
 
     done = subprocess.run([SCRIPT, "--replay", path], capture_output=True, text=True)

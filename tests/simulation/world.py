@@ -1,4 +1,4 @@
-"""Everything that one run consists of, and what its steps have in common."""
+"""The state of one run, and the helpers that its steps share."""
 
 import contextlib
 import json
@@ -27,7 +27,7 @@ DEFAULT_RETENTION_HOURS = 24
 """Applies only while the overrides are empty."""
 
 TRUSTED_SKEW_NS = 2 * HOUR_NS
-"""docs/deletion.md: a compactor goes by a clock that is ahead by up to this much."""
+"""docs/deletion.md: a compactor trusts a clock that is ahead by up to this much."""
 
 OUTAGE_S_MAX = 200
 
@@ -43,7 +43,7 @@ FIXED_SETTINGS = {
 
 
 class Violation(Exception):
-    """The store has broken a promise. Up to a colon, the message says which."""
+    """The store has broken a promise. The text before the colon names it."""
 
 
 class World:
@@ -56,15 +56,16 @@ class World:
         is_calm: no fault or restart since the last recovery, so nothing may fail.
         disturbances: counts the faults and restarts.
         is_healing: faults end now, whatever time they had left.
-        disturbers: the fibers of the steps that caused them, if these may still run.
+        disturbers: the fibers of steps that caused a fault or restart and may still
+            run.
         quiet_s: when the last fault, with its delayed messages and back-offs, is over.
         resumed_s: when a process last came out of a pause or a skip.
-        weakest_factor, lost_disks: since the store was last whole.
+        weakest_factor, lost_disks: since the store was last healthy.
         lost_s: when more disks were last lost than is tolerated; None if responses
             have no reason to warn.
         skew_span_ns: the furthest that clocks have been behind and ahead.
         pushes_count: the pushes that are under way.
-        live_entries: those that tails must have seen: pushed, not backfilled.
+        live_entries: entries that tails must have seen: pushed, not backfilled.
         foreign: the keys of objects that are not the store's, and that must stay.
     """
 
@@ -170,7 +171,7 @@ class World:
         return _from(number, self.members(component))
 
     def serving(self, number: int, component: str = "") -> Node:
-        """Do the same among the ready nodes, or else among those that listen."""
+        """Like `member`, but among the ready nodes, or else the listening ones."""
         running = [n for n in self.members(component) if n.is_running]
         ready = [node for node in running if node.is_ready]
         return _from(number, ready or [n for n in running if n.server.is_listening])
@@ -204,11 +205,11 @@ class World:
         return fiber
 
     def last(self, seconds: float) -> None:
-        """Let a fault last so long, or until the world heals."""
+        """Let a fault last this long, or until the world heals."""
         self.changed.wait_for(lambda: self.is_healing, seconds)
 
     def wait_unpaused(self, seconds: float) -> None:
-        """Return when every process has run for so long."""
+        """Return when every process has run unpaused for this long."""
         while True:
             began_s = SCHEDULER.now_s
             SCHEDULER.sleep(seconds)
@@ -273,7 +274,7 @@ class World:
                     tenant.safe -= unflushed
 
     def note_old_files(self) -> None:
-        """Files have come back, which may have the lines of processed requests."""
+        """Note that restored files may contain the lines of processed requests."""
         for tenant in self.tenants.values():
             for request in tenant.rules_of(DeleteRequest):
                 request.earlier.clear()

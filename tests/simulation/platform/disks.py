@@ -1,8 +1,8 @@
 """A folder that fills up, fails, and loses what was not synced when its power is cut.
 
 The files are real, because the store maps them and pyarrow opens them by name. A sync
-records what POSIX promises and no more: of a file its content, of a folder its entries.
-Syncing a file does not save its name, nor does syncing a folder save the folder's own.
+records only what POSIX guarantees: a file's content, or a folder's entries. Syncing a
+file or folder does not persist its own name.
 """
 
 import errno
@@ -42,7 +42,7 @@ class Disk:
     """The disk of one machine.
 
     Attributes:
-        used_ratio: what `disk_usage` reports; at 1, what needs space fails.
+        used_ratio: what `disk_usage` reports; at 1, operations that need space fail.
         error_ratio: the share of writes and syncs that fail with EIO.
         has_failed: whether one ever did.
         slowness: by which factor syncs take longer.
@@ -72,7 +72,7 @@ class Disk:
         return shutil._ntuple_diskusage(TOTAL_BYTES, used, TOTAL_BYTES - used)
 
     def check(self, *, needs_space: bool) -> None:
-        """Raise the OSError with which a change fails, if it does."""
+        """Raise an OSError if a simulated fault makes this write fail."""
         if needs_space and self.used_ratio >= 1:
             self._reached("disk: no space")
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -103,8 +103,8 @@ class Disk:
         """Replace the files by what a reboot finds. No process may be running.
 
         Args:
-            survival_ratio: the chance of each change that was not synced to be on disk
-                anyway, since a system writes them back in any order.
+            survival_ratio: the probability that an unsynced change is on disk anyway,
+                since the kernel writes changes back in any order.
         """
         rebooted = self.root.with_suffix(".rebooted")
         self._restore(self._inode_of(self.root), rebooted, survival_ratio)

@@ -12,7 +12,7 @@ ITERATION_S = 2e-5
 """The time that one iteration takes, so that a busy loop lets others run."""
 
 RETRIEVAL_S = 2.0
-"""A named task belongs to a service; if it fails, somebody must notice in this time."""
+"""A named task belongs to a service, which must retrieve its error within this time."""
 
 SHORT_TASKS = ("compaction",)
 """Named tasks that may fail after their caller has left."""
@@ -30,7 +30,7 @@ class Task(asyncio.Task):
 
 
 class Loop(asyncio.BaseEventLoop):
-    """Runs on a new fiber of the process, for as long as that lives.
+    """Runs on a new fiber of the process, for as long as the process lives.
 
     Args:
         on_error: called with each exception that ends a task or a callback.

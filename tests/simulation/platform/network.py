@@ -19,7 +19,7 @@ KEEPALIVE_S = 9.0
 """A call without a deadline fails this long after one of its messages was lost."""
 
 SERVERS = ("etcd", "bucket")
-"""Hosts that are no nodes."""
+"""Hosts that are not nodes."""
 
 Handler = Callable[[object], AsyncIterator[object]]
 
@@ -43,7 +43,7 @@ class Listener:
     """A server at an address.
 
     Attributes:
-        calls: that it is serving, each with its task.
+        calls: the calls being served, each with its task.
     """
 
     loop: Loop
@@ -59,10 +59,10 @@ class Network:
     """All links.
 
     Attributes:
-        hosts: by their addresses.
+        hosts: host names by address.
         unpowered: hosts that do not even refuse connections.
         cuts: pairs of hosts between which nothing passes; a pair may be there twice.
-        weather: by the name of a server, or "nodes" for the links between those.
+        weather: by the name of a server, or "nodes" for the links between nodes.
 
     Args:
         reached: called with the name of each fault that takes effect.
@@ -169,7 +169,7 @@ class Call:
         return self._arrived.popleft()
 
     def end(self, last: object) -> None:
-        """Take no more responses, and have the server's task cancelled."""
+        """Stop accepting responses, and cancel the server's task."""
         if self._is_over:
             return
         self._is_over = True
@@ -186,7 +186,7 @@ class Call:
         self._send("response", receive)
 
     def _close(self) -> None:
-        """Have the server notice that the caller has died, late if it has no power."""
+        """Tell the server that the caller has died; later if it lost power."""
         self._is_over = True
         is_silent = self._hosts[0] in self._network.unpowered
         self._cancel_server(KEEPALIVE_S if is_silent else LATENCY_S_MAX)

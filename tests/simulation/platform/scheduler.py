@@ -108,7 +108,7 @@ class Scheduler:
         self.failure: BaseException | None = None
         self._events: list[tuple[float, int, Any, int]] = []
         self._numbers = itertools.count()
-        self._fibers: set[Fiber] = set()  # or a suspended one would be unwound
+        self._fibers: set[Fiber] = set()  # keeps suspended fibers from being unwound
         self._idents = itertools.count(1)
         self._free_idents: list[int] = []
 
@@ -148,7 +148,7 @@ class Scheduler:
         fiber.work, fiber.locals = None, {}
 
     def call_at(self, at_s: float, action: Callable[[], None]) -> None:
-        """Have something called between fibers; it must not wait."""
+        """Schedule a callback to run between fibers; it must not wait."""
         heapq.heappush(self._events, (at_s, next(self._numbers), action, -1))
 
     def wake(self, fiber: Fiber) -> None:
@@ -183,7 +183,7 @@ class Scheduler:
     def kill(self, process: Process) -> None:
         """Never run its fibers again. No `finally` runs, as after `kill -9`.
 
-        The caller goes on even if it is one of them, until it waits.
+        If the caller is one of them, it keeps running until it next waits.
         """
         if process.is_alive:
             process.is_alive = False

@@ -27,10 +27,10 @@ SILENCE_S_MAX = 15.0
 """How long a call to the bucket may take to fail, with all its attempts."""
 
 LATE_SHARE, LATE_S_MAX = 0.2, 5.0
-"""Of the writes that time out, these take effect up to so long afterwards."""
+"""This share of timed-out writes still takes effect, up to this much later."""
 
 PAGE_KEYS = 7
-"""Keys in one page of a listing; so few that a listing often meets a write."""
+"""Keys in one page of a listing; so few that a listing often races with a write."""
 
 
 class Etcd:
@@ -204,7 +204,7 @@ class BucketClient:
 
 @dataclass(frozen=True)
 class Memcached:
-    """A `SharedCache` that all processes use, and that forgets at random."""
+    """A `SharedCache` that all processes use, with random cache misses."""
 
     values: dict[bytes, bytes] = field(default_factory=dict)
 

@@ -1,8 +1,8 @@
 """Give simulated processes their own threads, clocks, randomness and file writes.
 
-`install` replaces functions of the standard library for good, so the simulator needs
-an interpreter of its own. It comes before the first import of `loki_py`, whose default
-arguments refer to them. Outside of fibers the functions do what they did before.
+`install` permanently replaces functions of the standard library, so the simulator needs
+its own interpreter. It must run before the first import of `loki_py`, whose default
+arguments refer to them. Outside of fibers the functions behave as before.
 """
 
 import builtins
@@ -139,7 +139,7 @@ class _File(io.FileIO):
 
 
 def _writev(real: Callable, process: Process, descriptor: int, buffers) -> int:
-    """Now and then write only a part, so that a crash or an error tears the whole."""
+    """Sometimes write only a part, so that a crash or an error causes a torn write."""
     _before_write(process, "write", needs_space=True)
     if SCHEDULER.rng.random() < 0.8:
         return real(descriptor, buffers)
@@ -153,7 +153,7 @@ def _sync(_real: Callable, process: Process, descriptor: int) -> None:
 
 
 def _flock(real: Callable, process: Process, file, operation: int) -> None:
-    """Take a lock that ends with the file, or with the process."""
+    """Take a lock that is released when the file is closed or the process dies."""
     real(file, operation)
     descriptor = file if isinstance(file, int) else file.fileno()
     locked = os.fstat(descriptor)

@@ -1,4 +1,4 @@
-"""What `threading` and `concurrent.futures` offer, made of fibers."""
+"""Replacements for `threading` and `concurrent.futures`, built on fibers."""
 
 import _thread
 from collections import deque
@@ -15,9 +15,10 @@ def get_ident() -> int:
 
 
 class _Block:
-    """`with` for a lock. Before a thread takes its first one, it may lose the CPU.
+    """`with` support for locks. A thread may be preempted before its first lock.
 
-    Never while it has one: killed then, it would keep a lock that all processes share.
+    Never while it holds one: if killed then, it would not release a lock that all
+    simulated processes share.
     """
 
     def __enter__(self) -> bool:
