@@ -1,4 +1,4 @@
-"""docs/formats/blocks.md and pack.md: the bytes there are those of our code."""
+"""The hex examples in docs/formats/blocks.md and pack.md match our code."""
 
 import numpy as np
 import pyarrow as pa
@@ -18,24 +18,24 @@ HEADER = BlockFileHeader(
 )
 
 
-def test_head_of_a_block_file_is_what_the_writer_makes():
+def test_block_file_header_example_matches_the_writer():
     assert blocks.encode_header(HEADER)[0] == hex_example("blocks.md", "blocks-head")
 
 
-def test_head_of_a_block_file_is_read():
+def test_block_file_header_example_decodes():
     example = pa.py_buffer(hex_example("blocks.md", "blocks-head"))
 
     seed = blocks.encode_header(HEADER)[1]
     assert blocks.decode_header(example) == (HEADER, seed)
 
 
-def test_trailer_of_a_block_file_is_what_the_writer_makes():
+def test_block_file_trailer_example_matches_the_writer():
     trailer = blocks.encode_trailer(footer_offset=1000, footer_end=2000)
 
     assert trailer == hex_example("blocks.md", "blocks-trailer")
 
 
-def test_trailer_of_a_block_file_is_read():
+def test_block_file_trailer_example_decodes():
     example = hex_example("blocks.md", "blocks-trailer")
 
     assert blocks.decode_trailer(pa.py_buffer(bytes(2000) + example)) == 1000
@@ -44,13 +44,13 @@ def test_trailer_of_a_block_file_is_read():
 FOOTER = b"\x15\x04\x00" + (3).to_bytes(4, "little") + b"PAR1"
 
 
-def test_end_of_a_pack_is_what_the_writer_makes():
+def test_pack_end_example_matches_the_writer():
     end, _ = pack_format.encode_end(FOOTER, {}, [4, 100], [1, 2])
 
     assert end == hex_example("pack.md", "pack-end")
 
 
-def test_end_of_a_pack_is_read():
+def test_pack_end_example_decodes():
     tail = pa.py_buffer(hex_example("pack.md", "pack-end"))
 
     summary = pack_format.decode_end(tail, object_bytes=104 + len(tail))

@@ -1,4 +1,4 @@
-"""What `inspect` tells of packs and block files is what they hold."""
+"""`inspect` reports the contents and the damage of packs and block files."""
 
 import pyarrow as pa
 from chunks.block.test_block_files import SMALL as BLOCKS
@@ -18,7 +18,7 @@ def tables_of(rows):
     return tables
 
 
-def test_pack_tells_row_groups_and_chunks():
+def test_pack_report_lists_row_groups_and_chunks():
     tables = tables_of(pack_rows(pa.py_buffer(PACK)))
 
     [head] = tables["tenant"]
@@ -33,7 +33,7 @@ def test_pack_tells_row_groups_and_chunks():
 
 
 def test_damage_is_found_in_every_section_of_a_pack():
-    """The sections follow each other; only the magic and the summary are in none."""
+    """The sections are contiguous and cover all but the magic and the summary."""
     sections = tables_of(pack_rows(pa.py_buffer(PACK)))["section"]
     end = len(PACK) - SMALL_SUMMARY.footer_bytes
     assert 4 + sum(section["bytes"] for section in sections) == end
@@ -47,7 +47,7 @@ def test_damage_is_found_in_every_section_of_a_pack():
         assert [s["section"] for s in found if s["state"] != OK] == [section["section"]]
 
 
-def test_damaged_row_group_is_told():
+def test_damaged_row_group_is_reported():
     changed = bytearray(PACK)
     changed[100] ^= 1
 
@@ -59,7 +59,7 @@ def test_damaged_row_group_is_told():
     assert states == {NOT_CHECKED}
 
 
-def test_block_file_tells_tenants_blocks_and_streams():
+def test_block_file_report_lists_tenants_blocks_and_streams():
     rows = list(block_file_rows(pa.py_buffer(BLOCKS)))
     tables = tables_of(rows)
 
@@ -71,7 +71,7 @@ def test_block_file_tells_tenants_blocks_and_streams():
     assert [(row["min_ns"], row["max_ns"]) for row in streams] == [(0, 5), (0, 5)]
 
 
-def test_block_without_metadata_is_whole():
+def test_block_without_metadata_is_reported_ok():
     data = encoded([("t", batch_of([({"app": "a"}, 1, "x")]))])
 
     [block] = tables_of(block_file_rows(pa.py_buffer(data)))["block"]
@@ -79,7 +79,7 @@ def test_block_without_metadata_is_whole():
     assert (block["state"], block["metadata_offset"]) == (OK, 0)
 
 
-def test_damaged_block_is_told():
+def test_damaged_block_is_reported():
     block = tables_of(block_file_rows(pa.py_buffer(BLOCKS)))["block"][2]
     changed = bytearray(BLOCKS)
     changed[block["lines_offset"] + 40] ^= 1

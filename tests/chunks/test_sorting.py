@@ -1,4 +1,4 @@
-"""Sorting: file order is stable, and equal entries stay once, the first of them."""
+"""Sorting into file order is stable and keeps only the first of equal entries."""
 
 import pytest
 from fakes.entry_batches import batch_of, entry_rows, file_order, rows_of
@@ -11,16 +11,16 @@ A, B = {"app": "a"}, {"app": "b"}
 
 
 def first_of_equals(rows):
-    kept = []
+    unique = []
     for row in rows:
-        if row not in kept:
-            kept.append(row)
-    return kept
+        if row not in unique:
+            unique.append(row)
+    return unique
 
 
 @given(entry_rows)
 def test_any_batch_equals_a_stable_sort_of_its_distinct_entries(rows):
-    """What the columns do is what Python's sort and `in` would do."""
+    """The columnar code is compared with Python's `sorted` and `in`."""
     batch, dropped = sort_and_deduplicate(batch_of(rows))
     expected = first_of_equals(sorted(rows_of(batch_of(rows)), key=file_order))
 
@@ -44,7 +44,7 @@ def test_duplicate_is_dropped_across_a_different_entry_of_the_same_time():
     assert dropped == 1
 
 
-def test_entries_of_one_time_keep_their_order_of_arrival():
+def test_entries_with_equal_timestamps_keep_their_arrival_order():
     lines = ["z", "a", "m", "b"]
     batch, _ = sort_and_deduplicate(batch_of([(A, 1, line) for line in lines]))
 
@@ -65,7 +65,7 @@ def test_entries_that_differ_in_metadata_both_stay(one, other):
     assert dropped == 0
 
 
-def test_entries_that_differ_in_the_map_both_stay_whatever_its_order():
+def test_metadata_maps_are_compared_regardless_of_key_order():
     rows = [
         (A, 1, "x", {}, {"r1": "1", "r2": "2"}),
         (A, 1, "x", {}, {"r2": "2", "r1": "1"}),
@@ -80,7 +80,7 @@ def test_entries_that_differ_in_the_map_both_stay_whatever_its_order():
 
 
 def test_keys_wider_than_64_bits_sort_too():
-    """Times from end to end of int64 and a stream beside them need more bits."""
+    """Timestamps that span all of int64, plus the stream, exceed 64 bits."""
     rows = [(B, 2**63 - 1, "x"), (A, 2**63 - 1, "x"), (A, -(2**63), "x"), (B, 0, "x")]
 
     batch, _ = sort_and_deduplicate(batch_of(rows))
@@ -89,8 +89,8 @@ def test_keys_wider_than_64_bits_sort_too():
 
 
 @given(entry_rows, entry_rows, entry_rows)
-def test_rows_of_earlier_batches_are_named_in_later_ones(first, second, third):
-    """A row is named exactly if an earlier batch has an equal one."""
+def test_duplicate_rows_finds_rows_seen_in_earlier_batches(first, second, third):
+    """A row is reported if and only if an earlier batch has an equal one."""
     parts = [first, second + first[:3], third + second[:3]]
     streams = batch_of([row for part in parts for row in part]).streams
     batches = [batch_of(part, streams=streams) for part in parts]
@@ -104,7 +104,7 @@ def test_rows_of_earlier_batches_are_named_in_later_ones(first, second, third):
         seen += mine
 
 
-def test_no_duplicate_is_named_within_one_batch():
+def test_duplicate_rows_ignores_duplicates_within_one_batch():
     batch = batch_of([(A, 1, "x"), (A, 1, "x")])
     other = batch_of([(A, 2, "x")])
     other = type(other)(batch.streams, *_columns(other))
@@ -112,7 +112,7 @@ def test_no_duplicate_is_named_within_one_batch():
     assert [rows.tolist() for rows in duplicate_rows([batch, other])] == [[], []]
 
 
-def test_named_rows_removed_leave_each_entry_once():
+def test_duplicate_rows_of_overlapping_batches_are_the_overlap():
     streams = batch_of([(A, 0, ""), (B, 0, "")]).streams
     batches = [
         batch_of(

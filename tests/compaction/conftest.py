@@ -1,4 +1,4 @@
-"""What the tests of the compactor share."""
+"""Fixtures shared by the compactor tests."""
 
 import pytest
 from fakes.compactors import World

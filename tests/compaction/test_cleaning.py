@@ -1,4 +1,4 @@
-"""An object is destroyed only for a reason that still holds when the delay is over."""
+"""An object is deleted only if the reason still applies after the deletion delay."""
 
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON, rows
@@ -15,7 +15,7 @@ def damage(store, key):
     store.put(key, data[:20] + bytes([data[20] ^ 1]) + data[21:])
 
 
-async def test_sources_stay_for_the_delay_and_go_with_reason_and_size(world):
+async def test_merge_sources_are_deleted_after_the_delay_and_logged(world):
     world.flush(0)
     world.flush(1)
     sources = {key: len(data) for key, data in world.backup().items()}
@@ -35,7 +35,7 @@ async def test_sources_stay_for_the_delay_and_go_with_reason_and_size(world):
 @pytest.mark.parametrize("hours", [(0, 1), (-24, 0)])
 @pytest.mark.parametrize("which", [0, -1])
 @pytest.mark.parametrize("harm", ["lose pack", "damage pack", "lose index"])
-async def test_sources_return_if_the_merged_objects_are_harmed(
+async def test_sources_are_restored_if_merged_objects_are_lost_or_damaged(
     world, hours, which, harm
 ):
     world.flush(*hours)
@@ -51,7 +51,7 @@ async def test_sources_return_if_the_merged_objects_are_harmed(
 
 
 async def test_manual_round_repairs_a_damaged_merged_pack_within_the_delay(world):
-    """That is the advice of `verify`."""
+    """This is the repair that `verify` recommends."""
     world.flush(0)
     world.flush(1)
     before, old = await world.rows(), set(world.objects())
@@ -65,8 +65,8 @@ async def test_manual_round_repairs_a_damaged_merged_pack_within_the_delay(world
     assert await world.rows() == before
 
 
-async def test_merges_of_merges_end_in_order(world):
-    """The first is verified by packs that the second has replaced."""
+async def test_chained_merges_are_cleaned_up_without_loss(world):
+    """The first merge is verified against packs that the second has replaced."""
     for hour in range(4):
         world.flush(hour, hour - 24)
         await world.run(after=DELAY // 3)
@@ -90,7 +90,7 @@ async def test_pack_without_index_file_is_indexed_again(world):
     assert await world.rows() == before
 
 
-async def test_old_pack_without_index_file_is_indexed_at_first_sight(world):
+async def test_old_pack_without_index_file_is_indexed_in_the_first_round(world):
     world.store.delete(world.flush(0))
 
     [work] = await world.run(after=DELAY)
@@ -113,7 +113,7 @@ async def test_flush_that_is_slow_to_write_its_index_loses_nothing(world):
     assert len(world.objects()) == 2
 
 
-async def test_files_that_are_not_ours_or_not_readable_are_never_touched(world):
+async def test_foreign_and_unreadable_files_are_never_deleted(world):
     world.flush(0)
     world.flush(1)
     foreign = {
@@ -148,7 +148,7 @@ async def test_files_that_are_not_ours_or_not_readable_are_never_touched(world):
         },
     ],
 )
-async def test_expired_lines_return_if_retention_is_longer_before_the_delay_ends(
+async def test_expired_lines_return_if_retention_is_raised_within_the_delay(
     world, limits
 ):
     world.flush(-72, 0)
@@ -163,7 +163,7 @@ async def test_expired_lines_return_if_retention_is_longer_before_the_delay_ends
     assert len(await world.rows()) == (20 if "retention_stream" in limits else 30)
 
 
-async def test_retention_that_changes_but_still_holds_undoes_nothing(world):
+async def test_raised_retention_that_still_expires_the_lines_undoes_nothing(world):
     world.flush(-72)
     world.flush(0)
     world.set_limits(retention_period="48h")
@@ -188,7 +188,7 @@ async def test_scheduled_round_does_not_undo_what_a_manual_one_expired(world):
 
 
 @pytest.mark.parametrize("cause", ["retention", "size", "request"])
-async def test_objects_that_are_restored_from_a_backup_count_again(world, cause):
+async def test_objects_restored_from_a_backup_are_live_again(world, cause):
     world.flush(-72, 0)
     world.flush(1)
     before, backup = await world.rows(), world.backup()
@@ -208,8 +208,8 @@ async def test_objects_that_are_restored_from_a_backup_count_again(world, cause)
     assert len(world.lines_on_disk()) == 45
 
 
-async def test_merge_of_an_earlier_release_is_done_again(world):
-    """It recorded no reason, and may have dropped lines that are wanted."""
+async def test_merge_by_an_earlier_release_is_redone(world):
+    """It recorded no reason, so it may have dropped lines that must be retained."""
     sources = [world.flush(0), world.flush(1)]
     merged = flush(world.store, rows(1), now_ns=NOON + DAY - 3 * DELAY)
     stored = stored_of([decode_index_file(world.store.get(merged))])
@@ -223,7 +223,7 @@ async def test_merge_of_an_earlier_release_is_done_again(world):
     assert len(world.lines_on_disk()) == len(await world.rows()) == 30
 
 
-async def test_deleted_text_is_in_no_live_pack_when_processed_and_in_none_later(world):
+async def test_deleted_lines_leave_live_packs_at_once_and_storage_later(world):
     world.flush(0)
     world.flush(-24, 1)
     world.delete('{app="app1"} |= "3"')
@@ -239,9 +239,7 @@ async def test_deleted_text_is_in_no_live_pack_when_processed_and_in_none_later(
 
 
 @pytest.mark.parametrize("obstacle", ["ingester", "damaged pack", "unindexed pack"])
-async def test_request_is_not_processed_while_its_text_may_be_somewhere(
-    world, obstacle
-):
+async def test_delete_request_is_not_processed_while_copies_may_remain(world, obstacle):
     world.flush(0)
     world.delete('{app="app1"} |= "3"')
     index = world.flush(1, is_fresh=True)
@@ -261,7 +259,7 @@ async def test_request_is_not_processed_while_its_text_may_be_somewhere(
     assert world.states() == ["processed"]
 
 
-async def test_request_is_processed_although_every_listing_meets_a_flush(world):
+async def test_delete_request_completes_although_every_listing_races_a_flush(world):
     world.flush(0)
     world.delete('{app="app1"} |= "3"')
     states = []
@@ -289,7 +287,7 @@ async def test_cancel_brings_lines_back_until_the_request_is_processed(world):
     assert len(await world.rows()) == 15
 
 
-async def test_lifted_request_keeps_its_lines_deleted_but_not_later_pushes(world):
+async def test_cancel_after_processing_spares_only_later_pushes(world):
     world.flush(0)
     request = world.delete('{app="app1"}')
     await world.run()
@@ -307,7 +305,7 @@ async def test_lifted_request_keeps_its_lines_deleted_but_not_later_pushes(world
 @pytest.mark.parametrize(
     "cause", ["request", "request lifted early", "request of f25f94c5", "age", "size"]
 )
-async def test_lines_stay_that_are_restored_from_an_incremental_backup(
+async def test_lines_restored_from_an_incremental_backup_are_retained(
     world, cause, is_merged_again
 ):
     """The backup ran after every round, so it has the files that hid the lines."""
@@ -351,13 +349,13 @@ async def test_lines_stay_that_are_restored_from_an_incremental_backup(
 @pytest.mark.parametrize(
     ("bytes_max", "first"), [(60, ""), (59, "2"), (50, "2"), (49, "5"), (1, "5")]
 )
-def test_the_fewest_oldest_days_go_and_the_newest_stays(bytes_max, first):
+def test_cutoff_drops_the_fewest_oldest_days_and_never_the_newest(bytes_max, first):
     found = cutoff_of({"5": 30, "1": 10, "2": 20}, bytes_max, "limit")
 
     assert found == Cutoff(first, "limit" if first else "")
 
 
-async def test_size_limit_takes_single_days_of_a_pack_that_spans_many(world):
+async def test_size_limit_removes_single_days_from_a_multi_day_pack(world):
     world.flush(*range(-9 * 24, 1, 24))
     await world.settle()
     size_bytes = sum(file.size_bytes for file in world.live())
@@ -390,7 +388,7 @@ async def test_days_return_if_the_size_limit_is_lifted_and_backfills_stay(world)
 
 
 class Disk:
-    """A `DiskShare` and a hot tier, whose sizes are as a test wants."""
+    """A fake `DiskShare` and hot tier with sizes that the test controls."""
 
     def __init__(self, world, *, room_bytes, hot_bytes):
         self.world, self.room_bytes, self.hot_bytes = world, room_bytes, hot_bytes
@@ -413,7 +411,7 @@ class Disk:
         self.hot_bytes = min(self.hot_bytes, bytes_max)
 
 
-async def test_full_disk_costs_copies_first_then_the_oldest_day_of_all_tenants(world):
+async def test_full_disk_evicts_hot_tier_then_oldest_day_of_all_tenants(world):
     for tenant in "tu":
         for hour in (-48, -24, 0):
             world.flush(hour, tenant=tenant)

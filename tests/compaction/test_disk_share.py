@@ -1,4 +1,4 @@
-"""Each of the store's files counts once, and only on the disk that has the packs."""
+"""Disk usage counts each file once, and only on the disk that has the packs."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,7 +21,7 @@ def share_of(**folders):
 
 @pytest.fixture(autouse=True)
 def _two_disks(tmp_path, monkeypatch):
-    """What is below `volume` is on a disk that is ten times as large."""
+    """Paths under `volume` are on a second disk that is ten times as large."""
     monkeypatch.chdir(tmp_path)
 
     def is_on_volume(folder):

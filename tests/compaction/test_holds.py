@@ -1,4 +1,4 @@
-"""A wrong clock or vanished overrides destroy nothing; a holiday needs no operator."""
+"""A wrong clock or lost overrides delete nothing; long downtime needs no operator."""
 
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON, World, rows
@@ -14,7 +14,7 @@ def clock_records(world):
 
 @pytest.fixture
 async def world(world):
-    """Lines of yesterday, a week of retention, and a compactor that has run."""
+    """Yesterday's lines, one week of retention, and a compactor that has run."""
     world.flush(0)
     world.set_limits(retention_period="168h")
     await world.run()
@@ -57,8 +57,8 @@ async def test_clock_that_is_far_off_holds_all_deletion_until_confirmed(world, d
     assert world.metric("loki_compactor_deletion_held") == 0
 
 
-async def test_store_without_a_record_goes_by_its_newest_index_file(world):
-    """Not by one that this process has just flushed, nor at the next start."""
+async def test_clock_is_checked_against_newest_index_file_if_no_record(world):
+    """Files that this process flushed are ignored, also after a restart."""
     [record] = clock_records(world)
     world.store.delete(record)
     world.clock.error_ns = 365 * DAY
@@ -72,7 +72,7 @@ async def test_store_without_a_record_goes_by_its_newest_index_file(world):
 
 
 @pytest.mark.parametrize("sign", ["new entries", "a day of running"])
-async def test_store_resumes_by_itself_after_a_holiday(world, sign):
+async def test_retention_resumes_automatically_after_long_downtime(world, sign):
     world.clock.advance(21 * DAY)
     world.restart()
     await world.run()
@@ -88,7 +88,7 @@ async def test_store_resumes_by_itself_after_a_holiday(world, sign):
     assert world.compactor.held() == []
 
 
-async def test_idle_store_that_runs_is_no_surprise(world):
+async def test_idle_but_running_store_keeps_applying_retention(world):
     for _ in range(5):
         await world.run(after=30 * DAY)
         world.restart()
@@ -122,7 +122,7 @@ async def test_overrides_that_are_suddenly_empty_hold_deletion(world, end):
     assert world.compactor.held() == []
 
 
-async def test_work_of_a_clock_that_was_ahead_delays_nothing_for_long(world):
+async def test_clock_that_was_ahead_does_not_stall_delete_requests(world):
     world.flush(1)
     world.clock.error_ns = 365 * DAY
     await world.run()
@@ -139,7 +139,7 @@ async def test_work_of_a_clock_that_was_ahead_delays_nothing_for_long(world):
     assert len(world.lines_on_disk()) == 10
 
 
-async def test_record_is_what_its_page_shows(world):
+async def test_clock_record_matches_the_example_in_the_docs(world):
     [key] = clock_records(world)
 
     assert world.store.get(key) == json_example("compactor.md", "record")

@@ -23,7 +23,7 @@ def by_stream(selector, period):
 
 @pytest.fixture
 def world(world):
-    """Two tenants have lines of five days ago, and of yesterday."""
+    """Two tenants, each with lines from five days ago and from yesterday."""
     for tenant in "tu":
         world.flush(-96, tenant=tenant)
         world.flush(0, tenant=tenant)
@@ -52,7 +52,7 @@ def records(world):
         ({"retention_bytes": 1}, {"retention_bytes": "1GB"}),
     ],
 )
-async def test_vanished_override_holds_its_tenant_only(
+async def test_vanished_override_holds_deletion_for_its_tenant_only(
     world, defaults, override, start
 ):
     world.set_limits(**defaults)
@@ -78,7 +78,7 @@ async def test_vanished_override_holds_its_tenant_only(
 
 
 @pytest.mark.parametrize("end", ["override is back", "confirmed"])
-async def test_hold_of_a_vanished_override_ends(world, end):
+async def test_hold_ends_when_the_override_returns_or_is_confirmed(world, end):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
     await world.run()
@@ -89,7 +89,7 @@ async def test_hold_of_a_vanished_override_ends(world, end):
     world.cancel(request)
 
     if end == "confirmed":
-        await beside(world, 1, **SHORT).compactor.confirm()  # another of the cluster
+        await beside(world, 1, **SHORT).compactor.confirm()  # same cluster
     else:
         world.set_overrides(t=LONG)
     await world.settle()
@@ -125,7 +125,7 @@ async def cut_the_record(world):
     "event",
     [switch_retention_off, confirm_elsewhere, pause_beside_another, cut_the_record],
 )
-async def test_hold_of_a_vanished_override_outlasts(world, event):
+async def test_hold_of_a_vanished_override_survives_unrelated_events(world, event):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
     await world.run()
@@ -156,7 +156,7 @@ async def test_hold_is_shown_before_the_first_round(world):
 
 
 @pytest.mark.parametrize("change", [(b'"version":1', b'"version":2'), (b"{", b"?")])
-async def test_record_that_cannot_be_read_holds_until_confirmed(world, change):
+async def test_unreadable_record_holds_deletion_until_confirmed(world, change):
     beside(world, 2, **SHORT)
     [key] = [key for key in records(world) if key.endswith("02.json")]
     world.store.put(key, world.store.get(key).replace(*change))
@@ -243,7 +243,7 @@ async def test_other_installation_holds_only_the_tenants_that_it_retains_longer(
     assert [len(world.lines_on_disk(tenant)) for tenant in "tu"] == [ALL, RECENT]
 
 
-async def test_installation_that_appears_within_the_delay_is_heeded(world):
+async def test_installation_that_appears_within_the_delay_prevents_deletion(world):
     world.set_limits(**SHORT)
     await world.run()
     production = beside(world, 2)
@@ -256,7 +256,7 @@ async def test_installation_that_appears_within_the_delay_is_heeded(world):
 
 
 @pytest.mark.parametrize("end", ["confirmed", "abandoned"])
-async def test_installation_that_is_gone_stops_holding(world, end):
+async def test_hold_ends_when_other_installation_is_confirmed_or_abandoned(world, end):
     beside(world, 2)
     world.set_limits(**SHORT)
     await world.run()
@@ -295,7 +295,7 @@ def test_rules_are_shorter_if_any_stream_may_lose_entries(ours, theirs, is_short
     assert own.is_shorter_than(other, "t") == is_shorter
 
 
-def test_a_lower_share_of_the_disk_is_shorter():
+def test_disk_share_limit_counts_as_shorter_retention():
     limited, unlimited = (
         ActiveRetentionRules(StaticOverrides(), share)() for share in (0.5, 0)
     )
@@ -304,7 +304,7 @@ def test_a_lower_share_of_the_disk_is_shorter():
     assert not unlimited.is_shorter_than(limited, "t")
 
 
-async def test_record_is_what_its_page_shows(world):
+async def test_installation_record_matches_the_example_in_the_docs(world):
     world.set_limits(**SHORT)
     world.set_overrides(t=LONG)
     await world.run()

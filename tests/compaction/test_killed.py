@@ -1,4 +1,4 @@
-"""A compactor that stops at any step leaves a store that answers as it should."""
+"""A compactor killed at any step leaves a store with the correct entries."""
 
 import contextlib
 from itertools import count
@@ -8,7 +8,7 @@ from fakes.compactors import DELAY, World
 
 
 def crashing(store, monkeypatch, after):
-    """Let all changes to the store fail from the given one on, as after a kill."""
+    """Fail every put and delete after the first `after`, to simulate a kill."""
     changes = count()
     for name in ("put", "delete"):
 

@@ -1,4 +1,4 @@
-"""Merges: the same entries, each once, under the day of its timestamp."""
+"""Merges preserve all entries, deduplicated and filed under the day of each."""
 
 import errno
 import json
@@ -39,7 +39,7 @@ async def test_replicas_that_flushed_differently_have_each_line_once(world):
     assert await world.run() == []
 
 
-async def test_entries_end_under_their_day_whenever_they_were_written(world):
+async def test_entries_are_filed_by_timestamp_not_by_flush_time(world):
     """Copies on both sides of midnight, and flushes with a clock that was wrong."""
     for days_off in (0, 1, -5, 400):
         found = rows(-13) + rows(11) + rows(13)
@@ -69,13 +69,11 @@ async def test_stray_timestamps_cost_a_pack_each_not_a_pass_for_each_day(world):
     assert await world.run() == []
 
 
-async def test_copies_of_today_are_merged_at_once_and_others_in_tiers(world):
+async def test_todays_replica_copies_merge_at_once_and_other_files_in_tiers(world):
     """A large file of the day is not rewritten for each small one."""
     world.clock.time_ns = NOON + 11 * HOUR
-    dice = random.Random(1)
-    large = [
-        ({"app": "a"}, NOON - n * S, dice.randbytes(99).hex()) for n in range(3000)
-    ]
+    rng = random.Random(1)
+    large = [({"app": "a"}, NOON - n * S, rng.randbytes(99).hex()) for n in range(3000)]
     first = flush(world.store, large, now_ns=NOON)
     for hour in range(1, schedule.TIER_FILES):
         world.flush(hour)
@@ -95,11 +93,9 @@ async def test_copies_of_today_are_merged_at_once_and_others_in_tiers(world):
     assert len(world.live()) == 1
 
 
-async def test_late_lines_do_not_have_a_closed_day_rewritten_each_round(world):
-    dice = random.Random(1)
-    large = [
-        ({"app": "a"}, NOON - n * S, dice.randbytes(99).hex()) for n in range(3000)
-    ]
+async def test_late_lines_do_not_rewrite_a_closed_day_every_round(world):
+    rng = random.Random(1)
+    large = [({"app": "a"}, NOON - n * S, rng.randbytes(99).hex()) for n in range(3000)]
     first = flush(world.store, large, now_ns=NOON)
     world.flush(1, 24)
 
@@ -134,13 +130,13 @@ async def test_many_files_are_merged_in_steps(world, monkeypatch):
 async def test_delete_predicate_sees_lines_not_promoted_columns(
     world, rest, is_deleted
 ):
-    dice = random.Random(1)
+    rng = random.Random(1)
 
     def line(level, **more):
-        fields = {"level": level, "trace": dice.randbytes(32).hex(), **more}
+        fields = {"level": level, "trace": rng.randbytes(32).hex(), **more}
         return json.dumps(fields, separators=(",", ":"))
 
-    lines = [line(dice.choice(["info"] * 9 + ["debug"])) for _ in range(4000)]
+    lines = [line(rng.choice(["info"] * 9 + ["debug"])) for _ in range(4000)]
     odd = ({"msg": 'a "b"\n'}, {"in": [{"db": {"code": [1]}}]}, {"ctx": {"level": 3}})
     lines += [line("error", **more) for more in odd]
     lines += ["level=debug password=x", ""]
@@ -158,7 +154,7 @@ async def test_delete_predicate_sees_lines_not_promoted_columns(
     assert world.states() == ["processed"]
 
 
-async def test_pack_that_is_gone_entirely_is_not_read(world):
+async def test_fully_expired_pack_is_dropped_without_being_read(world):
     world.flush(-48)
     world.flush(0)
     world.store.put(world.objects("packs")[0], b"unreadable")
@@ -202,7 +198,7 @@ async def test_slower_of_two_compactors_publishes_nothing(world):
     assert world.objects() == before
 
 
-async def test_two_compactors_that_both_publish_repeat_no_row(world, monkeypatch):
+async def test_two_compactors_that_both_publish_cause_no_duplicates(world, monkeypatch):
     world.flush(0)
     world.flush(1)
     before = await world.rows()
@@ -218,7 +214,7 @@ async def test_two_compactors_that_both_publish_repeat_no_row(world, monkeypatch
     assert len(world.lines_on_disk()) == 30
 
 
-def test_merge_record_is_what_its_page_shows():
+def test_merge_record_matches_the_example_in_the_docs():
     matchers = (Matcher("env", MatchType.EQUAL, "dev"),)
     record = MergeRecord(
         packs=("t/packs/2023-11-14/01HF7YAT00000000000000000A-i-0.parquet",),

@@ -1,4 +1,4 @@
-"""Queries while packs are merged and deleted: all rows, each once."""
+"""Queries return every row exactly once while packs are merged and deleted."""
 
 import pytest
 from fakes.compactors import DELAY
@@ -21,11 +21,11 @@ async def test_pack_that_vanishes_during_a_query_is_read_from_its_successor(worl
         selected = await sources.select("t", ALL)
         if not failures:
             await world.settle()
-            world.clock.time_ns -= DELAY  # the reader's listing is still new
+            world.clock.time_ns -= DELAY  # the reader's cached listing is still fresh
         try:
             return sum(
-                len(unit.read(Columns(), ReadStats()))
-                for unit in selected.tenants[0].packs
+                len(fragment.read(Columns(), ReadStats()))
+                for fragment in selected.tenants[0].packs
             )
         except PackGone as error:
             failures.append(error)
@@ -65,7 +65,7 @@ async def test_running_reader_follows_a_merge_that_is_undone(world):
 
 
 async def test_listing_that_misses_a_part_of_a_merge_is_repeated(world, monkeypatch):
-    """It passed the folder of the older day before the merge wrote there."""
+    """The listing passed the older day's folder before the merge wrote to it."""
     world.flush(-24, 0)
     before = await world.rows()
     await world.run()

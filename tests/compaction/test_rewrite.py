@@ -1,4 +1,4 @@
-"""Merging packs: each entry once, by service and time, from inputs in any order."""
+"""Merging packs in any order: entries are deduplicated, sorted by service and time."""
 
 import random
 from itertools import count, groupby
@@ -26,7 +26,7 @@ START = 20_000 * DAY_NS
 
 
 def merged(store, folder, *, pack_bytes=1 << 30):
-    """Merge all packs of the store; return the new ones, and the duplicates."""
+    """Merge all packs of the store; return the new packs and the duplicate count."""
     files = [decode_index_file(store.get(key)) for key in store.list("t/index/")]
     stored, packs = stored_of(files), []
 
@@ -34,9 +34,9 @@ def merged(store, folder, *, pack_bytes=1 << 30):
         packs.append(Pack.open(pa.py_buffer(path.read_bytes())))
         return str(len(packs))
 
-    removals = NO_TOMBSTONES.over(stored.streams)
+    tombstones = NO_TOMBSTONES.over(stored.streams)
     rewriter = Rewriter(
-        store, "t", "c", folder, upload, stored.streams, removals, pack_bytes
+        store, "t", "c", folder, upload, stored.streams, tombstones, pack_bytes
     )
     rewriter.rewrite(Merge(stored.packs, -(2**63), 2**63, DAY_NS))
     assert list(folder.iterdir()) == []
@@ -56,15 +56,15 @@ def distinct(rows):
     }
 
 
-def some_rows(dice, rows_count, *, hours):
+def some_rows(rng, rows_count, *, hours):
     """One large service, two small ones, and streams without a service."""
-    services = dice.choices(["large", "b", "a", ""], [20, 2, 1, 1], k=rows_count)
+    services = rng.choices(["large", "b", "a", ""], [20, 2, 1, 1], k=rows_count)
     return [
         (
-            {"pod": str(dice.randrange(3))} | ({"service_name": name} if name else {}),
-            START + dice.randrange(hours * 6) * HOUR // 6 + dice.randrange(2),
-            f"line {dice.randrange(10**6)}".ljust(100, "."),
-            dice.choice([{}, {"trace": "1"}, {"user": "2"}]),
+            {"pod": str(rng.randrange(3))} | ({"service_name": name} if name else {}),
+            START + rng.randrange(hours * 6) * HOUR // 6 + rng.randrange(2),
+            f"line {rng.randrange(10**6)}".ljust(100, "."),
+            rng.choice([{}, {"trace": "1"}, {"user": "2"}]),
         )
         for name in services
     ]
@@ -80,9 +80,9 @@ def test_each_entry_is_written_once(tmp_path, monkeypatch, pass_bytes, run_bytes
     monkeypatch.setattr(external_sort, "STEP_BYTES", 20_000)
     monkeypatch.setattr(merge, "SLICE_BYTES_MIN", 4_000)
     monkeypatch.setattr(merge, "CHUNK_BYTES_MIN", 100)
-    dice, store = random.Random(pass_bytes), MemoryStore()
-    rows = some_rows(dice, 1500, hours=27)
-    copies = [dice.sample(rows, 1000) for _ in range(3)]
+    rng, store = random.Random(pass_bytes), MemoryStore()
+    rows = some_rows(rng, 1500, hours=27)
+    copies = [rng.sample(rows, 1000) for _ in range(3)]
     for number, some in enumerate(copies):
         flush(store, some, now_ns=START, writer=f"i-{number}", row_group_bytes=30_000)
 
@@ -99,7 +99,7 @@ def test_each_entry_is_written_once(tmp_path, monkeypatch, pass_bytes, run_bytes
 
 
 def test_memory_is_bounded_if_all_rows_come_in_one_burst(tmp_path, monkeypatch):
-    """The chunk table does not tell when a stream's rows were written."""
+    """The chunk table does not show how a stream's rows are distributed in time."""
     monkeypatch.setattr(rewrite, "READ_BYTES", 10_000)
     monkeypatch.setattr(external_sort, "RUN_BYTES", 50_000)
     monkeypatch.setattr(external_sort, "STEP_BYTES", 50_000)
@@ -121,7 +121,7 @@ def test_memory_is_bounded_if_all_rows_come_in_one_burst(tmp_path, monkeypatch):
     assert max(sizes) < 500
 
 
-def test_an_hour_or_a_service_reads_little_else(tmp_path, monkeypatch):
+def test_reading_one_hour_or_service_has_low_read_amplification(tmp_path, monkeypatch):
     monkeypatch.setattr(rewrite, "MERGED_ROW_GROUP_BYTES", 20_000)
     monkeypatch.setattr(merge, "SLICE_BYTES_MIN", 4_000)
     monkeypatch.setattr(merge, "CHUNK_BYTES_MIN", 100)
@@ -152,7 +152,7 @@ def test_slices_do_not_multiply_the_chunks_of_many_small_streams(tmp_path, monke
     assert len(pack.footer.chunks) == 20
 
 
-def test_entries_of_equal_time_stay_in_the_order_of_their_packs(tmp_path, monkeypatch):
+def test_entries_with_equal_timestamps_keep_pack_order(tmp_path, monkeypatch):
     monkeypatch.setattr(external_sort, "RUN_BYTES", 1)
     store = MemoryStore()
     for lines in ("zc", "ca", "m"):
@@ -163,7 +163,7 @@ def test_entries_of_equal_time_stay_in_the_order_of_their_packs(tmp_path, monkey
     assert "".join(row[2] for row in entries_of(packs)) == "zcam"
 
 
-def test_copies_are_found_if_a_name_is_a_column_in_one_pack_only(tmp_path):
+def test_duplicates_are_found_if_metadata_is_a_column_in_one_pack_only(tmp_path):
     entry = ({"app": "a"}, START, "x", {"z": "1", "level": "info"})
     many = {f"name{n}": "1" for n in range(METADATA_COLUMNS_MAX)}
     store = MemoryStore()

@@ -1,4 +1,4 @@
-"""A merge takes its files in the order of their flushes, and overtakes none."""
+"""Merge groups follow flush order and never reorder entries of equal timestamp."""
 
 import pytest
 from fakes.compactors import NOON, S
@@ -27,7 +27,7 @@ def test_closed_day_is_merged_in_the_order_of_its_flushes():
 
 
 @pytest.mark.parametrize(("gap_ns", "first"), [(0, []), (1, [0])])
-def test_small_files_pass_a_large_one_only_if_they_share_no_timestamp(gap_ns, first):
+def test_merge_skips_over_a_large_file_only_if_no_timestamp_is_shared(gap_ns, first):
     later = list(range(2, 2 + TIER_FILES))
     files = [file_of(n, 10_000 if n == 1 else 10, gap_ns) for n in (0, 1, *later)]
 

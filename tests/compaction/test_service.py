@@ -1,4 +1,4 @@
-"""Rounds over many tenants: failures stay with theirs, idle ones cost little."""
+"""Compaction rounds: failures are isolated per tenant, and idle tenants are cheap."""
 
 import pytest
 from fakes.compactors import DAY, DELAY, HOUR, NOON
@@ -55,7 +55,7 @@ async def test_failure_of_one_tenant_is_counted_and_stops_no_other(
 
 
 @pytest.mark.parametrize("kind", ["packs", "index"])
-async def test_damage_is_set_aside_and_named_and_the_rest_is_merged(world, kind):
+async def test_damaged_object_is_quarantined_and_the_rest_is_merged(world, kind):
     for hour in range(3):
         world.flush(hour)
     key = world.objects(kind)[0]
@@ -73,7 +73,7 @@ async def test_damage_is_set_aside_and_named_and_the_rest_is_merged(world, kind)
     assert len(world.lines_on_disk()) == len(await world.rows()) == 45
 
 
-async def test_compactor_leaves_the_tenants_of_others_alone(world):
+async def test_compactor_skips_tenants_that_it_does_not_own(world):
     for tenant in "tu":
         world.flush(0, tenant=tenant)
         world.flush(1, tenant=tenant)
@@ -96,8 +96,8 @@ async def test_idle_tenant_is_listed_at_most_four_times_an_hour(world, monkeypat
     assert 5 <= sum(prefix.startswith("t/") for prefix in prefixes) <= 4 * 5
 
 
-async def test_patterns_go_once_their_retention_has_held_for_the_delay(world):
-    """Also those of a tenant of whom nothing else is left."""
+async def test_expired_pattern_files_are_deleted_after_the_delay(world):
+    """Even if the tenant has no other objects."""
     for age in (3, 4):
         at_ns = NOON - age * DAY
         ulid = ulid_of(at_ns, bytes(10))
@@ -110,7 +110,7 @@ async def test_patterns_go_once_their_retention_has_held_for_the_delay(world):
     assert world.objects("patterns") == []
 
 
-async def test_preview_changes_nothing_and_names_what_then_goes(world):
+async def test_preview_is_read_only_and_predicts_the_deletions(world):
     for hour in (-96, -48, 0, 1):
         world.flush(hour)
     world.set_limits(retention_period="96h")
@@ -142,7 +142,7 @@ async def test_preview_changes_nothing_and_names_what_then_goes(world):
     assert gone == {each.key for each in planned}
 
 
-async def test_preview_shows_days_over_a_size_limit_and_their_return(world):
+async def test_preview_shows_days_hidden_and_restored_by_the_size_limit(world):
     old = world.flush(-24)
     world.flush(0)
     world.set_limits(retention_bytes=1)
@@ -190,7 +190,7 @@ async def test_each_finding_names_a_repair_that_works(world, is_merged, kind, is
     assert len(await world.rows()) == (45 if is_lossless else 30)
 
 
-async def test_index_of_a_newer_release_is_named_and_left_alone(world, monkeypatch):
+async def test_index_of_a_newer_release_is_reported_and_left_alone(world, monkeypatch):
     key = flush_newer(world, monkeypatch)
 
     assert f"{key} was written by a newer release" in findings(world)[0].problem
@@ -202,7 +202,7 @@ async def test_index_of_a_newer_release_is_named_and_left_alone(world, monkeypat
 
 
 async def test_round_removes_the_files_of_a_merge_that_was_killed(world):
-    """They may have lines that are deleted later, and no further merge may be due."""
+    """They may contain lines that are deleted later, with no further merge due."""
     world.restart(scratch=world.space.folder)
     world.space.folder.mkdir(exist_ok=True)
     (leftover := world.space.folder / "20249.parquet").write_bytes(b"secret")

@@ -47,7 +47,7 @@ def _any_chunks(request, monkeypatch):
 
 @pytest.mark.usefixtures("_any_chunks")
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_stack_traces_stay_with_their_line_and_equal_lines_stay_apart(end):
+def test_stack_traces_are_joined_and_identical_lines_are_all_kept(end):
     same, later = f"{T} same", "2023-11-14T22:13:21 later"
     entries = ["a title", same, TRACE, same, later, same, TRACE]
     text = "\n".join(entries).replace(f"é\n{same}", f"é\n\n\n{same}") + "\n\n"
@@ -65,7 +65,7 @@ def test_without_joining_each_line_is_an_entry():
 
 
 @pytest.mark.usefixtures("_any_chunks")
-def test_endless_stack_trace_goes_on_in_further_entries(monkeypatch):
+def test_oversized_stack_trace_is_split_into_several_entries(monkeypatch):
     monkeypatch.setattr(assembly, "ENTRY_BYTES_MAX", 200)
     text = "\n".join([f"{T} boom", *(f"\tat frame {n}" for n in range(100))])
 
@@ -121,14 +121,14 @@ def test_containers_partial_lines_and_stack_traces(runtime):
         ("stderr", "ValueError: x", False),
         ("stdout", '{"level":50}', False),
     ]
-    texts = []
+    raw_lines = []
     for n, (stream, text, is_partial) in enumerate(records):
         time = f"{T}.00{n}000000Z"
         record = {"log": text + "\n" * (not is_partial), "stream": stream, "time": time}
         cri = f"{time} {stream} {'FP'[is_partial]} {text}"
-        texts.append(cri if runtime == "cri" else json.dumps(record))
+        raw_lines.append(cri if runtime == "cri" else json.dumps(record))
 
-    found = decoded("\n".join(texts), name="/var/log/pods/shop/cart/0.log")
+    found = decoded("\n".join(raw_lines), name="/var/log/pods/shop/cart/0.log")
 
     assert sorted(
         (time, labels["stream"], line) for labels, time, line, _ in found
@@ -255,7 +255,7 @@ def test_otlp(form):
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_compressed_streams_in_a_row(codec):
+def test_concatenated_compressed_streams_are_all_read(codec):
     data = b"".join(CODECS[codec](f"{T} {word}\n".encode()) for word in "ab")
 
     assert timed(data) == [(ns(T), f"{T} a"), (ns(T, 1), f"{T} b")]
@@ -263,10 +263,10 @@ def test_compressed_streams_in_a_row(codec):
 
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("harm", ["cut off", "damaged"])
-def test_damaged_file_gives_what_it_has_and_then_an_error(codec, harm):
-    dice, found = random.Random(1), []
-    texts = [f"{T} {dice.randbytes(20).hex()}" for _ in range(200)]
-    first, second = (CODECS[codec]("".join(f"{x}\n" for x in texts).encode()),) * 2
+def test_damaged_file_yields_its_intact_lines_then_raises(codec, harm):
+    rng, found = random.Random(1), []
+    raw_lines = [f"{T} {rng.randbytes(20).hex()}" for _ in range(200)]
+    first, second = (CODECS[codec]("".join(f"{x}\n" for x in raw_lines).encode()),) * 2
     data = first + (
         second[:-20] if harm == "cut off" else second[:4] + bytes(range(99))
     )
@@ -276,8 +276,8 @@ def test_damaged_file_gives_what_it_has_and_then_an_error(codec, harm):
         found.extend(batches_of(source, FileOptions(), Notes()))
 
     stored = [line for batch in found for line in batch.line.to_pylist()]
-    assert stored[:200] == texts
-    assert set(stored) == set(texts)
+    assert stored[:200] == raw_lines
+    assert set(stored) == set(raw_lines)
 
 
 @pytest.mark.parametrize("codec", ["gzip", "zstd"])
@@ -302,7 +302,7 @@ def test_long_line_is_skipped_and_an_endless_one_ends_the_file(monkeypatch):
     assert notes.problems == ["line 2 has 301 bytes; the limit is 200"]
 
 
-def test_binary_files_are_no_logs():
+def test_binary_files_are_rejected():
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w:gz") as tar:
         tar.addfile(tarfile.TarInfo("a.log"))
@@ -345,14 +345,14 @@ def test_labels(name, given, wanted):
     }
 
 
-def test_text_with_the_zeros_of_a_power_cut_is_not_binary():
+def test_text_with_nul_bytes_from_a_power_failure_is_not_binary():
     data = "2024-03-01 10:00:00 a\n" + "\0" * 4_096 + "2024-03-01 10:00:01 b\n"
 
     assert [line[-1] for _, line in timed(data)] == ["a", "b"]
 
 
 @pytest.mark.parametrize("rows_after", [3, 60_000])
-def test_odd_rows_of_csv_keep_their_place_and_lose_nothing(rows_after):
+def test_malformed_csv_rows_keep_their_order_and_data(rows_after):
     rows = ["a,1", "", "short", "b,1,2", "c,1", '"open,1', *["d,1"] * rows_after]
     lines = (row and f"2024-03-01 10:00:00,{row}" for row in rows)
     data = "time,message,x\n" + "2024-03-01 10:00:00,z,0\n" * 9 + "\n".join(lines)
@@ -376,14 +376,14 @@ def test_csv_with_unusual_names_times_and_line_ends(data):
     assert timed(data, name="a.csv")[0] == (ns("2024-03-13T13:05:00"), "x")
 
 
-def test_short_json_file_with_a_cut_record():
+def test_short_json_file_with_a_truncated_record():
     data = '{"time":1700000000000,"msg":"a"}\n' * 3 + '{"time":17000'
 
     assert [time for time, _ in timed(data)] == [17 * 10**17 + n for n in range(4)]
 
 
 @pytest.mark.parametrize("start", ["[\n  ", '{"Records": ['])
-def test_json_document_is_refused_with_a_way_out(start):
+def test_json_document_is_refused_with_a_jq_hint(start):
     with pytest.raises(Unreadable, match="jq -c"):
         decoded(start + '{"time": "2024-03-01T10:00:00Z"}]')
 

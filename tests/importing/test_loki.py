@@ -1,4 +1,4 @@
-"""Buckets that Loki wrote decode to Loki's answers."""
+"""Buckets that Loki wrote decode to the entries that Loki's own queries return."""
 
 import gzip
 import random
@@ -40,14 +40,14 @@ def chunks(root):
 
 
 @pytest.mark.parametrize("name", sorted(set(NAMES) - {"pending"}))
-def test_bucket_gives_lokis_answers(name, tmp_path, capsys):
+def test_bucket_decodes_to_the_entries_that_loki_returns(name, tmp_path, capsys):
     notes = Notes()
 
     assert entries(unpacked(name, tmp_path), notes) == expected(name)
     assert (notes.problems, capsys.readouterr().err) == ([], "")
 
 
-def test_copies_of_replicas_meet_across_batches(tmp_path, monkeypatch):
+def test_replica_copies_are_deduplicated_across_batches(tmp_path, monkeypatch):
     monkeypatch.setattr(loki_days, "BATCH_BYTES", 1)
     name = "v13-lz4-replicas"
 
@@ -62,7 +62,7 @@ def test_pending_delete_is_a_warning(tmp_path, capsys):
 
 
 @pytest.mark.parametrize("name", ["v11-flate", "v12-gzip", "v13-zstd-s3keys"])
-def test_chunks_alone_need_no_index(name, tmp_path):
+def test_chunks_only_import_needs_no_index(name, tmp_path):
     root = unpacked(name, tmp_path / "bucket")
     (root / "index").rename(tmp_path / "away")
 
@@ -71,14 +71,14 @@ def test_chunks_alone_need_no_index(name, tmp_path):
     assert entries(root, index_prefix=None) == expected(name)
 
 
-def test_chunks_alone_bring_deleted_lines_back_with_a_warning(tmp_path, capsys):
+def test_chunks_only_import_restores_deleted_lines_with_a_warning(tmp_path, capsys):
     found = entries(unpacked("deleted-unswept", tmp_path), index_prefix=None)
 
     assert set(found) > set(expected("deleted-unswept"))
     assert "may come back" in capsys.readouterr().err
 
 
-def test_tenant_and_range_select(tmp_path):
+def test_selection_filters_by_tenant_and_time_range(tmp_path):
     root, everything = unpacked("v14", tmp_path), expected("v14")
     own = sorted(each[2] for each in everything if each[0] == "fake")
     start_ns, end_ns = own[100], own[100] + 30 * HOUR_NS
@@ -94,7 +94,7 @@ def test_tenant_and_range_select(tmp_path):
         find(root, tenants=frozenset({"fake", "nobody"}))
 
 
-def test_missing_and_damaged_chunks_are_named_and_the_rest_is_read(tmp_path):
+def test_missing_and_damaged_chunks_are_reported_and_the_rest_is_read(tmp_path):
     root, notes = unpacked("v13-zstd-s3keys", tmp_path), Notes()
     missing, *_, damaged = chunks(root)
     missing.unlink()
@@ -110,7 +110,7 @@ def test_missing_and_damaged_chunks_are_named_and_the_rest_is_read(tmp_path):
     assert set(found) < set(expected("v13-zstd-s3keys"))
 
 
-def test_unreadable_index_files_are_named_and_other_days_are_read(tmp_path, capsys):
+def test_unreadable_index_files_are_reported_and_other_days_read(tmp_path, capsys):
     root = unpacked("v14", tmp_path)
     first = min(root.glob("index/*/*.tsdb.gz"))
     first.write_bytes(first.read_bytes()[:-9])
@@ -134,7 +134,7 @@ def test_day_without_an_index_table_is_a_warning(tmp_path, capsys):
     assert "days without an index table: 1, the first from" in capsys.readouterr().err
 
 
-def test_chunk_that_unpacks_too_far_is_refused(tmp_path, monkeypatch):
+def test_chunk_over_the_decompressed_size_limit_is_refused(tmp_path, monkeypatch):
     data = max(
         (p.read_bytes() for p in chunks(unpacked("v12-gzip", tmp_path))), key=len
     )
@@ -144,9 +144,7 @@ def test_chunk_that_unpacks_too_far_is_refused(tmp_path, monkeypatch):
         loki_chunks.batch_of_chunk(data)
 
 
-def test_changed_bytes_give_a_clear_error_even_with_right_checksums(
-    tmp_path, monkeypatch
-):
+def test_corrupt_bytes_give_a_clear_error_even_if_checksums_pass(tmp_path, monkeypatch):
     def unchecked(reader, size):
         return reader.take(size + 4)[:-4]
 

@@ -1,4 +1,4 @@
-"""An import goes on after a bad source, and resumes after an interruption."""
+"""An import continues after a bad source, and resumes after an interruption."""
 
 import gzip
 
@@ -44,7 +44,7 @@ def run(folder, store, items):
         return Import(store, checkpoints, report).run(items), messages
 
 
-def test_bad_sources_are_named_and_the_rest_is_imported(tmp_path):
+def test_bad_sources_are_reported_and_the_rest_is_imported(tmp_path):
     store = Store()
     items = [
         item_of("a", 1, Unreadable("cut off")),
@@ -87,7 +87,7 @@ def test_import_works_where_no_checkpoint_can_be_written(tmp_path):
     assert totals.result.stored == 2
 
 
-def test_folders_and_globs_name_each_file_once(tmp_path):
+def test_folders_and_globs_yield_each_file_once(tmp_path):
     for name in ("a.log", "sub/b[1].log.gz", ".git/c.log", "sub/.hidden"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(gzip.compress(b""))

@@ -1,4 +1,4 @@
-"""Each entry gets the time that its line says, or the file gets a message."""
+"""Timestamps are parsed from the lines, or the file is rejected with a hint."""
 
 import json
 from zoneinfo import ZoneInfo
@@ -93,7 +93,7 @@ def test_hour_that_repeats_when_summer_time_ends(monkeypatch, chunk_bytes):
     assert [t for t, _ in timed(text, zone=BERLIN)] == [ns(f"2023-10-{u}") for u in utc]
 
 
-def test_offset_in_the_line_beats_the_zone():
+def test_utc_offset_in_the_line_overrides_the_zone_option():
     assert timed(f"{T}Z x", zone=BERLIN)[0][0] == ns(T)
 
 
@@ -104,7 +104,7 @@ def test_offset_in_the_line_beats_the_zone():
         ("17/06/09", {"dmy": "2009-06-17", "ymd": "2017-06-09"}),
     ],
 )
-def test_ambiguous_date_names_the_option(date, orders):
+def test_ambiguous_date_error_names_the_option(date, orders):
     line = f"{date} 10:00:00 x"
 
     with pytest.raises(Unreadable, match=f"{date}.*--date-order {' or '.join(orders)}"):
@@ -113,7 +113,7 @@ def test_ambiguous_date_names_the_option(date, orders):
         assert timed(line, date_order=DateOrder(order))[0][0] == ns(f"{day}T10:00")
 
 
-def test_a_later_date_settles_the_order():
+def test_later_date_resolves_an_ambiguous_date_order():
     found = timed("01/02/2024 10:00:00 a\n13/02/2024 10:00:00 b")
 
     assert found[0][0] == ns("2024-02-01T10:00")
@@ -122,7 +122,7 @@ def test_a_later_date_settles_the_order():
 @pytest.mark.parametrize(
     "text", ["no time\nat all", '{"user":1500000000}', "2023-13-45 25:00:00 x"]
 )
-def test_file_without_times_names_the_options(text):
+def test_error_for_a_file_without_timestamps_names_the_options(text):
     with pytest.raises(Unreadable, match=r"no time was found.*--time-regex"):
         timed(text)
 

@@ -62,7 +62,7 @@ async def test_retries_late_lines_and_deletes_converge(tmp_path):
     await world.run()
     with pytest.raises(OSError, match="crashed"):
         sync_tenant(replace(world.space, at_step=crash), dsn, "t")
-    assert len(lines()) == 30  # the expired day is gone, and the others are whole
+    assert len(lines()) == 30  # the expired day is dropped; the others are intact
 
     assert sync_tenant(world.space, dsn, "t") == 2
     assert lines() == sorted(row[2] for row in await world.rows())
@@ -75,7 +75,7 @@ async def test_retries_late_lines_and_deletes_converge(tmp_path):
 
 
 @pytest.mark.nightly
-def test_target_that_is_down_delays_nothing_and_is_shown(tmp_path):
+def test_target_that_is_down_is_reported_and_blocks_no_other(tmp_path):
     down, up = f"http://user:hush@127.0.0.1:{free_port()}/logs", f"chdb://{tmp_path}/a"
     entries = list(entries_of())
     with Server(settings_of(**{"lake.clickhouse": json.dumps([down, up])})) as server:
@@ -116,7 +116,7 @@ def test_target_that_is_down_delays_nothing_and_is_shown(tmp_path):
         ("http://u:hush@{}/logs", False),
     ],
 )
-def test_dsn_decides_about_tls_on_any_port(dsn, is_encrypted):
+def test_dsn_determines_tls_on_any_port(dsn, is_encrypted):
     first_bytes = []
 
     class Handler(socketserver.BaseRequestHandler):
@@ -135,7 +135,7 @@ def test_dsn_decides_about_tls_on_any_port(dsn, is_encrypted):
     assert {data[0] == TLS_HANDSHAKE for data in first_bytes} == {is_encrypted}
 
 
-def test_settings_take_one_dsn_and_hide_it():
+def test_setting_accepts_a_single_dsn_and_redacts_it():
     config = parse_config("lake: {enabled: true, clickhouse: 'http://u:hush@db/logs'}")
 
     assert len(config.lake.clickhouse) == 1

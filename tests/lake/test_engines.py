@@ -1,4 +1,4 @@
-"""Other engines count what LogQL counts, on a real server with tokens."""
+"""Other engines get the same counts as LogQL, on a real server with tokens."""
 
 import csv
 import io
@@ -39,7 +39,7 @@ COUNTS = expected_counts(ENTRIES)
 
 @pytest.fixture(scope="module")
 def server():
-    """Has each entry in three packs, as replicas flush them; then deletes some."""
+    """A server with entries in three packs, as from replicas, and some deleted."""
     with Server(settings_of(**{"lake.flight_listen_port": free_port()})) as server:
         server.start()
         for tenant, start in (("bank", 2_990), ("shop", 0), ("shop", 1), ("shop", 2)):
@@ -95,7 +95,7 @@ def test_sql_prints_csv(server):
     assert counts_of(rows) == COUNTS
 
 
-def test_sql_writes_parquet_and_reports_mistakes(server, tmp_path):
+def test_sql_writes_parquet_and_reports_errors(server, tmp_path):
     path = tmp_path / "logs.parquet"
 
     sql_of(server, "FROM logs", "-o", "parquet", "--file", path).check_returncode()
@@ -131,7 +131,7 @@ def test_changes_are_refused(server):
         catalog.create_namespace("new")
 
 
-def test_examples_of_the_page(server):
+def test_examples_in_the_docs_run(server):
     commands = re.findall(r'^loki-py sql ((?:[^"\n]|"[^"]*")+)', PAGE, re.MULTILINE)
     printed = [sql_of(server, *shlex.split(each)).stdout for each in commands]
     port = server.settings["lake.flight_listen_port"]

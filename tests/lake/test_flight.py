@@ -1,4 +1,4 @@
-"""Arrow Flight returns what HTTP returns, to the same callers."""
+"""Arrow Flight has the same results and access control as the HTTP API."""
 
 import json
 import time
@@ -33,7 +33,7 @@ ENTRIES = list(entries_of())
 
 @pytest.fixture(scope="module")
 def server():
-    """Has flushed and unflushed lines, some both, and a pending delete request."""
+    """A server with overlapping flushed and unflushed lines, and a pending delete."""
     more = {
         "lake.enabled": "false",
         "lake.flight_listen_port": str(free_port()),
@@ -85,7 +85,7 @@ def status_of(work):
         '|= "in no line"',
     ],
 )
-def test_entries_are_those_of_http(server, stages):
+def test_entries_match_the_http_api(server, stages):
     with client_of(server) as http, flight_of(server) as client:
         wanted = http.query(ALL + stages, limit=None, **SPAN)
         found = client.query(ALL + stages, **SPAN)
@@ -103,7 +103,7 @@ def test_entries_are_those_of_http(server, stages):
 
 
 @pytest.mark.slow
-def test_samples_are_those_of_http(server):
+def test_samples_match_the_http_api(server):
     query = f"sum by (pod) (count_over_time({ALL}[1h]))"
     with client_of(server) as http, flight_of(server) as client:
         wanted = http.query_samples(query, step=3_600, **SPAN).to_polars()
@@ -125,7 +125,7 @@ def test_pushed_frame_is_validated_and_stored(server):
     with flight_of(server, "admin", "bank") as client:
         assert client.push_table(frame, labels=["app"]) == count
         assert status_of(lambda: client.push_table(too_long, labels=["app"])) == 400
-        # Exports that are abandoned give up the only place for a query.
+        # An abandoned export must release the only query slot.
         for _ in range(2):
             client.query_batches(ALL, **SPAN).read_next_batch()
         names = ["n", "service_name", "detected_level"]
@@ -137,11 +137,11 @@ def test_pushed_frame_is_validated_and_stored(server):
 
 
 @pytest.mark.slow
-def test_tokens_and_limits_are_those_of_http(server):
+def test_tokens_and_limits_apply_as_in_the_http_api(server):
     frame = pa.table({"timestamp": [MIDNIGHT], "line": ["x"], "app": ["a"]})
 
-    def query(*who, text=ALL, **options):
-        with flight_of(server, *who) as client:
+    def query(*identity, text=ALL, **options):
+        with flight_of(server, *identity) as client:
             return status_of(lambda: client.query(text, **SPAN | options))
 
     with flight_of(server) as reader:
@@ -151,7 +151,7 @@ def test_tokens_and_limits_are_those_of_http(server):
 
 
 @pytest.mark.slow
-def test_tls_is_that_of_http_and_an_idle_client_does_not_hold_the_stop(tmp_path):
+def test_http_tls_config_applies_and_idle_client_does_not_block_stop(tmp_path):
     authority, port = Authority(tmp_path), free_port()
     settings = {"lake.flight_listen_port": str(port)}
     files = zip(("cert_file", "key_file"), authority.issue("own"), strict=True)
@@ -186,7 +186,7 @@ def test_invalid_batch_is_refused(columns, labels, reason):
         decode_batch(pa.record_batch(columns), labels, decoded_bytes_max=1 << 20)
 
 
-def test_dictionary_counts_with_its_repetitions():
+def test_size_limit_applies_to_the_expanded_dictionary():
     line = pa.DictionaryArray.from_arrays([0] * 100_000, ["x" * 1_000_000])
     batch = pa.record_batch({"timestamp": range(100_000), "line": line})
 

@@ -1,4 +1,4 @@
-"""The Iceberg table follows the index: each entry once, and nothing that is gone."""
+"""The Iceberg table follows the index: no duplicates, no deleted or expired entries."""
 
 import contextlib
 import tarfile
@@ -32,7 +32,7 @@ async def stored_lines(world, tenant="t"):
     return sorted(row[2] for row in await world.rows(tenant))
 
 
-async def test_copies_across_midnight_count_once_and_deleted_lines_not(world):
+async def test_table_omits_duplicates_across_midnight_and_deleted_lines(world):
     for writer in ("i-0", "i-1", "i-2"):
         world.flush(11, 13, writer=writer)
     world.delete('{app="app1"} |= "3"')
@@ -73,7 +73,7 @@ async def test_time_and_service_prune_files(world):
     assert files_count("timestamp >= '2023-11-14T12:00:00+00:00'") == 1
 
 
-async def test_running_scan_survives_and_old_snapshots_go_after_the_delay(world):
+async def test_running_scan_survives_and_old_snapshots_expire_after_delay(world):
     world.flush(0)
     await world.run()
     old = world.table()
@@ -117,7 +117,7 @@ async def test_expired_lines_leave_the_table_and_return_with_the_old_retention(w
     assert len(lines_of(world.table())) == 15
 
 
-async def test_crash_at_each_step_leaves_a_whole_table(tmp_path):
+async def test_crash_at_each_step_leaves_a_consistent_table(tmp_path):
     """From the crash on, nothing more is written until the restart."""
     for last in count():
         left = [10**6]
@@ -149,7 +149,7 @@ async def test_crash_at_each_step_leaves_a_whole_table(tmp_path):
     assert last > len(SnapshotPart)
 
 
-async def test_failure_to_publish_is_reported_and_deletion_goes_on(world, monkeypatch):
+async def test_publish_failure_is_reported_and_deletion_continues(world, monkeypatch):
     def put(key, source, real=world.store.put):
         if "/lake/" in key:
             raise Unavailable("no right to write there")
@@ -203,7 +203,7 @@ async def test_columns_keep_their_names_and_meaning(world):
     assert by_sql.column_names == world.table().schema().as_arrow().names
 
 
-def test_names_with_one_field_id_get_no_column(monkeypatch):
+def test_names_with_colliding_field_ids_get_no_column(monkeypatch):
     monkeypatch.setattr(tables, "metadata_id_of", lambda n: metadata_id_of(n.upper()))
     layouts = tuple(tables.PackLayout({n: n}, has_rest=False) for n in ("a", "A", "b"))
 

@@ -1,4 +1,4 @@
-"""Alerts of a group in the object store: what a restart or an outage leaves of them."""
+"""Stored alert state of a group: what survives a restart or an outage."""
 
 import re
 from dataclasses import replace
@@ -41,7 +41,7 @@ def by_labels(*alerts):
     return {each.labels: each for each in alerts}
 
 
-def test_example_of_the_page_is_what_we_write():
+def test_example_in_the_docs_matches_the_writer():
     page = (FORMATS / "alerts.md").read_text()
     [example] = re.findall(r"```json\n(.+)\n```", page)
 
@@ -52,7 +52,7 @@ def test_example_of_the_page_is_what_we_write():
     assert found == by_labels(FIRING)
 
 
-def test_alerts_go_to_the_rule_with_their_name_and_labels():
+def test_stored_alerts_are_matched_to_rules_by_name_and_labels():
     other = rule_id("ManyErrors", {})
     second = by_labels(alert(1))
     rules = [(PAGE, by_labels(FIRING), ""), (other, {}, ""), (PAGE, second, "")]
@@ -72,7 +72,7 @@ def test_alert_with_any_value_can_be_read(value):
     assert found[FIRING.labels].fired_ns == FIRING.fired_ns
 
 
-def test_object_that_is_cut_or_of_another_version_is_refused():
+def test_truncated_object_or_unknown_version_is_refused():
     data = encode_alerts(START_NS, [(PAGE, by_labels(FIRING), "")])
     for size in range(len(data)):
         with pytest.raises(CorruptData):
@@ -92,7 +92,7 @@ def test_restart_changes_no_alert():
     assert after_down(alerts, RESTART_NS // S) == alerts
 
 
-def test_longer_outage_is_no_time_that_an_alert_was_pending():
+def test_longer_outage_does_not_count_as_pending_time():
     pending = alert(1)
     [changed] = after_down(by_labels(pending), 1800).values()
     assert changed.active_ns == pending.active_ns + 1800 * S
@@ -101,24 +101,24 @@ def test_longer_outage_is_no_time_that_an_alert_was_pending():
     assert after_down(firing, 1800) == firing
 
 
-def test_alert_stays_pending_for_a_while_after_an_outage():
+def test_alert_stays_pending_for_the_grace_period_after_an_outage():
     nearly = replace(alert(1), active_ns=START_NS - 1100 * S)
     until_ns = START_NS + 1860 * S
 
     [changed] = after_down(by_labels(nearly), 1800).values()
     assert changed.active_ns + FOR_20_M.for_ns == until_ns + 600 * S
 
-    # A shorter `for` begins anew.
+    # A `for` shorter than the grace period starts over.
     short = AlertPolicy(for_ns=60 * S)
     [changed] = after_down(by_labels(nearly), 1800, short).values()
     assert changed.active_ns == until_ns
 
 
-def test_alerts_begin_anew_after_an_outage_that_is_too_long():
+def test_alerts_are_dropped_after_an_outage_beyond_the_tolerance():
     assert after_down(by_labels(FIRING, alert(1)), 3601) == {}
 
 
-def test_newest_object_of_a_group_counts_and_is_the_only_one():
+def test_last_write_wins_and_older_objects_are_deleted():
     objects = MemoryStore()
     prefix = alerts_prefix("t", "ns", "g")
     store = AlertStore(objects, prefix)
@@ -133,7 +133,7 @@ def test_newest_object_of_a_group_counts_and_is_the_only_one():
     assert len(list(objects.list(prefix))) == 1
 
 
-def test_damaged_object_leaves_the_one_before():
+def test_damaged_object_falls_back_to_the_previous_one():
     objects = MemoryStore()
     store = AlertStore(objects, "t/alerts/a/b/")
     store.write(encode_alerts(7, []), now_ns=START_NS)

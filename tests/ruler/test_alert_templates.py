@@ -1,4 +1,4 @@
-"""Templates of alerts: what Loki made of the same texts, and what they may not do."""
+"""Alert templates: expansions recorded from Loki, and resource limits."""
 
 import json
 from pathlib import Path
@@ -14,8 +14,8 @@ RECORDED = Path(__file__).parents[1] / "conformance" / "steps" / "rules"
 SERIES = (("app", "shop"), ("path", "/a b?c=<d>"))
 
 
-def ask(query):
-    """Answer as the recorded store did."""
+def run_query(query):
+    """Return the query results that Loki had during the recording."""
     if query == "up":
         raise QueryInvalid(
             "parse error at line 1, col 1: syntax error: unexpected IDENTIFIER"
@@ -23,25 +23,25 @@ def ask(query):
     return [] if "none" in query else [((("app", "shop"),), 2.0)]
 
 
-def expanded(text, *, value=1.0, labels=SERIES, around=None):
-    texts = TemplateExpander(
-        "T", around or TemplateContext(run_query=ask), 1_700_000_000_000_000_000
+def expanded(text, *, value=1.0, labels=SERIES, context=None):
+    expander = TemplateExpander(
+        "T", context or TemplateContext(run_query=run_query), 1_700_000_000_000_000_000
     )
-    return texts.expanded({"text": text}, labels, value)["text"]
+    return expander.expanded({"text": text}, labels, value)["text"]
 
 
 def recorded():
     steps = (RECORDED / "templates.jsonl").read_text().splitlines()
-    _, asked, answer, _ = map(json.loads, steps)
-    [rule] = yaml.safe_load(asked["body"])["rules"]
-    response = answer["response"].replace("<time>", "")
+    _, request, step, _ = map(json.loads, steps)
+    [rule] = yaml.safe_load(request["body"])["rules"]
+    response = step["response"].replace("<time>", "")
     [alert] = json.loads(response)["data"]["alerts"]
     for name, text in rule["annotations"].items():
         yield text, alert["annotations"].get(name, "")
 
 
 @pytest.mark.parametrize(("text", "expected"), list(recorded()))
-def test_annotation_is_that_of_loki(text, expected):
+def test_annotation_matches_loki(text, expected):
     assert expanded(text, value=1234567.891) == expected
 
 
@@ -63,17 +63,17 @@ def test_annotation_is_that_of_loki(text, expected):
         ('{{ range query "x" | sortByLabel "app" }}{{ .Value }}{{ end }}', "2"),
     ],
 )
-def test_function_of_prometheus(text, expected):
-    made = expanded(text)
+def test_prometheus_template_functions(text, expected):
+    result = expanded(text)
 
     if expected is None:
-        assert "can't evaluate field Nothing in type struct" in made
+        assert "can't evaluate field Nothing in type struct" in result
     else:
-        assert made == expected
+        assert result == expected
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "message"),
     [
         ("{{ range 200000 }}{{ end }}", "loops run more than 100000 times"),
         ('{{ define "a" }}{{ template "a" }}{{ end }}{{ template "a" }}', "depth"),
@@ -85,36 +85,36 @@ def test_function_of_prometheus(text, expected):
         ("{{ end }}", "error parsing template __alert_T: template: __alert_T:1: "),
     ],
 )
-def test_template_that_loops_or_grows_is_cut_with_an_error(text, told):
-    made = expanded(text)
+def test_runaway_template_is_aborted_with_an_error(text, message):
+    result = expanded(text)
 
-    assert made.startswith("<error expanding template: error ")
-    assert told in made
-    assert len(made) < 1000
+    assert result.startswith("<error expanding template: error ")
+    assert message in result
+    assert len(result) < 1000
 
 
-def test_query_is_asked_once_for_all_alerts_of_a_rule():
-    asked = []
+def test_template_query_runs_once_for_all_alerts_of_a_rule():
+    queries = []
 
     def note(query):
-        asked.append(query)
+        queries.append(query)
         return [((), 1.0)]
 
-    texts = TemplateExpander("T", TemplateContext(run_query=note), 0)
+    expander = TemplateExpander("T", TemplateContext(run_query=note), 0)
     for number in range(3):
         text = '{{ query "x" | len }}{{ query "x" | len }}'
-        assert texts.expanded({"a": text}, (), number) == {"a": "11"}
-    assert asked == ["x"]
+        assert expander.expanded({"a": text}, (), number) == {"a": "11"}
+    assert queries == ["x"]
 
 
-def test_template_knows_its_surroundings():
-    around = TemplateContext({"cluster": "lab"}, "https://grafana.example/sub")
+def test_template_has_external_labels_and_url():
+    context = TemplateContext({"cluster": "lab"}, "https://grafana.example/sub")
 
     text = "{{ $externalLabels.cluster }} {{ $externalURL }} {{ pathPrefix }}"
-    assert expanded(text, around=around) == "lab https://grafana.example/sub /sub"
+    assert expanded(text, context=context) == "lab https://grafana.example/sub /sub"
 
 
-def test_text_that_is_no_template_is_refused():
+def test_invalid_template_is_refused():
     check_template("{{ $labels.app }} {{ $externalURL }}", rule="A")
 
     with pytest.raises(TemplateInvalid, match="template: __alert_A:1: unclosed action"):

@@ -1,4 +1,4 @@
-"""The alerts of a rule: pending, firing, kept, resolved, forgotten, refused."""
+"""Alert states of a rule: pending, firing, keep-firing, resolved, expired; limits."""
 
 from dataclasses import replace
 
@@ -28,10 +28,10 @@ def found(*labels, value=1.0):
 
 
 def run(policy, steps, before=None):
-    """Evaluate at (seconds, what is found), and return the alerts at the end."""
+    """Evaluate each (seconds, series found) step and return the final alerts."""
     alerts = before or {}
-    for seconds, there in steps:
-        alerts = after(alerts, there, policy, at_ns=START_NS + seconds * S)
+    for seconds, present in steps:
+        alerts = after(alerts, present, policy, at_ns=START_NS + seconds * S)
     return alerts
 
 
@@ -52,7 +52,7 @@ def test_alert_fires_once_it_was_active_long_enough():
     assert (alert.value, alert.annotations) == (7.0, (("value", "7.0"),))
 
 
-def test_pending_alert_that_is_not_found_is_gone():
+def test_pending_alert_is_dropped_when_its_series_disappears():
     assert run(FOR_10_S, [(0, found(SHOP)), (5, [])]) == {}
 
 
@@ -62,31 +62,31 @@ def test_pending_alert_starts_anew_after_a_gap():
     assert run(FOR_10_S, steps)[SHOP].active_ns == START_NS + 9 * S
 
 
-def test_firing_alert_that_is_not_found_is_resolved_and_kept_for_a_while():
+def test_firing_alert_resolves_without_its_series_and_expires_later():
     steps = [(0, found(SHOP)), (5, [])]
     resolved = run(AlertPolicy(), steps)[SHOP]
-    kept_s = 5 + RESOLVED_NS // S
+    retained_s = 5 + RESOLVED_NS // S
 
     assert resolved.state is AlertState.RESOLVED
     assert resolved.resolved_ns == START_NS + 5 * S
-    assert run(AlertPolicy(), [*steps, (kept_s, [])])[SHOP] == resolved
-    assert run(AlertPolicy(), [*steps, (kept_s + 1, [])]) == {}
+    assert run(AlertPolicy(), [*steps, (retained_s, [])])[SHOP] == resolved
+    assert run(AlertPolicy(), [*steps, (retained_s + 1, [])]) == {}
 
 
-def test_resolved_alert_that_is_found_again_is_a_new_one():
+def test_resolved_alert_whose_series_returns_is_a_new_alert():
     steps = [(0, found(SHOP)), (5, []), (9, found(SHOP))]
     alert = run(AlertPolicy(), steps)[SHOP]
 
     assert (alert.active_ns, alert.resolved_ns) == (START_NS + 9 * S, 0)
 
 
-def test_alert_keeps_firing_for_as_long_as_its_rule_says():
+def test_keep_firing_for_delays_resolution():
     policy = AlertPolicy(keep_firing_ns=10 * S)
     steps = [(0, found(SHOP)), (5, []), (14, [])]
 
     assert run(policy, steps)[SHOP].state is AlertState.FIRING
     assert run(policy, [*steps, (15, [])])[SHOP].state is AlertState.RESOLVED
-    # Found again in between, it has the whole time once more.
+    # If the series returns in between, the period starts over.
     back = [*steps, (15, found(SHOP)), (20, []), (29, [])]
     assert run(policy, back)[SHOP].active_ns == START_NS
     assert run(policy, back)[SHOP].state is AlertState.FIRING
@@ -119,11 +119,11 @@ def test_longer_for_makes_a_firing_alert_pending_and_keeps_its_start():
     changed = under_policy(before, longer, as_of_ns=START_NS + 20 * S)
     assert changed[SHOP].state is AlertState.PENDING
     assert run(longer, [(60, found(SHOP))], changed)[SHOP].fired_ns == START_NS + 60 * S
-    # A `for` that it has been active for already changes nothing.
+    # A `for` that has already elapsed changes nothing.
     assert under_policy(before, FOR_10_S, as_of_ns=START_NS + 20 * S) == before
 
 
-def test_labels_of_an_alert_are_those_of_series_rule_and_name():
+def test_alert_labels_combine_series_labels_rule_labels_and_name():
     series = (("app", "shop"), ("level", "error"), ("pod", "1"))
     added = {"level": "page", "pod": "", "team": "a"}.items()
 

@@ -1,4 +1,4 @@
-"""Requests of the ruler: redirects, pauses, proxies and credentials that change."""
+"""The ruler's outgoing requests: redirects, Retry-After, proxies and credentials."""
 
 import asyncio
 import base64
@@ -80,7 +80,7 @@ def test_redirect_is_followed_with_the_body_and_credentials(receiver, status):
     assert taken.headers["Authorization"] == "Bearer x"
 
 
-def test_another_server_gets_no_credentials(receiver, other):
+def test_redirect_to_another_server_drops_credentials(receiver, other):
     receiver.statuses, receiver.headers = [307], {"Location": other.url}
 
     post(receiver.url, headers={"X-Key": "k"}, bearer_token="x", sigv4=KEYS)
@@ -126,14 +126,14 @@ def test_retry_after_is_seconds_or_a_date(value, seconds):
 
 
 @pytest.mark.parametrize("status", [429, 503])
-async def test_retry_after_is_waited_for(tmp_path, receiver, monkeypatch, status):
+async def test_retry_after_is_honored(tmp_path, receiver, monkeypatch, status):
     receiver.statuses, receiver.headers = [status], {"Retry-After": "30"}
     pauses, sleep = [], asyncio.sleep
     monkeypatch.setattr(
         remote_write.asyncio, "sleep", lambda s: pauses.append(s) or sleep(0.001)
     )
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(receiver.bodies)
 
     assert max(pauses) == 30
@@ -141,9 +141,9 @@ async def test_retry_after_is_waited_for(tmp_path, receiver, monkeypatch, status
 
 async def test_no_request_has_more_samples_than_allowed(tmp_path, receiver):
     queue = {"max_samples_per_send": 4, "batch_send_deadline": "50ms"}
-    async with Writing(tmp_path, receiver.url, queue=queue) as one:
+    async with Writing(tmp_path, receiver.url, queue=queue) as writing:
         for first, end in ((0, 3), (3, 6), (6, 17)):
-            await one.write(*range(first, end))
+            await writing.write(*range(first, end))
         await until(lambda: arrived(receiver) == list(range(17)))
 
     assert max(map(len, names(receiver))) == 4
@@ -202,7 +202,7 @@ def test_sigv4_assumes_its_role_once(receiver, other, monkeypatch):
     assert receiver.taken[1].headers["X-Amz-Security-Token"] == "token"
 
 
-def test_oauth2_token_is_used_until_it_expires_or_is_refused(receiver, other):
+def test_oauth2_token_is_cached_until_it_expires_or_is_refused(receiver, other):
     other.statuses = [200] * 3
     other.answer = b'{"access_token":"abc","token_type":"bearer","expires_in":"60"}'
     oauth2 = {"client_id": "me", "client_secret": "s", "token_url": other.url}
@@ -228,7 +228,7 @@ def test_oauth2_token_is_used_until_it_expires_or_is_refused(receiver, other):
 
 
 def test_refused_oauth2_client_drops_no_samples(receiver, other):
-    """Its credentials are tried in the form too, as some providers want them."""
+    """The credentials are retried in the form body, as some providers require."""
     other.statuses = [401, 400]
     oauth2 = {"client_id": "me", "client_secret": "s", "token_url": other.url}
 

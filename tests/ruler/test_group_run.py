@@ -1,4 +1,4 @@
-"""Evaluations of a group: what is sent of them, failures, changes and restarts."""
+"""Group evaluation: samples and notifications, failures, rule changes and restarts."""
 
 from dataclasses import replace
 
@@ -21,22 +21,22 @@ SHOP, PAY = (("app", "shop"),), (("app", "pay"),)
 
 
 class World:
-    """Answers queries, and takes results.
+    """A fake query engine, notifier and remote writer.
 
     Attributes:
-        found: series by query; an error in their place is raised.
+        found: series by query, or an exception to raise.
     """
 
     def __init__(self):
         self.found = {}
-        self.asked = []
+        self.queries = []
         self.told = []
         self.samples = []
         self.forgotten = []
         self.released = []
 
     async def ask(self, tenant, query, at_ns):
-        self.asked.append((tenant, query, at_ns))
+        self.queries.append((tenant, query, at_ns))
         found = self.found.get(query, ())
         if isinstance(found, Exception):
             raise found
@@ -82,7 +82,7 @@ RECORD = Rule(record="a:b", expr="vector(1)")
 ALERT = Rule(alert="A", expr="vector(2)")
 
 
-async def test_series_that_vanish_end(world):
+async def test_vanished_series_get_a_stale_marker(world):
     run = world.run(RECORD)
     world.found["vector(1)"] = [SHOP, PAY]
     await run.evaluate(T0)
@@ -98,7 +98,7 @@ async def test_series_that_vanish_end(world):
     ]
 
 
-async def test_rule_that_fails_leaves_the_others_and_its_own_series(world):
+async def test_failing_rule_affects_no_other_and_writes_no_stale_markers(world):
     run = world.run(
         Rule(record="x", expr='{app="a"}'), RECORD, replace(RECORD, record="c")
     )
@@ -114,24 +114,24 @@ async def test_rule_that_fails_leaves_the_others_and_its_own_series(world):
     await run.evaluate(T0 + S)
     assert run.rules[1].error == "rule evaluation failed: too much"
     assert world.samples[1] == (T0 + S, {})
-    assert all(query != '{app="a"}' for _, query, _ in world.asked)
+    assert all(query != '{app="a"}' for _, query, _ in world.queries)
 
 
-async def test_queries_ask_about_the_past_as_their_group_wants(world):
+async def test_query_offset_shifts_the_query_but_not_the_sample_time(world):
     await world.run(RECORD, query_offset_ns=30 * S).evaluate(T0)
 
-    assert world.asked == [("t", "vector(1)", T0 - 30 * S)]
+    assert world.queries == [("t", "vector(1)", T0 - 30 * S)]
     assert world.samples[0][0] == T0
 
 
-async def test_of_two_rules_with_the_same_series_the_first_counts(world):
+async def test_first_rule_wins_when_two_record_the_same_series(world):
     world.found = {"vector(1)": [SHOP], "vector(2)": [SHOP, PAY]}
     await world.run(RECORD, Rule(record="a:b", expr="vector(2)")).evaluate(T0)
 
     assert list(world.samples[0][1]) == [named("a:b", SHOP), named("a:b", PAY)]
 
 
-async def test_labels_of_the_group_are_under_those_of_the_rule(world):
+async def test_rule_labels_override_group_labels(world):
     world.found["vector(1)"] = [SHOP]
     rule = replace(RECORD, labels={"team": "a"})
     await world.run(rule, labels={"team": "b", "x": "y"}).evaluate(T0)
@@ -139,7 +139,7 @@ async def test_labels_of_the_group_are_under_those_of_the_rule(world):
     assert list(world.samples[0][1]) == [named("a:b", SHOP, team="a", x="y")]
 
 
-async def test_alertmanager_hears_of_an_alert_until_it_is_resolved(world):
+async def test_alert_is_resent_until_it_is_resolved(world):
     world.found["vector(2)"] = [SHOP]
     run = world.run(replace(ALERT, for_ns=60 * S))
     for minute in range(4):
@@ -147,7 +147,7 @@ async def test_alertmanager_hears_of_an_alert_until_it_is_resolved(world):
     world.found = {}
     await run.evaluate(T0 + 240 * S)
 
-    # A minute after the last time is not later than a minute.
+    # An alert is resent only after strictly more than the one-minute resend delay.
     times = [((n.starts_ns - T0) // S, (n.ends_ns - T0) // S) for n in world.told]
     assert times == [(60, 300), (60, 420), (60, 240)]
 
@@ -161,19 +161,19 @@ async def test_alert_of_a_rule_that_fails_is_not_resolved(world):
         await run.evaluate(T0 + minute * 60 * S)
 
     assert states(run) == [AlertState.FIRING]
-    # As long as an outage is tolerated.
+    # It is resent for as long as the outage tolerance (one hour).
     assert (world.told[-1].ends_ns - T0) // S == 3600 + 240
 
 
 def restarted(world, run, *rules, seconds=1):
-    """Return the group in another process, as it finds it."""
+    """Return the group as a restarted process restores it from stored alerts."""
     data = encode_alerts(T0, [(key, rule.alerts, "") for key, rule in run.by_id()])
     later = world.run(*rules)
     later.take_up(decode_alerts(data), now_ns=T0 + seconds * S)
     return later
 
 
-async def test_restart_goes_on_with_all_alerts(world):
+async def test_restart_restores_all_alerts(world):
     world.found["vector(2)"] = [SHOP, PAY]
     rule = replace(ALERT, for_ns=60 * S, labels={"severity": "page"})
     run = world.run(rule)
@@ -206,7 +206,7 @@ async def test_changed_rule_keeps_its_alerts(world):
     await changed.evaluate(T0 + 60 * S)
     [alert] = changed.rules[0].alerts.values()
     assert (alert.state, alert.active_ns) == (AlertState.PENDING, T0)
-    # The series of the rule that is gone end, and that of the state that is over.
+    # Stale markers are written for the removed rule and the former firing state.
     firing = named("ALERTS", SHOP, alertname="A", alertstate="firing")
     ended = {labels for labels, value in world.samples[-1][1].items() if value is None}
     assert ended == {named("a:b", SHOP), firing}
@@ -216,22 +216,22 @@ async def test_changed_rule_keeps_its_alerts(world):
     assert states(other) == []
 
 
-async def test_templates_ask_queries_of_their_own(world):
+async def test_templates_can_run_queries(world):
     world.found = {"vector(2)": [SHOP], "vector(7)": [PAY, SHOP]}
     text = '{{ query "vector(7)" | len }}'
     await world.run(replace(ALERT, annotations={"a": text})).evaluate(T0)
 
     assert world.told[0].annotations == (("a", "2"),)
-    assert ("t", "vector(7)", T0) in world.asked
+    assert ("t", "vector(7)", T0) in world.queries
 
 
-async def test_templates_do_not_ask_for_ever(world):
+async def test_template_queries_time_out(world):
     clock = ManualClock()
-    answer = world.ask
+    real_ask = world.ask
 
     async def ask(tenant, query, at_ns):
         clock.advance(50 * S)
-        return await answer(tenant, query, at_ns)
+        return await real_ask(tenant, query, at_ns)
 
     world.found["vector(2)"] = [SHOP]
     text = "{{ range $n := 9 }}{{ query (printf `vector(%d)` $n) | len }}{{ end }}"
@@ -239,12 +239,12 @@ async def test_templates_do_not_ask_for_ever(world):
     run._evaluator, run.clock = replace(run._evaluator, run_query=ask), clock
     await run.evaluate(T0)
 
-    [(_, told)] = world.told[0].annotations
-    assert "templates take longer than 60.0 s" in told
-    assert len(world.asked) == 3
+    [(_, annotation)] = world.told[0].annotations
+    assert "templates take longer than 60.0 s" in annotation
+    assert len(world.queries) == 3
 
 
-async def test_series_end_although_their_group_changes_twice_between_evaluations(world):
+async def test_stale_markers_survive_two_group_changes_between_evaluations(world):
     first, second, third = world.run(RECORD), world.run(), world.run()
     world.found["vector(1)"] = [SHOP]
     await first.evaluate(T0)

@@ -1,4 +1,4 @@
-"""What Alertmanager is told: the recorded requests, and a queue of what is new."""
+"""Alertmanager notifications: requests recorded from Loki, and the queue."""
 
 import json
 from pathlib import Path
@@ -23,9 +23,11 @@ def recorded():
     return [json.loads(line)["body"] for line in lines]
 
 
-def test_requests_are_those_of_loki():
-    """Firing at first, firing still, resolved; the group runs every 5 s, and every 15 s
-    at most an alert is sent again."""
+def test_requests_match_loki():
+    """Newly firing, still firing, and resolved.
+
+    The group runs every 5 s, and an alert is resent at most every 15 s.
+    """
     requests = recorded()
     [first] = requests[0]
     fired_ns = 1_797_558_445_052_000_000
@@ -54,7 +56,7 @@ def test_requests_are_those_of_loki():
     assert sent(60, requests[5][0]["annotations"], 40) == requests[5]
 
 
-def test_link_without_data_source_names_none():
+def test_link_omits_the_data_source_if_none_is_configured():
     link = link_to("vector(1)", external_url="", datasource_uid="")
 
     assert link.startswith("/explore?left=%7B%22queries%22%3A%5B%7B%22expr%22%3A%22vec")
@@ -65,7 +67,7 @@ def notice(number, ends_ns=0):
     return Notification((("n", str(number)),), (), 0, ends_ns, "")
 
 
-def test_queue_has_the_newest_notice_of_each_alert():
+def test_queue_keeps_the_newest_notification_per_alert():
     queue = NotificationQueue(10)
     queue.add([notice(1, 1), notice(2, 1)])
     queue.add([notice(1, 2)])
@@ -74,7 +76,7 @@ def test_queue_has_the_newest_notice_of_each_alert():
     assert queue.take() == []
 
 
-def test_notice_that_could_not_be_sent_stays_unless_there_is_a_newer_one():
+def test_failed_notification_is_requeued_unless_there_is_a_newer_one():
     queue = NotificationQueue(10)
     queue.add([notice(1, 1), notice(2, 1)])
     failed = queue.take()
@@ -95,7 +97,7 @@ def test_queue_drops_the_oldest():
     assert queue.take() == [notice(4), notice(5)]
 
 
-def test_request_has_a_bound():
+def test_batch_size_is_bounded():
     queue = NotificationQueue(1000)
     queue.add(map(notice, range(BATCH_MAX + 1)))
 

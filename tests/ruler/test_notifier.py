@@ -1,4 +1,4 @@
-"""Alertmanagers hear of alerts: each of them, whatever becomes of the others."""
+"""The notifier delivers alerts to each Alertmanager independently."""
 
 import asyncio
 import json
@@ -65,19 +65,19 @@ class Notifying:
 
 
 def labels(alertmanager):
-    """Return the labels of all alerts that were taken."""
+    """Return the labels of all alerts that the Alertmanager accepted."""
     bodies = map(json.loads, alertmanager.bodies())
     return [alert["labels"] for alerts in bodies for alert in alerts]
 
 
-async def until(fact):
+async def until(condition):
     async with asyncio.timeout(10):
-        while not fact():  # noqa: ASYNC110  # facts of another thread
+        while not condition():  # noqa: ASYNC110  # set by another thread
             await asyncio.sleep(0.002)
 
 
-async def test_a_tenant_without_rules_leaves_nothing_behind(alertmanager):
-    """But what waited is sent."""
+async def test_forgetting_a_tenant_removes_its_metrics(alertmanager):
+    """Its queued notifications are still sent."""
     async with Notifying(alertmanager.url) as notifying:
         await notifying.send(1)
         await notifying.notifier.forget("t")
@@ -91,8 +91,8 @@ async def test_a_tenant_without_rules_leaves_nothing_behind(alertmanager):
 async def test_each_alertmanager_gets_every_alert(alertmanager):
     with HttpReceiver() as other:
         named = other.url.replace("//", "//ann:pa%40ss@") + "/prefix"
-        async with Notifying(alertmanager.url, named) as one:
-            await one.send(1, 2)
+        async with Notifying(alertmanager.url, named) as notifying:
+            await notifying.send(1, 2)
             await until(lambda: alertmanager.bodies() and other.bodies())
 
     assert labels(alertmanager) == labels(other) == [{"n": "1"}, {"n": "2"}]
@@ -105,12 +105,12 @@ async def test_each_alertmanager_gets_every_alert(alertmanager):
     assert second.headers["Authorization"] == "Basic YW5uOnBhQHNz"
 
 
-async def test_credentials_of_the_settings_win(alertmanager, tmp_path):
+async def test_configured_credentials_override_those_in_the_url(alertmanager, tmp_path):
     (tmp_path / "token").write_text("secret\n")
     url = alertmanager.url.replace("//", "//ann:pass@")
     client = {"credentials_file": str(tmp_path / "token")}
-    async with Notifying(url, alertmanager_client=client) as one:
-        await one.send(1)
+    async with Notifying(url, alertmanager_client=client) as notifying:
+        await notifying.send(1)
         await until(alertmanager.bodies)
 
     assert alertmanager.taken[0].headers["Authorization"] == "Bearer secret"
@@ -121,20 +121,20 @@ async def test_alertmanager_that_hangs_delays_no_other(alertmanager):
         hanging.hang()
         async with Notifying(
             hanging.url, alertmanager.url, notification_timeout="50ms"
-        ) as one:
-            await one.send(1)
+        ) as notifying:
+            await notifying.send(1)
             await until(alertmanager.bodies)
-            await until(lambda: one.metric("errors_total") >= 1)
+            await until(lambda: notifying.metric("errors_total") >= 1)
             hanging.go_on()
             await until(hanging.bodies)
 
 
-async def test_alertmanager_that_comes_back_hears_how_things_are_now(alertmanager):
+async def test_recovered_alertmanager_gets_the_latest_state(alertmanager):
     alertmanager.statuses = [500] * 5
-    async with Notifying(alertmanager.url) as one:
-        await one.send(1, 2)
+    async with Notifying(alertmanager.url) as notifying:
+        await notifying.send(1, 2)
         await until(lambda: alertmanager.taken)
-        await one.send(1, ends_ns=10**9)
+        await notifying.send(1, ends_ns=10**9)
         await until(lambda: len(labels(alertmanager)) == 2)
 
     ends = {
@@ -147,42 +147,42 @@ async def test_alertmanager_that_comes_back_hears_how_things_are_now(alertmanage
 
 async def test_refused_alerts_are_dropped_and_counted(alertmanager):
     alertmanager.refuses = lambda body: b'"1"' in body
-    async with Notifying(alertmanager.url) as one:
-        await one.send(1)
-        await until(lambda: one.metric("dropped_total") == 1)
-        await one.send(2)
+    async with Notifying(alertmanager.url) as notifying:
+        await notifying.send(1)
+        await until(lambda: notifying.metric("dropped_total") == 1)
+        await notifying.send(2)
         await until(lambda: labels(alertmanager) == [{"n": "2"}])
 
 
-async def test_queue_has_a_bound(alertmanager):
+async def test_queue_is_bounded(alertmanager):
     alertmanager.hang()
-    async with Notifying(alertmanager.url, notification_queue_capacity=3) as one:
-        await one.send(*range(10))
-        assert one.metric("dropped_total") == 7
-        assert one.metric("queue_length") == 3
+    async with Notifying(alertmanager.url, notification_queue_capacity=3) as notifying:
+        await notifying.send(*range(10))
+        assert notifying.metric("dropped_total") == 7
+        assert notifying.metric("queue_length") == 3
         alertmanager.go_on()
         await until(lambda: len(labels(alertmanager)) == 3)
 
 
-async def test_labels_are_filled_in_and_changed(alertmanager):
+async def test_external_labels_and_relabeling_are_applied(alertmanager):
     steps = [{"regex": "secret", "action": "labeldrop"}]
     external = {"cluster": "lab", "n": "ours", "secret": "x"}
     async with Notifying(
         alertmanager.url, external=external, alert_relabel_configs=steps
-    ) as one:
-        await one.send(1)
+    ) as notifying:
+        await notifying.send(1)
         await until(alertmanager.bodies)
 
     assert labels(alertmanager) == [{"cluster": "lab", "n": "1"}]
 
 
 async def test_alertmanagers_are_found_by_srv_records(alertmanager):
-    """Those that were found last are told while the name server is away."""
-    answers = [[("127.0.0.1", alertmanager.port)], None]
+    """While DNS is down, the most recently resolved hosts are notified."""
+    dns_results = [[("127.0.0.1", alertmanager.port)], None]
 
     def look_up(name):
         assert name == "_http._tcp.alerts.example"
-        found = answers.pop(0)
+        found = dns_results.pop(0)
         if found is None:
             raise OSError("away")
         return found
@@ -191,44 +191,44 @@ async def test_alertmanagers_are_found_by_srv_records(alertmanager):
         "http://ann:x@_http._tcp.alerts.example/prefix",
         enable_alertmanager_discovery=True,
         alertmanager_refresh_interval="1m",
-    ) as one:
+    ) as notifying:
         clock = ManualClock()
-        one.notifier._alertmanagers = Alertmanagers(clock, look_up)
+        notifying.notifier._alertmanagers = Alertmanagers(clock, look_up)
         for number in range(3):
-            await one.send(number)
+            await notifying.send(number)
             clock.advance(40 * 10**9)
         await until(lambda: len(labels(alertmanager)) == 3)
 
-    assert answers == []
+    assert dns_results == []
     assert alertmanager.taken[0].path == "/prefix/api/v2/alerts"
     assert "Authorization" in alertmanager.taken[0].headers
 
 
-async def test_alertmanager_that_is_gone_is_forgotten(alertmanager):
+async def test_alertmanager_removed_from_the_config_is_forgotten(alertmanager):
     with HttpReceiver() as away:
         pass
-    async with Notifying(away.url) as one:
-        await one.send(1)
-        await until(lambda: one.metric("errors_total"))
+    async with Notifying(away.url) as notifying:
+        await notifying.send(1)
+        await until(lambda: notifying.metric("errors_total"))
         changed = AlertmanagerConfig(alertmanager_url=alertmanager.url)
-        one.notifier._config_of = lambda _: changed
-        await one.send(2)
+        notifying.notifier._config_of = lambda _: changed
+        await notifying.send(2)
         await until(alertmanager.bodies)
-        assert one.metric("queue_length") == one.metric("errors_total") == 0
+        assert notifying.metric("queue_length") == notifying.metric("errors_total") == 0
 
 
-async def test_certificate_may_have_another_name_than_the_host(tmp_path):
+async def test_tls_server_name_overrides_the_host_name(tmp_path):
     authority = Authority(tmp_path)
     files = authority.issue("server", host="alerts.example")
     tls = {"tls_ca_path": str(authority.file), "tls_server_name": "alerts.example"}
     with HttpReceiver(certificate=files) as secure:
-        async with Notifying(secure.url, alertmanager_client=tls) as one:
-            await one.send(1)
+        async with Notifying(secure.url, alertmanager_client=tls) as notifying:
+            await notifying.send(1)
             await until(secure.bodies)
 
 
-async def test_last_notices_are_sent_before_the_stop(alertmanager):
-    async with Notifying(alertmanager.url) as one:
-        await one.send(1)
+async def test_queued_notifications_are_sent_on_stop(alertmanager):
+    async with Notifying(alertmanager.url) as notifying:
+        await notifying.send(1)
 
     assert labels(alertmanager) == [{"n": "1"}]

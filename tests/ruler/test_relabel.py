@@ -83,6 +83,6 @@ def test_step_keeps_or_drops(step, is_kept):
     assert (after(step) is not None) == is_kept
 
 
-def test_expression_that_is_none_is_told():
+def test_invalid_regex_is_reported():
     with pytest.raises(ConfigInvalid, match="relabel_configs: error parsing regexp"):
         after({"source_labels": ["env"], "regex": "("})

@@ -1,4 +1,4 @@
-"""Samples reach their receiver: in order, once, after failures and restarts."""
+"""Remote write delivers samples in order and once, despite failures and restarts."""
 
 import asyncio
 import re
@@ -27,7 +27,7 @@ def receiver():
 
 
 class Writing:
-    """A writer whose samples are named, so that bodies tell which they have."""
+    """A writer with numbered series, so that tests can identify them in requests."""
 
     def __init__(self, folder, url, **changes):
         self.folder = folder
@@ -60,7 +60,7 @@ class Writing:
         await self.writer.stop()
 
     async def kill(self):
-        """End as a process does that is killed: nobody is told."""
+        """Simulate a killed process: stop without a graceful shutdown."""
         [queue] = self.writer._queues.values()
         await end_task(queue._task)
         if queue._files._open:
@@ -78,7 +78,7 @@ class Writing:
 
 
 def names(receiver):
-    """Return the series of each request that was taken."""
+    """Return the series numbers in each request that the receiver accepted."""
     return [
         [int(each) for each in re.findall(rb"series_(\d+)", decompressed(body))]
         for body in receiver.bodies()
@@ -89,16 +89,16 @@ def arrived(receiver):
     return [each for request in names(receiver) for each in request]
 
 
-async def until(fact):
+async def until(condition):
     async with asyncio.timeout(10):
-        while not fact():  # noqa: ASYNC110  # facts of another thread
+        while not condition():  # noqa: ASYNC110  # set by another thread
             await asyncio.sleep(0.002)
 
 
-async def test_samples_of_a_moment_are_one_request(tmp_path, receiver):
+async def test_samples_of_one_timestamp_are_sent_in_one_request(tmp_path, receiver):
     url = f"{receiver.url}/api/v1/write?a=b"
-    async with Writing(tmp_path, url, headers={"X-Extra": "1"}) as one:
-        await one.write(1, 2)
+    async with Writing(tmp_path, url, headers={"X-Extra": "1"}) as writing:
+        await writing.write(1, 2)
         await until(receiver.bodies)
 
     [taken] = receiver.taken
@@ -113,23 +113,21 @@ async def test_samples_of_a_moment_are_one_request(tmp_path, receiver):
 
 
 @pytest.mark.parametrize("status", [500, 503, 429])
-async def test_request_that_fails_is_repeated_before_the_next(
-    tmp_path, receiver, status
-):
+async def test_failed_request_is_retried_before_the_next(tmp_path, receiver, status):
     receiver.statuses = [status] * 3
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(lambda: len(receiver.taken) >= 2)
-        await one.write(2)
+        await writing.write(2)
         await until(lambda: arrived(receiver) == [1, 2])
 
     assert len({each.body for each in receiver.taken[:4]}) == 1
-    assert one.metric("samples_retried_total") == 3
-    assert one.metric("samples_total") == 2
+    assert writing.metric("samples_retried_total") == 3
+    assert writing.metric("samples_total") == 2
 
 
-async def test_samples_wait_on_disk_for_a_receiver_that_is_away(tmp_path, receiver):
-    """Also if the process that had them was killed: nobody stopped the first one."""
+async def test_samples_wait_on_disk_while_the_receiver_is_down(tmp_path, receiver):
+    """They also survive a kill of the process that queued them."""
     with HttpReceiver() as gone:
         pass
     away = Writing(tmp_path, gone.url)
@@ -147,8 +145,8 @@ async def test_other_files_in_the_folder_are_left_alone(tmp_path, receiver):
     folder.mkdir(parents=True)
     for name in ("notes.open", "1-2.samples", "x"):
         (folder / name).write_text("x")
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(lambda: arrived(receiver) == [1])
 
     assert len(list(folder.iterdir())) == 3
@@ -160,24 +158,24 @@ async def test_samples_of_a_newer_release_are_left_alone(tmp_path, receiver):
     newer = b"".join(sample_files.encode_frame(2, [b"other"], seed=0))
     for name in ("1-1-1.samples", "2.open"):
         (folder / name).write_bytes(newer)
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(lambda: arrived(receiver) == [1])
 
     assert [path.read_bytes() for path in folder.iterdir()] == [newer] * 2
 
 
-async def test_full_disk_loses_samples_and_says_so(tmp_path, receiver, monkeypatch):
-    """What fits again later is sent."""
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+async def test_full_disk_loses_samples_and_reports_it(tmp_path, receiver, monkeypatch):
+    """Samples written after space is freed are sent."""
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(lambda: arrived(receiver) == [1])
         with monkeypatch.context() as patch:
             patch.setattr(sample_files, "encode_frame", full)
-            await one.write(2)
-            assert one.metric("appender_ready") == 0
-        await one.write(3)
-        assert one.metric("appender_ready") == 1
+            await writing.write(2)
+            assert writing.metric("appender_ready") == 0
+        await writing.write(3)
+        assert writing.metric("appender_ready") == 1
         await until(lambda: arrived(receiver) == [1, 3])
 
 
@@ -185,19 +183,19 @@ def full(*_, **__):
     raise OSError(28, "No space left on device")
 
 
-async def test_refused_samples_cost_no_others(tmp_path, receiver):
+async def test_rejected_sample_does_not_drop_the_rest_of_its_batch(tmp_path, receiver):
     receiver.refuses = lambda body: b"series_3" in decompressed(body)
     async with Writing(
         tmp_path, receiver.url, queue={"batch_send_deadline": "50ms"}
-    ) as one:
+    ) as writing:
         for number in range(8):
-            await one.write(number)
+            await writing.write(number)
         await until(lambda: arrived(receiver) == [0, 1, 2, 4, 5, 6, 7])
 
-    assert one.metric("samples_failed_total") == 1
+    assert writing.metric("samples_failed_total") == 1
 
 
-async def test_receiver_that_refuses_everything_is_not_asked_for_each_sample(
+async def test_batch_splitting_is_bounded_if_the_receiver_rejects_everything(
     tmp_path, receiver
 ):
     receiver.refuses = lambda _: True
@@ -208,24 +206,24 @@ async def test_receiver_that_refuses_everything_is_not_asked_for_each_sample(
         await away.write(number)
     await away.kill()
 
-    async with Writing(tmp_path, receiver.url) as one:
-        await until(lambda: one.metric("samples_failed_total") == 200)
-        await until(lambda: one.metric("samples_pending") == 0)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await until(lambda: writing.metric("samples_failed_total") == 200)
+        await until(lambda: writing.metric("samples_pending") == 0)
         assert len(receiver.taken) <= 2 * (remote_write.SPLITS_MAX + 4) + 2
         receiver.refuses = lambda _: False
-        await one.write(200)
+        await writing.write(200)
         await until(lambda: arrived(receiver) == [200])
 
 
 async def test_samples_that_are_too_old_are_dropped(tmp_path, receiver):
     receiver.statuses = [500] * 1000
-    async with Writing(tmp_path, receiver.url) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url) as writing:
+        await writing.write(1)
         await until(lambda: receiver.taken)
-        one.clock.advance(5 * HOUR_NS)
-        await until(lambda: one.metric("samples_dropped_total") == 1)
+        writing.clock.advance(5 * HOUR_NS)
+        await until(lambda: writing.metric("samples_dropped_total") == 1)
         receiver.statuses = []
-        await one.write(2)
+        await writing.write(2)
         await until(lambda: arrived(receiver) == [2])
 
 
@@ -236,10 +234,10 @@ async def test_oldest_samples_are_dropped_beyond_the_limit(
     receiver.hang()
     async with Writing(
         tmp_path, receiver.url, queue={"max_samples_per_send": 1}
-    ) as one:
+    ) as writing:
         for number in range(50):
-            await one.write(number)
-        assert one.metric("samples_dropped_total") > 30
+            await writing.write(number)
+        assert writing.metric("samples_dropped_total") > 30
         assert sum(each.stat().st_size for each in tmp_path.rglob("*.samples")) <= 400
         receiver.go_on()
         await until(lambda: arrived(receiver)[-1:] == [49])
@@ -251,41 +249,45 @@ async def test_receiver_that_hangs_delays_no_other_tenant(
     monkeypatch.setattr(remote_write, "LAST_S", 0.01)
     with HttpReceiver() as hanging:
         hanging.hang()
-        one = Writing(tmp_path, receiver.url)
-        other = one.config.model_copy(update={"url": hanging.url})
-        one.writer.receivers_of = lambda t: {"p": other if t == "slow" else one.config}
-        async with one:
-            await one.write(1, tenant="slow")
-            await one.write(2)
+        writing = Writing(tmp_path, receiver.url)
+        other = writing.config.model_copy(update={"url": hanging.url})
+        writing.writer.receivers_of = lambda t: {
+            "p": other if t == "slow" else writing.config
+        }
+        async with writing:
+            await writing.write(1, tenant="slow")
+            await writing.write(2)
             await until(lambda: arrived(receiver) == [2])
 
 
-async def test_labels_are_changed_as_the_receiver_wants(tmp_path, receiver):
+async def test_write_relabel_configs_are_applied(tmp_path, receiver):
     steps = [
         {"source_labels": ["__name__"], "regex": "series_1", "action": "drop"},
         {"target_label": "source", "replacement": "loki"},
     ]
-    async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as one:
-        await one.write(1, 2)
+    async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as writing:
+        await writing.write(1, 2)
         await until(receiver.bodies)
 
     assert names(receiver) == [[2]]
     assert b"source\x12\x04loki" in decompressed(receiver.taken[0].body)
 
 
-async def test_steps_that_can_not_be_taken_harm_no_evaluation(tmp_path, receiver):
-    """They are refused at the start; a tenant's own may come later."""
+async def test_invalid_or_drop_all_relabeling_does_not_fail_the_write(
+    tmp_path, receiver
+):
+    """Invalid configs are rejected at startup, but tenant overrides come later."""
     steps = [{"source_labels": ["a"], "regex": "("}]
-    async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as one:
-        await one.write(1)
-        assert one.metric("appender_ready") == 0
+    async with Writing(tmp_path, receiver.url, write_relabel_configs=steps) as writing:
+        await writing.write(1)
+        assert writing.metric("appender_ready") == 0
     drop = [{"action": "drop"}]
-    async with Writing(tmp_path, receiver.url, write_relabel_configs=drop) as one:
-        await one.write(1)
+    async with Writing(tmp_path, receiver.url, write_relabel_configs=drop) as writing:
+        await writing.write(1)
     assert receiver.taken == []
 
 
-def test_example_of_the_page_is_what_we_write(tmp_path):
+def test_example_in_the_docs_matches_the_writer(tmp_path):
     example = hex_example("samples.md", "samples-frame")
     (tmp_path / "example").write_bytes(example)
     [part] = sample_files.read_parts(tmp_path / "example")
@@ -313,7 +315,7 @@ def test_samples_before_a_torn_end_are_read(tmp_path):
         assert [part.at_ms for part in parts] == list(range(size * 3 // len(whole)))
 
 
-async def test_released_queue_sends_its_samples_and_leaves_nothing(tmp_path, receiver):
+async def test_released_queue_sends_its_samples_and_is_cleaned_up(tmp_path, receiver):
     async with Writing(tmp_path, receiver.url) as writing:
         await writing.write(1)
         [queue] = writing.writer._queues.values()

@@ -1,4 +1,4 @@
-"""Evaluations of rules: the series and alerts that come of what a query found."""
+"""Rule evaluation: the series and alerts produced from a query result."""
 
 import numpy as np
 import pytest
@@ -13,11 +13,11 @@ AT_NS = 1_700_000_000 * S
 ONE, TWO = (("n", "1"),), (("n", "2"),)
 
 
-def texts(at_ns=AT_NS):
+def expander(at_ns=AT_NS):
     return TemplateExpander("A", TemplateContext(), at_ns)
 
 
-def test_vectors_and_numbers_are_series():
+def test_vectors_and_scalars_are_converted_to_samples():
     vector = Vector([ONE, TWO], AT_NS, np.array([1.5, 2.0]))
 
     assert samples_of(vector) == [(ONE, 1.5), (TWO, 2.0)]
@@ -43,8 +43,8 @@ def test_more_series_than_the_limit_are_refused():
 
 def test_alerts_are_recorded_with_state_and_start():
     rule = AlertRule("A", {"team": "{{ $labels.n }}"}, {}, AlertPolicy(for_ns=S))
-    first = rule.evaluated({}, [(ONE, 7.0)], texts())
-    second = rule.evaluated(first.alerts, [(ONE, 7.0)], texts(AT_NS + S))
+    first = rule.evaluated({}, [(ONE, 7.0)], expander())
+    second = rule.evaluated(first.alerts, [(ONE, 7.0)], expander(AT_NS + S))
 
     def series(name, *more):
         own = (("__name__", name), ("alertname", "A"), *more)
@@ -57,16 +57,16 @@ def test_alerts_are_recorded_with_state_and_start():
 
 def test_resolved_alerts_are_not_recorded():
     rule = AlertRule("A", {}, {}, AlertPolicy())
-    firing = rule.evaluated({}, [(ONE, 7.0)], texts())
-    resolved = rule.evaluated(firing.alerts, [], texts(AT_NS + S))
+    firing = rule.evaluated({}, [(ONE, 7.0)], expander())
+    resolved = rule.evaluated(firing.alerts, [], expander(AT_NS + S))
 
     assert resolved.samples == ()
     assert len(resolved.alerts) == 1
 
 
-def test_texts_that_are_too_long_together_are_refused():
+def test_expanded_templates_over_the_total_size_limit_are_refused():
     rule = AlertRule("A", {}, {"a": '{{ printf "%9999d" 1 }}' * 200}, AlertPolicy())
     many = [((("n", str(number)),), 1.0) for number in range(20)]
 
     with pytest.raises(RuleFailed, match="or more characters; limit is"):
-        rule.evaluated({}, many, texts())
+        rule.evaluated({}, many, expander())

@@ -1,4 +1,4 @@
-"""Rules in files, besides those that come by the API."""
+"""Rules loaded from files, in addition to those created through the API."""
 
 import os
 
@@ -27,8 +27,8 @@ def names(rules, tenant="t"):
     return [(each.namespace, each.group.name) for each in rules.groups(tenant)]
 
 
-def test_groups_of_files_stand_beside_the_others(tmp_path, rules):
-    """The directory may come later; names with a dot are of something else."""
+def test_file_groups_are_listed_with_stored_groups(tmp_path, rules):
+    """The directory may be created later; dotfiles are ignored."""
     rules.put("t", "stored", RuleGroup("two"), now_ns=0)
     assert names(rules) == [("stored", "two")]
     write(tmp_path, "t/web.yaml", ONE)
@@ -44,7 +44,7 @@ def test_groups_of_files_stand_beside_the_others(tmp_path, rules):
 
 
 def test_a_broken_file_harms_only_itself(tmp_path, rules):
-    """What was read of it before stays."""
+    """Its last valid contents stay in effect."""
     write(tmp_path, "t/a", ONE)
     write(tmp_path, "t/b", "groups: [{name: ")
     write(tmp_path, "t/c", ONE.replace("vector(1)", "vector("))

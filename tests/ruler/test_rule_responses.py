@@ -1,4 +1,4 @@
-"""Rules of one evaluation share what they read, but not for ever."""
+"""Rules of one evaluation share the data they read, for a limited time."""
 
 import asyncio
 from types import SimpleNamespace
@@ -6,15 +6,15 @@ from types import SimpleNamespace
 from loki_py.app import ruler
 
 
-class SharedAsAnswer:
+class SharedEchoQuerier:
     async def query(self, tenant, request):
         return SimpleNamespace(result=SimpleNamespace(data=request.shared))
 
 
-async def test_ranges_of_an_evaluation_are_freed_without_a_next_one(monkeypatch):
+async def test_shared_ranges_are_freed_even_if_no_evaluation_follows(monkeypatch):
     monkeypatch.setattr(ruler, "SHARED_S", 0)
-    answers = ruler.RuleQueries(SharedAsAnswer())
+    queries = ruler.RuleQueries(SharedEchoQuerier())
 
-    assert await answers.ask("t", "a", 1) is await answers.ask("t", "b", 1)
+    assert await queries.ask("t", "a", 1) is await queries.ask("t", "b", 1)
     await asyncio.sleep(0.01)
-    assert answers._shared == {}
+    assert queries._shared == {}

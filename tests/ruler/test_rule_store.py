@@ -1,4 +1,4 @@
-"""Rule groups as objects of a tenant."""
+"""Rule groups stored as per-tenant objects."""
 
 import json
 import re
@@ -38,8 +38,8 @@ def names(rules, tenant="t"):
     return [(each.namespace, each.group.name) for each in rules.groups(tenant)]
 
 
-def test_groups_come_in_the_order_of_loki(rules):
-    """That of its keys, which have the names in base64."""
+def test_groups_are_listed_in_lokis_order(rules):
+    """Loki sorts by object key, which has the names in base64."""
     for name in ("zeta", "first", "alpha", "Beta", "9", "10"):
         put(rules, name)
     put(rules, namespace="Zoo")
@@ -52,16 +52,15 @@ def test_groups_come_in_the_order_of_loki(rules):
     assert sorted(rules.tenants()) == ["another", "t"]
 
 
-def test_the_newest_version_wins_whatever_the_clock_does(rules):
-    """Another process sees it too."""
+def test_last_write_wins_even_if_the_clock_goes_backwards(rules):
     put(rules, expr="1", at=10)
     put(rules, expr="2")
 
     assert rules.get("t", "ns", "g") == group(expr="2")
 
 
-def test_few_earlier_versions_are_kept(objects, rules):
-    """The group does not grow with its changes."""
+def test_number_of_retained_versions_is_bounded(objects, rules):
+    """Storage does not grow with the number of changes."""
     for number in range(VERSIONS_RETAINED + 3):
         put(rules, expr=str(number), at=number)
 
@@ -70,7 +69,7 @@ def test_few_earlier_versions_are_kept(objects, rules):
 
 
 def test_a_group_that_did_not_change_is_the_same_object(rules):
-    """So that a ruler need not compare."""
+    """The ruler can then detect changes by identity."""
     put(rules, "a")
     put(rules, "b")
     before = rules.groups("t")
@@ -81,8 +80,8 @@ def test_a_group_that_did_not_change_is_the_same_object(rules):
     assert after[1] == NamedGroup("ns", group("b", "2"))
 
 
-def test_what_is_deleted_is_gone_with_all_versions(objects, rules):
-    """Deleting says whether there was anything."""
+def test_delete_removes_all_versions(objects, rules):
+    """It returns whether anything existed."""
     put(rules, "a")
     put(rules, "a", at=1)
     put(rules, "b")
@@ -112,7 +111,7 @@ def test_a_damaged_group_leaves_the_others_alone(objects, rules):
 
 
 def test_names_may_be_long_and_of_any_characters(rules):
-    """Keys have hashes of them."""
+    """Object keys contain hashes of the names."""
     odd = "/../%2F" + "ü" * 1_000
     put(rules, odd, namespace=odd)
 
@@ -120,7 +119,7 @@ def test_names_may_be_long_and_of_any_characters(rules):
     assert rules.get("t", odd, odd) == group(odd)
 
 
-def test_the_example_of_the_format_page_is_what_is_written(objects, rules):
+def test_example_in_the_docs_matches_the_writer(objects, rules):
     """Byte for byte."""
     [example] = re.findall(r"```json\n(.*)\n```", (FORMATS / "rules.md").read_text())
     read = decode_group(example.encode())
@@ -130,7 +129,7 @@ def test_the_example_of_the_format_page_is_what_is_written(objects, rules):
 
 
 def test_other_versions_and_damaged_groups_are_refused():
-    """What is missing is empty."""
+    """Missing fields default to empty."""
     whole = msgspec.json.encode({"namespace": "ns", "group": {"name": "g"}})
 
     assert decode_group(whole) == NamedGroup("ns", RuleGroup("g"))
@@ -139,7 +138,7 @@ def test_other_versions_and_damaged_groups_are_refused():
             decode_group(bad)
 
 
-def test_groups_that_another_process_deleted_with_their_tenant_are_not_kept():
+def test_cache_drops_a_tenant_whose_groups_another_process_deleted():
     objects = MemoryStore()
     ours, other = RuleStore(objects), RuleStore(objects)
     other.put("t", "ns", RuleGroup("g"), now_ns=1)

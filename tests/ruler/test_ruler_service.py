@@ -1,4 +1,4 @@
-"""The ruler: groups come, change, go and move, and each is evaluated at its times."""
+"""The ruler service: adding, changing, deleting, moving and scheduling groups."""
 
 import asyncio
 import threading
@@ -37,7 +37,7 @@ ALERT = Rule(alert="A", expr="vector(1)")
 
 
 class Rulers:
-    """Rulers over the same groups, as many as a test wants."""
+    """Any number of rulers that share the same rule groups."""
 
     def __init__(self, objects):
         self.objects = objects
@@ -93,9 +93,9 @@ def exposed(ruler):
     return generate_latest(ruler.registry).decode()
 
 
-async def until(fact):
+async def until(condition):
     async with asyncio.timeout(10):
-        while not fact():  # noqa: ASYNC110  # the ruler has no event for everything
+        while not condition():  # noqa: ASYNC110  # the ruler has no event for everything
             await asyncio.sleep(0.002)
 
 
@@ -108,7 +108,7 @@ def metric(ruler, name):
     )
 
 
-async def test_group_is_evaluated_at_times_that_follow_from_its_name(rulers, world):
+async def test_evaluation_offset_is_derived_from_the_group_name(rulers, world):
     rulers.put(RECORD)
     await rulers.start(world)
     await until(lambda: len(world.samples) >= 3)
@@ -118,7 +118,7 @@ async def test_group_is_evaluated_at_times_that_follow_from_its_name(rulers, wor
     assert offset_ns % MS == 0
 
 
-async def test_groups_come_change_and_go(rulers, world):
+async def test_added_changed_and_deleted_groups_are_picked_up(rulers, world):
     ruler = await rulers.start(world)
     rulers.put(RECORD)
     await until(lambda: world.samples)
@@ -144,7 +144,7 @@ async def test_change_in_this_process_is_noticed_at_once(rulers, world):
 
 @pytest.mark.parametrize("tenants", [1, 3, 14, 200])
 async def test_idle_tenant_costs_few_listings(rulers, world, monkeypatch, tenants):
-    """Sixty polls are an hour by default; each tenant is still looked at."""
+    """Sixty polls are an hour by default; each tenant is still checked."""
     for number in range(tenants):
         rulers.objects.put(f"empty{number}/x", b"")
     ruler = await rulers.start(world, poll_ns=3600 * S)
@@ -161,7 +161,7 @@ async def test_idle_tenant_costs_few_listings(rulers, world, monkeypatch, tenant
     assert Counter(filter(None, listings)) == dict.fromkeys(listed(), 60 // IDLE_POLLS)
 
 
-async def test_tenant_with_rules_is_looked_at_in_each_poll(rulers, world, monkeypatch):
+async def test_tenant_with_rules_is_checked_in_each_poll(rulers, world, monkeypatch):
     rulers.objects.put("empty/x", b"")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
@@ -176,10 +176,8 @@ async def test_tenant_with_rules_is_looked_at_in_each_poll(rulers, world, monkey
     assert counted["t"] >= IDLE_POLLS - 1
 
 
-async def test_what_could_not_be_read_is_read_again_before_the_next_poll(
-    rulers, world, monkeypatch
-):
-    """A ruler may be told once only, and polls an hour later."""
+async def test_failed_read_is_retried_before_the_next_poll(rulers, world, monkeypatch):
+    """A ruler may be notified only once, and the next poll is an hour later."""
     monkeypatch.setattr(services, "MOVES_S", 0.01)
     ruler = await rulers.start(world, poll_ns=3600 * S)
     rulers.put(RECORD)
@@ -196,7 +194,7 @@ async def test_what_could_not_be_read_is_read_again_before_the_next_poll(
     await until(lambda: world.samples)
 
 
-async def test_nothing_is_kept_ready_for_a_tenant_whose_rules_are_gone(rulers, world):
+async def test_tenant_state_is_released_when_its_rules_are_deleted(rulers, world):
     rulers.put(RECORD)
     ruler = await rulers.start(world)
     await until(lambda: world.samples)
@@ -217,7 +215,7 @@ async def test_group_that_moves_to_another_ruler_leaves_no_metrics(rulers, world
     assert "rule_group=" not in exposed(ruler)
 
 
-async def test_tenant_that_is_not_served_has_no_evaluations(rulers, world):
+async def test_disabled_tenant_is_not_evaluated(rulers, world):
     rulers.put(RECORD, tenant="off")
     rulers.put(RECORD)
     ruler = await rulers.start(world)
@@ -226,16 +224,14 @@ async def test_tenant_that_is_not_served_has_no_evaluations(rulers, world):
     assert ruler.runs("off") == []
 
 
-async def test_slow_group_delays_no_other_and_its_missed_times_are_counted(
-    rulers, world
-):
+async def test_slow_group_delays_no_other_and_counts_missed_iterations(rulers, world):
     slow = asyncio.Event()
-    answer = world.ask
+    real_ask = world.ask
 
     async def ask(tenant, query, at_ns):
         if query == "vector(9)":
             await slow.wait()
-        return await answer(tenant, query, at_ns)
+        return await real_ask(tenant, query, at_ns)
 
     world.ask = ask
     rulers.put(Rule(record="slow", expr="vector(9)"), name="slow")
@@ -250,20 +246,20 @@ async def test_group_that_changes_keeps_its_alerts_in_one_object(rulers, world):
     rulers.put(ALERT)
     ruler = await rulers.start(world)
     for number in range(3):
-        told = len(world.samples)
-        await until(lambda told=told: len(world.samples) > told + 1)
+        count = len(world.samples)
+        await until(lambda count=count: len(world.samples) > count + 1)
         rulers.put(ALERT, Rule(record=f"r{number}", expr="vector(1)"))
         await until(lambda: len(ruler.runs("t")[0].rules) == 2)
     rulers.put(RECORD)
     await until(lambda: len(ruler.runs("t")[0].rules) == 1)
-    told = len(world.samples)
-    await until(lambda: len(world.samples) > told + 1)
+    count = len(world.samples)
+    await until(lambda: len(world.samples) > count + 1)
 
     [key] = rulers.objects.list("t/alerts/")
     assert b"alertname" not in rulers.objects.get(key)
 
 
-async def test_group_that_breaks_is_begun_again(rulers, world, monkeypatch):
+async def test_crashed_group_is_restarted(rulers, world, monkeypatch):
     broken = []
 
     def take_up(run, *_, **__):
@@ -281,8 +277,8 @@ async def test_group_that_breaks_is_begun_again(rulers, world, monkeypatch):
     assert len(broken) == 1
 
 
-async def test_next_process_goes_on_with_alerts(rulers, world):
-    """The first one is not stopped: nobody tells one that is killed."""
+async def test_next_process_restores_alerts(rulers, world):
+    """The first process is killed, so it has no graceful shutdown."""
     rulers.put(ALERT)
     first = await rulers.start(world)
     await until(lambda: list(rulers.objects.list("t/alerts/")))
@@ -298,7 +294,7 @@ async def test_next_process_goes_on_with_alerts(rulers, world):
     assert (alert.labels, alert.active_ns) == (before.labels, before.active_ns)
 
 
-async def test_ruler_that_ends_before_it_knows_the_alerts_leaves_them(
+async def test_ruler_stopped_before_loading_alerts_does_not_overwrite_them(
     rulers, world, monkeypatch
 ):
     rulers.put(ALERT)
@@ -319,7 +315,7 @@ async def test_ruler_that_ends_before_it_knows_the_alerts_leaves_them(
     assert b"alertname" in rulers.objects.get(before)
 
 
-async def test_group_that_moves_goes_on_elsewhere(rulers, world):
+async def test_moved_group_keeps_its_alerts_on_the_new_ruler(rulers, world):
     owners = {"t": 0}
     rulers.put(ALERT)
     other = World()
@@ -334,11 +330,11 @@ async def test_group_that_moves_goes_on_elsewhere(rulers, world):
     await until(lambda: not first.runs("t"))
     [before], [after] = world.told[:1], second.runs("t")[0].rules[0].alerts.values()
     assert after.fired_ns == before.starts_ns
-    # Its series go on: nobody said that they end.
+    # Its series continue: no stale markers were written.
     assert all(None not in data.values() for _, data in world.samples)
 
 
-async def test_group_goes_on_while_nobody_knows_whose_it_is(rulers, world):
+async def test_group_stays_on_its_ruler_while_ownership_is_unknown(rulers, world):
     owned = [True]
     rulers.put(RECORD)
     ruler = await rulers.start(world, owns=lambda _: owned[0])
@@ -350,12 +346,12 @@ async def test_group_goes_on_while_nobody_knows_whose_it_is(rulers, world):
     assert ruler.runs("t") == [run]
 
     other = World()
-    nobodys = await rulers.start(other, owns=lambda _: None)
+    unassigned = await rulers.start(other, owns=lambda _: None)
     await until(lambda: len(world.samples) > count + 4)
-    assert nobodys.runs("t") == []
+    assert unassigned.runs("t") == []
 
 
-async def test_other_rulers_tell_how_rules_are(rulers, world):
+async def test_ruler_reports_the_status_of_groups_it_does_not_own(rulers, world):
     world.found["vector(2)"] = LimitExceeded("too much")
     rulers.put(ALERT, Rule(record="bad", expr="vector(2)"), RECORD)
     await rulers.start(world, owns=lambda _: True)
@@ -381,8 +377,8 @@ async def test_other_rulers_tell_how_rules_are(rulers, world):
     ]
 
 
-def test_alerts_that_others_stored_are_read_once(monkeypatch):
-    """However often somebody looks: objects never change."""
+def test_alerts_stored_by_other_rulers_are_read_once(monkeypatch):
+    """Objects are immutable, so they can be cached."""
     objects = MemoryStore()
     stores = [AlertStore(objects, alerts_prefix("t", "ns", f"g{n}")) for n in range(3)]
     for number, store in enumerate(stores):
@@ -398,7 +394,7 @@ def test_alerts_that_others_stored_are_read_once(monkeypatch):
     assert len(read) == 4
 
 
-async def test_store_that_is_away_changes_nothing(rulers, world, monkeypatch):
+async def test_evaluation_continues_while_the_store_is_down(rulers, world, monkeypatch):
     rulers.put(RECORD)
     ruler = await rulers.start(world)
     await until(lambda: world.samples)

@@ -1,4 +1,4 @@
-"""Settings of the ruler, and what tenants have of their own."""
+"""Ruler settings and their per-tenant overrides."""
 
 import pytest
 
@@ -28,8 +28,8 @@ def ruler():
     return parse_config(RULER).ruler
 
 
-def test_own_keys_of_a_tenant_win_and_others_stay(ruler):
-    """Loki replaces the whole block."""
+def test_tenant_overrides_are_merged_key_by_key(ruler):
+    """Loki differs here: it replaces the whole block."""
     limits = Limits.from_mapping(
         {
             "ruler_alertmanager_config": {
@@ -56,8 +56,8 @@ def test_own_keys_of_a_tenant_win_and_others_stay(ruler):
     assert clients["more"].url == "http://more"
 
 
-def test_series_are_sent_only_where_they_may(ruler):
-    """Both the process and the tenant can turn it off."""
+def test_remote_write_can_be_disabled(ruler):
+    """Either globally or per tenant."""
     disabled = Limits.from_mapping({"ruler_remote_write_disabled": True})
     off = parse_config("ruler: {remote_write: {clients: {a: {url: b}}}}").ruler
 
@@ -66,16 +66,16 @@ def test_series_are_sent_only_where_they_may(ruler):
     assert remote_write_of(off, Limits()) == {}
 
 
-def test_rules_of_chosen_tenants_are_evaluated(ruler):
-    """Who is disabled is not evaluated, though enabled."""
+def test_enabled_and_disabled_tenants_select_who_is_evaluated(ruler):
+    """A tenant in both lists is disabled."""
     few = parse_config("ruler: {enabled_tenants: 'a,b', disabled_tenants: b}").ruler
 
     assert [ruler.serves(name) for name in ("a", "noisy", "gone")] == [1, 0, 0]
     assert [few.serves(name) for name in ("a", "b", "c")] == [1, 0, 0]
 
 
-def test_directory_of_rules_is_found_however_loki_names_it():
-    """The key with our name wins."""
+def test_rules_directory_is_read_from_any_of_lokis_settings():
+    """`ruler_storage.local.directory` takes precedence."""
     common = "common: {storage: {filesystem: {rules_directory: /common}}}\n"
     legacy = "ruler: {storage: {type: local, local: {directory: /legacy}}}\n"
 

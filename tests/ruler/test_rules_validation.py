@@ -1,4 +1,4 @@
-"""Groups that are refused, with Loki's texts."""
+"""Invalid rule groups are rejected with Loki's error messages."""
 
 import pytest
 
@@ -49,11 +49,11 @@ def refusal_of(*rules, name="g"):
         ),
     ],
 )
-def test_faults_of_rules_have_texts_of_loki(rule, text):
+def test_invalid_rules_get_lokis_error_messages(rule, text):
     assert refusal_of(Rule(**rule)).startswith(text)
 
 
-def test_each_rule_has_one_fault_and_the_name_is_first():
+def test_group_name_error_comes_first_then_one_error_per_rule():
     bad = Rule(alert="a", expr="1", labels={"a-b": "", "c-d": ""})
 
     assert refusal_of(GOOD, bad, bad, name="") == (
@@ -62,6 +62,6 @@ def test_each_rule_has_one_fault_and_the_name_is_first():
     )
 
 
-def test_groups_of_a_file_have_different_names():
+def test_duplicate_group_names_in_a_file_are_refused():
     with pytest.raises(ValidationFailed, match='"g" is repeated in the same file'):
         check_groups([RuleGroup("g"), RuleGroup("g")])

@@ -1,4 +1,4 @@
-"""Groups as YAML: what is read, refused, and printed byte for byte as by Loki."""
+"""Rule groups in YAML: parsing, errors, and output byte-identical to Loki's."""
 
 import hypothesis.strategies as st
 import pytest
@@ -48,8 +48,8 @@ def test_a_group_is_printed_as_it_was_read():
 
 
 @given(text=TEXTS, name=TEXTS)
-def test_any_text_is_read_as_it_was_printed(text, name):
-    """By others too."""
+def test_any_string_round_trips(text, name):
+    """PyYAML reads the output correctly too."""
     rule = Rule(alert=text, expr=text, annotations={name: text})
     group = RuleGroup("g", rules=(rule,), labels={"b": text})
     printed = print_group(group)
@@ -81,15 +81,15 @@ def test_any_text_is_read_as_it_was_printed(text, name):
         ),
     ],
 )
-def test_what_is_no_group_is_told_with_its_line(text, message):
+def test_invalid_group_is_reported_with_its_line_number(text, message):
     with pytest.raises(RulesUnreadable) as caught:
         read_group(text)
 
     assert str(caught.value) == message
 
 
-def test_files_name_what_is_wrong_that_requests_ignore():
-    """So a key that is misspelled is noticed."""
+def test_unknown_keys_are_errors_in_files_but_ignored_in_requests():
+    """This catches misspelled keys in files."""
     text = "groups:\n  - name: g\n    rules:\n      - fro: 5m\n"
 
     with pytest.raises(RulesUnreadable, match="line 4: unknown key 'fro'"):
@@ -107,8 +107,8 @@ def test_a_file_is_printed_as_it_is_read():
     assert read_file("") == RuleFile("", ())
 
 
-def test_keys_are_in_the_order_of_go():
-    """Numbers in them count as numbers."""
+def test_keys_are_sorted_like_go_yaml():
+    """Digits within keys are compared numerically."""
     names = [
         "9",
         "10",

@@ -1,4 +1,4 @@
-"""Alertmanagers are looked up at a name server of our own."""
+"""Alertmanager discovery by SRV records, against a local test DNS server."""
 
 import socket
 import threading
@@ -17,21 +17,21 @@ NAME = "_http._tcp.alerts.example."
 
 @contextmanager
 def name_server(monkeypatch, records):
-    """Answer questions about NAME on a port of loopback."""
+    """Answer DNS queries for NAME on a loopback port."""
 
-    def answer():
+    def serve():
         while len(data := server.recvfrom(512)) and data[0]:
-            question = dns.message.from_wire(data[0])
-            told = dns.message.make_response(question)
-            if question.question[0].name.to_text() == NAME:
-                told.answer = [dns.rrset.from_text(NAME, 60, "IN", "SRV", *records)]
+            query = dns.message.from_wire(data[0])
+            response = dns.message.make_response(query)
+            if query.question[0].name.to_text() == NAME:
+                response.answer = [dns.rrset.from_text(NAME, 60, "IN", "SRV", *records)]
             else:
-                told.set_rcode(dns.rcode.NXDOMAIN)
-            server.sendto(told.to_wire(), data[1])
+                response.set_rcode(dns.rcode.NXDOMAIN)
+            server.sendto(response.to_wire(), data[1])
 
     with socket.socket(type=socket.SOCK_DGRAM) as server:
         server.bind(("127.0.0.1", 0))
-        thread = threading.Thread(target=answer)
+        thread = threading.Thread(target=serve)
         thread.start()
         resolver = dns.resolver.Resolver(configure=False)
         resolver.nameservers, resolver.port = ["127.0.0.1"], server.getsockname()[1]

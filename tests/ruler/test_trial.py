@@ -1,4 +1,4 @@
-"""Groups tried over past hours do what they would have done."""
+"""A trial run of a group over past data reproduces what the ruler would have done."""
 
 import numpy as np
 import pytest
@@ -19,18 +19,18 @@ class Store:
     """Answers every query with one series, which has values at some minutes.
 
     Attributes:
-        values: by the minute after the start.
+        values: sample values by minute since START.
         bad: minutes at which queries fail.
-        asked: how many queries there were.
+        queries_count: the number of queries received.
     """
 
     def __init__(self, values=(), bad=()):
         self.values = dict(values)
         self.bad = set(bad)
-        self.asked = 0
+        self.queries_count = 0
 
     async def over(self, tenant, query, *, start_ns, end_ns, step_ns):
-        self.asked += 1
+        self.queries_count += 1
         minutes = [(t - START) // M for t in range(start_ns, end_ns + 1, step_ns)]
         if self.bad.intersection(minutes):
             raise LimitExceeded("too much")
@@ -55,7 +55,7 @@ async def tried(store, *, minutes=60, **rule):
 
 
 async def test_alerts_fire_and_are_resolved_as_they_would_have_been():
-    """Those that end before `for` are only counted."""
+    """Alerts that end before `for` has elapsed are only counted."""
     store = Store({**dict.fromkeys(range(10, 20), 7.0), 30: 1.0, 59: 1.0, 60: 2.0})
     found = await tried(
         store,
@@ -75,46 +75,50 @@ async def test_alerts_fire_and_are_resolved_as_they_would_have_been():
         ("severity", "page"),
     )
     assert found.firings[0].annotations == (("text", "shop 7"),)
-    assert (found.evaluations_count, found.pending_count, store.asked) == (61, 1, 1)
+    assert (found.evaluations_count, found.pending_count, store.queries_count) == (
+        61,
+        1,
+        1,
+    )
     assert found.cost.lines_count == 10, "the evaluation that found most"
 
 
 async def test_only_evaluations_that_would_have_failed_fail():
-    """They are found by halves."""
+    """They are found by bisection."""
     store = Store({0: 1.0, 60: 1.0}, bad={7, 41})
     found = await tried(store, record="a")
 
     assert (found.failed_count, found.series_count) == (2, 1)
     assert found.error == "rule evaluation failed: too much"
-    assert store.asked < 30
+    assert store.queries_count < 30
 
 
-async def test_what_always_fails_is_given_up():
+async def test_trial_gives_up_on_a_query_that_always_fails():
     store = Store(bad=range(61))
     found = await tried(store, record="a")
 
     assert found.failed_count == 61
-    assert store.asked <= trial.FAILURES_MAX * 2
+    assert store.queries_count <= trial.FAILURES_MAX * 2
 
 
-async def test_rules_about_lines_fail_without_a_query():
+async def test_rule_with_a_log_query_fails_without_running_it():
     store = Store()
     found = await tried(store, alert="A", expr='{app="a"}')
 
     assert (found.error, found.failed_count) == (trial.NOT_A_VECTOR, 61)
-    assert store.asked == 0
+    assert store.queries_count == 0
 
 
 @pytest.mark.parametrize(
     ("minutes", "text"),
     [(-1, "not evaluated in this time"), (11_001, "11002 times; limit is 11000")],
 )
-async def test_a_trial_has_a_bound(minutes, text):
+async def test_empty_or_too_long_time_range_is_refused(minutes, text):
     with pytest.raises(ValidationFailed, match=text):
         await tried(Store(), minutes=minutes, record="a")
 
 
-async def test_a_rule_that_finds_too_much_is_refused(monkeypatch):
+async def test_rule_that_returns_too_many_values_is_refused(monkeypatch):
     monkeypatch.setattr(trial, "VALUES_MAX", 10)
 
     with pytest.raises(ValidationFailed, match="11 or more values; limit is 10"):

@@ -1,4 +1,4 @@
-"""Keys that a sidecar writes after the start, or rotates, are used."""
+"""AWS credentials that a sidecar writes or rotates after startup are picked up."""
 
 import os
 
@@ -37,7 +37,7 @@ def write_keys(tmp_path, monkeypatch):
     return write
 
 
-def test_store_follows_the_file_of_keys(tmp_path, write_keys):
+def test_store_reloads_the_credentials_file(tmp_path, write_keys):
     server = RcloneServer(tmp_path)
     config = server.config(access_key_id="", secret_access_key="")
     (tmp_path / config.bucket).mkdir()
@@ -60,7 +60,7 @@ def test_store_follows_the_file_of_keys(tmp_path, write_keys):
         server.stop()
 
 
-def test_queue_client_follows_it(write_keys):
+def test_sqs_client_reloads_the_credentials_file(write_keys):
     with HttpReceiver() as receiver:
         url = f"{receiver.url}/1/events"
         client = sqs._new_client(url, S3Config.model_validate({}))
@@ -71,7 +71,7 @@ def test_queue_client_follows_it(write_keys):
         client.close()
 
 
-def test_signer_of_remote_writes_follows_it(write_keys):
+def test_remote_write_signer_reloads_the_credentials_file(write_keys):
     signer = SigV4(SigV4Config.model_validate({"region": "eu-west-1"}))
 
     for key in ("FIRST", "SECOND"):

@@ -1,4 +1,4 @@
-"""A server on a bucket that fails and caches that lie: the same answers, all lines."""
+"""A server with a flaky bucket and faulty caches returns complete, correct results."""
 
 import contextlib
 import random
@@ -44,7 +44,7 @@ def written(push, stream):
 
 
 def responses_of(port):
-    """Every answer of the list above, and all the lines."""
+    """Return the results of QUERIES and METRICS, and all lines of each stream."""
     last_ns = START_NS + (PUSHES * LINES + 10) * S_NS // 10
     when = {"start": START_NS, "end": last_ns}
     with Api(port) as api:
@@ -83,7 +83,7 @@ EMBEDDED = "chunk_store_config.chunk_cache_config.embedded_cache.enabled"
 
 @pytest.fixture(scope="module")
 def bucket(tmp_path_factory):
-    """A bucket behind a proxy that breaks 30 % of requests, with everything in it."""
+    """A populated bucket behind a proxy that fails 30 % of requests."""
     with contextlib.ExitStack() as stack:
         rclone = RcloneServer(tmp_path_factory.mktemp("rclone"))
         stack.callback(rclone.stop)
@@ -114,8 +114,8 @@ def bucket(tmp_path_factory):
         yield config, reference, proxy
 
 
-def answers_from_the_bucket(config, rounds=2, between=lambda: None, **settings):
-    """What a server answers that has nothing on its disk, twice; its log."""
+def results_from_the_bucket(config, rounds=2, between=lambda: None, **settings):
+    """Query a server with an empty disk; return results per round and cache hits."""
     with Server(settings_of(config, **settings)) as server:
         server.start()
         found = []
@@ -129,9 +129,9 @@ def answers_from_the_bucket(config, rounds=2, between=lambda: None, **settings):
 
 
 def test_every_line_is_in_the_bucket_once(bucket):
-    """30 % of requests fail; what was flushed is found by a new process."""
+    """Although 30 % of requests fail, a new process finds every flushed line."""
     config, reference, _ = bucket
-    found, _ = answers_from_the_bucket(config, rounds=1)
+    found, _ = results_from_the_bucket(config, rounds=1)
 
     assert found == [reference]
     for stream, lines in enumerate(reference[1]):
@@ -148,41 +148,41 @@ def memcached():
     server.kill()
 
 
-def test_answers_are_the_same_with_caches(bucket, memcached):
+def test_results_are_the_same_with_caches(bucket, memcached):
     config, reference, _ = bucket
     chosen = {MEMCACHED: memcached.address}
     for more in ({EMBEDDED: "true"}, {}, {EMBEDDED: "false"}):
-        found, hits = answers_from_the_bucket(config, **(chosen | more))
+        found, hits = results_from_the_bucket(config, **(chosen | more))
         assert found == [reference, reference]
         assert hits > 0
 
 
 def test_processes_share_results_in_memcached(bucket, memcached):
-    """What one made of packs, another one that never read them has."""
+    """A second process reuses the results that the first computed from packs."""
     config, *_ = bucket
     settings = settings_of(config, **{MEMCACHED: memcached.address})
     when = {"start": START_NS, "end": START_NS + PUSHES * LINES * S_NS // 10}
-    answers, results = [], []
+    results, cache_stats = [], []
     with contextlib.ExitStack() as stack:
         for _ in range(2):
             server = stack.enter_context(Server(settings))
             server.start()  # meanwhile the results of the first are stored
             with Api(server.port) as api:
                 data = api.query_range(METRICS[1], step="60s", **when).data()
-            answers.append(sorted(data["result"], key=str))
-            results.append(data["stats"]["cache"]["result"])
+            results.append(sorted(data["result"], key=str))
+            cache_stats.append(data["stats"]["cache"]["result"])
 
-    first, second = results
-    assert answers[0] == answers[1] != []
+    first, second = cache_stats
+    assert results[0] == results[1] != []
     assert first["entriesFound"] == 0 < first["entriesStored"]
     assert second["entriesFound"] == first["entriesStored"]
 
 
 @pytest.mark.parametrize("fault", ["kill", "pause"])
-def test_answers_are_the_same_when_memcached_dies_or_freezes(bucket, memcached, fault):
+def test_results_are_the_same_when_memcached_dies_or_freezes(bucket, memcached, fault):
     config, reference, _ = bucket
     faults = [getattr(memcached, fault)]
-    found, _ = answers_from_the_bucket(
+    found, _ = results_from_the_bucket(
         config,
         rounds=2,
         between=lambda: [faults.pop()() for _ in faults[:1]],
@@ -192,30 +192,30 @@ def test_answers_are_the_same_when_memcached_dies_or_freezes(bucket, memcached, 
     assert found == [reference] * 2
 
 
-def test_answers_are_the_same_when_memcached_was_never_there(bucket):
+def test_results_are_the_same_when_memcached_is_unreachable(bucket):
     config, reference, _ = bucket
-    nobody = f"127.0.0.1:{free_port()}"
-    found, _ = answers_from_the_bucket(config, rounds=1, **{MEMCACHED: nobody})
+    unused_address = f"127.0.0.1:{free_port()}"
+    found, _ = results_from_the_bucket(config, rounds=1, **{MEMCACHED: unused_address})
 
     assert found == [reference]
 
 
 @pytest.mark.parametrize("lie", ["flipped", "swapped", "slow"])
-def test_answers_are_the_same_when_memcached_lies_or_is_slow(bucket, memcached, lie):
+def test_results_are_the_same_when_memcached_is_corrupt_or_slow(bucket, memcached, lie):
     config, reference, _ = bucket
     proxy = FaultProxy(memcached.port)
     through = {MEMCACHED: f"127.0.0.1:{proxy.port}"}
-    found, _ = answers_from_the_bucket(config, rounds=1, **through)
+    found, _ = results_from_the_bucket(config, rounds=1, **through)
     assert found == [reference]
     if lie == "flipped":
         proxy.faults.rewrite = lambda data: (
             data[:200] + bytes(b ^ 1 for b in data[200:])
         )
     elif lie == "swapped":
-        # Everything that was stored, under the key of something else.
+        # Insert bytes after the magic of every cached value.
         proxy.faults.rewrite = lambda data: data.replace(b"LKC\x01", b"LKC\x01xyz")
     else:
         proxy.faults.delay_s = 0.08
-    found, _ = answers_from_the_bucket(config, **through)
+    found, _ = results_from_the_bucket(config, **through)
     assert found == [reference] * 2
     proxy.stop()

@@ -1,4 +1,4 @@
-"""Caches: what is kept, what is believed, and when nothing is asked."""
+"""Caches (validation, eviction, circuit breaker), range reads and S3 settings."""
 
 import threading
 
@@ -39,13 +39,13 @@ OTHER = cache_key(object_key="b/packs/1", what="0+10")
 S_NS = 1_000_000_000
 
 
-def test_value_comes_back():
+def test_value_round_trips():
     for payload in (b"", b"x", bytes(100_000)):
         assert decode_value(KEY, encode_value(KEY, payload)) == payload
 
 
 @pytest.mark.parametrize("cut", range(FRAME_BYTES + 5))
-def test_cut_value_is_refused(cut):
+def test_truncated_value_is_refused(cut):
     assert decode_value(KEY, encode_value(KEY, b"12345")[:cut]) is None
 
 
@@ -58,7 +58,7 @@ def test_changed_byte_is_refused(at):
 
 
 def test_value_of_another_key_is_refused():
-    """Another tenant's value is no answer, however whole it is."""
+    """Another tenant's value is rejected even though it is intact."""
     assert decode_value(KEY, encode_value(OTHER, b"12345")) is None
 
 
@@ -79,7 +79,7 @@ def test_keys_differ_by_tenant_object_part_and_version():
     assert len(keys) == 5
 
 
-def test_embedded_cache_forgets_what_was_used_longest_ago():
+def test_embedded_cache_evicts_the_least_recently_used():
     cache = EmbeddedCache(3 * (16 + 100))
     keys = [bytes([number]) * 16 for number in range(4)]
     for key in keys[:3]:
@@ -102,7 +102,7 @@ def test_embedded_cache_never_exceeds_its_bound():
     assert cache.size == 0
 
 
-def test_near_cache_keeps_what_the_far_one_had():
+def test_tiered_cache_copies_far_hits_into_the_near_cache():
     near, far = EmbeddedCache(1000), EmbeddedCache(1000)
     far.put_many({b"a": b"1"})
     cache = TieredCache(near, far)
@@ -112,7 +112,7 @@ def test_near_cache_keeps_what_the_far_one_had():
 
 
 class Liar:
-    """A cache that has every key, and for each what it likes."""
+    """A faulty cache that returns `value(key)` for every key."""
 
     def __init__(self, value):
         self._value = value
@@ -173,7 +173,7 @@ LIARS = {
 
 @pytest.mark.usefixtures("pages_of_100")
 @pytest.mark.parametrize("lie", LIARS)
-def test_lying_cache_changes_no_answer(lie):
+def test_corrupt_cache_values_do_not_affect_reads(lie):
     cached, _, registry = caching_store(Liar(LIARS[lie]))
     cached.put("t/packs/1", DATA)
 
@@ -191,7 +191,7 @@ def test_lying_cache_changes_no_answer(lie):
 
 
 @pytest.mark.usefixtures("pages_of_100")
-def test_what_was_read_is_not_asked_of_the_store_again():
+def test_cached_pages_are_not_fetched_from_the_store_again():
     cached, store, registry = caching_store(EmbeddedCache(1 << 20))
     cached.put("t/packs/1", DATA)
     for _ in range(2):
@@ -204,11 +204,11 @@ def test_what_was_read_is_not_asked_of_the_store_again():
     assert store.reads == [(100, 200), (0, 100), (300, 200)]
     hits = registry.get_sample_value("loki_cache_hits", {"name": "chunks"})
     fetched = registry.get_sample_value("loki_cache_fetched_keys", {"name": "chunks"})
-    assert (hits, fetched) == (6, 12)  # the size is one of them, thrice
+    assert (hits, fetched) == (6, 12)  # includes three lookups of the size
 
 
 @pytest.mark.usefixtures("pages_of_100")
-def test_whole_object_is_cached_and_gone_when_deleted():
+def test_whole_object_is_cached_and_invalidated_on_delete():
     cached, store, _ = caching_store(EmbeddedCache(1 << 20))
     cached.put("t/index/1", DATA)
     assert cached.get("t/index/1") == cached.get("t/index/1") == DATA
@@ -223,8 +223,8 @@ def test_whole_object_is_cached_and_gone_when_deleted():
     st.lists(st.tuples(st.integers(0, 2600), st.integers(0, 900)), max_size=8),
     st.integers(0, 4000),
 )
-def test_any_reads_are_those_of_the_store(reads, room):
-    """Whatever fits into the cache or not, the bytes are the object's."""
+def test_any_reads_through_the_cache_match_the_store(reads, room):
+    """The result does not depend on the size of the cache."""
     cached, _, _ = caching_store(EmbeddedCache(room))
     cached.put("t/packs/1", DATA)
     before, caching.PAGE_BYTES = caching.PAGE_BYTES, 100
@@ -256,7 +256,7 @@ def test_breaker_opens_after_failures_in_a_row_and_closes_by_a_probe():
     assert not breaker.is_open
 
 
-def test_waits_double_up_to_the_longest_and_retries_are_bounded():
+def test_backoff_doubles_up_to_the_maximum_and_retries_are_bounded():
     keys = {"min_period": "100ms", "max_period": "1s", "max_retries": 5}
     config = S3BackoffConfig.model_validate(keys)
     retries = _Retries(config, S3Metrics(CollectorRegistry()))
@@ -271,7 +271,7 @@ def test_waits_double_up_to_the_longest_and_retries_are_bounded():
     assert retries.pause_s("S3.GetObject", 1) is None
 
 
-def test_only_what_is_read_and_not_held_is_fetched():
+def test_only_requested_ranges_that_are_not_buffered_are_fetched():
     fetched = []
 
     def fetch(offset, length):
@@ -287,7 +287,7 @@ def test_only_what_is_read_and_not_held_is_fetched():
     assert file.read_at(1, 2510) == b""
 
 
-def test_short_answer_is_an_error_not_data():
+def test_short_response_is_an_error():
     file = RangeInput(lambda _offset, _length: b"x", size=10)
 
     with pytest.raises(TruncatedData, match="1 bytes of 10"):
@@ -318,7 +318,7 @@ def test_ranges_are_read_by_several_threads_at_once():
 
 @pytest.mark.parametrize("verb", ["get", "size", "open_input", "delete", "put"])
 @pytest.mark.parametrize("key", BAD_KEYS, ids=range(len(BAD_KEYS)))
-def test_s3_refuses_what_is_no_key_before_it_asks(verb, key):
+def test_s3_rejects_invalid_keys_before_sending_a_request(verb, key):
     config = S3Config(bucket="b")
     store = S3Store(config, S3Metrics(CollectorRegistry()))
     arguments = (key, b"x") if verb == "put" else (key,)
@@ -341,7 +341,7 @@ def test_s3_refuses_what_is_no_key_before_it_asks(verb, key):
          "https://s3.eu-west-1.amazonaws.com/logs/k"),
     ],
 )  # fmt: skip
-def test_requests_go_where_the_settings_say(settings, wanted):
+def test_s3_url_follows_endpoint_region_and_path_style(settings, wanted):
     keys = {"access_key_id": "a", "secret_access_key": "b"}
     client = new_client(S3Config.model_validate(settings | keys))
     url = client.generate_presigned_url(
@@ -352,7 +352,7 @@ def test_requests_go_where_the_settings_say(settings, wanted):
     assert url.partition("?")[0] == wanted
 
 
-def test_credentials_are_looked_for_where_none_are_given(monkeypatch):
+def test_credentials_come_from_the_environment_if_not_configured(monkeypatch):
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "FROMENVIRONMENT")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     client = new_client(S3Config.model_validate({"endpoint": "minio:9000"}))
@@ -365,15 +365,15 @@ def test_credentials_are_looked_for_where_none_are_given(monkeypatch):
     assert "us-east-1" in url
 
 
-def test_encryption_by_the_server_is_asked_for_as_s3_wants_it():
-    def asked(**sse):
+def test_sse_settings_map_to_s3_request_parameters():
+    def params_of(**sse):
         config = S3Config.model_validate({"sse": sse})
         return encryption_of(config.sse)
 
     assert endpoint_of(S3Config()) is None
-    assert asked() == {}
-    assert asked(type="SSE-S3") == {"ServerSideEncryption": "AES256"}
-    assert asked(
+    assert params_of() == {}
+    assert params_of(type="SSE-S3") == {"ServerSideEncryption": "AES256"}
+    assert params_of(
         type="SSE-KMS", kms_key_id="k", kms_encryption_context='{"a": "b"}'
     ) == {
         "ServerSideEncryption": "aws:kms",

@@ -55,7 +55,7 @@ def test_later_items_are_in_flight_while_the_first_is_awaited(pool):
     ]
 
 
-def test_no_more_is_fetched_ahead_than_allowed(pool):
+def test_prefetching_stays_within_the_byte_limit(pool):
     offsets = []
 
     def noted(offset, length):

@@ -1,4 +1,4 @@
-"""memcached, real: answers are the same when it is dead, slow or lies."""
+"""Against a real memcached: reads stay correct when it is dead, slow or corrupt."""
 
 import contextlib
 import socket
@@ -44,7 +44,7 @@ def proxy(server):
 
 @pytest.fixture
 def waits(monkeypatch):
-    """The timeout of each time that a reader waited for a server."""
+    """Record the timeout of every wait for a server."""
     timeouts = []
 
     def wait(calls, timeout_s):
@@ -76,7 +76,7 @@ def cache_at(*ports, **settings):
 
 
 def eventually(check, *, within_s=10):
-    """Wait for what happens in the background."""
+    """Poll until `check` returns true."""
     deadline_s = time.monotonic() + within_s
     while not check():
         assert time.monotonic() < deadline_s, "did not happen"
@@ -84,7 +84,7 @@ def eventually(check, *, within_s=10):
 
 
 def reads_are_right(cache, *, rounds=3):
-    """Read an object in all ways, again and again, through the cache."""
+    """Repeatedly read an object through the cache, whole and by ranges."""
     store = MemoryStore()
     store.put("t/packs/1", DATA)
     cached = CachingStore(store, cache, cache.test_metrics)
@@ -160,7 +160,7 @@ def test_value_too_large_is_not_sent(server):
         assert cache.test_registry.get_sample_value(dropped) == 1
 
 
-def test_dead_server_costs_no_answer(server):
+def test_reads_succeed_after_the_server_dies(server):
     with cache_at(server.port) as cache:
         reads_are_right(cache, rounds=1)
         server.kill()
@@ -172,24 +172,24 @@ def test_dead_server_costs_no_answer(server):
         assert cache.test_registry.get_sample_value("loki_cache_breaker_open") == 1
 
 
-def test_server_that_was_never_there_costs_no_answer():
+def test_reads_succeed_if_the_server_is_unreachable():
     with cache_at(free_port()) as cache:
         reads_are_right(cache)
 
 
-def test_name_that_does_not_resolve_costs_no_answer():
+def test_reads_succeed_if_the_host_name_does_not_resolve():
     with cache_at(host="no-such-host.invalid") as cache:
         reads_are_right(cache)
 
 
-def test_frozen_server_costs_its_timeout_a_few_times_and_then_nothing(server, waits):
+def test_frozen_server_opens_the_breaker_after_a_few_timeouts(server, waits):
     with cache_at(server.port) as cache:
         reads_are_right(cache, rounds=1)
         server.pause()
         waits.clear()
         reads_are_right(cache, rounds=20)
 
-        # 20 rounds ask 100 times; only the first few and the probes wait.
+        # 20 rounds make 100 lookups; only the first few and the probes wait.
         assert 0 < len(waits) < 50
         assert cache.is_open
         server.resume()
@@ -220,7 +220,7 @@ def paused(server):
 
 
 @pytest.mark.parametrize("fail", [killed, paused])
-def test_failed_server_costs_its_own_values_alone(server, fail):
+def test_failed_server_loses_only_its_own_values(server, fail):
     other = MemcachedServer()
     other.start()
     values = {key: encode_value(key, key * 1000) for key in KEYS}
@@ -229,13 +229,13 @@ def test_failed_server_costs_its_own_values_alone(server, fail):
         eventually(lambda: cache.get_many(KEYS) == values)
         names = [key.hex() for key in KEYS]
         client = Client(("127.0.0.1", other.port))
-        kept = {bytes.fromhex(name) for name in client.get_many(names)}
+        surviving = {bytes.fromhex(name) for name in client.get_many(names)}
         client.close()
         fail(server)
 
         for _ in range(20):
-            assert set(cache.get_many(KEYS)) == kept
-        assert 5 < len(kept) < len(KEYS)
+            assert set(cache.get_many(KEYS)) == surviving
+        assert 5 < len(surviving) < len(KEYS)
         assert not cache.is_open
     other.kill()
     if fail is paused:
@@ -243,7 +243,7 @@ def test_failed_server_costs_its_own_values_alone(server, fail):
 
 
 def test_restarted_server_is_used_at_once(server):
-    """Connections of before are stale; each is made anew, which is no failure."""
+    """Stale connections are reopened, which does not count as a failure."""
     with cache_at(server.port, timeout="2s") as cache:
         for key in KEYS:
             cache.put_many({key: b"x"})
@@ -259,7 +259,7 @@ def test_restarted_server_is_used_at_once(server):
             assert not cache.test_registry.get_sample_value(requests, labels)
 
 
-def test_megabytes_may_take_longer_than_an_answer(server, proxy):
+def test_large_writes_may_exceed_the_timeout(server, proxy):
     proxy.faults.delay_s = 0.02
     values = {key: bytes(900_000) for key in KEYS[:8]}
     with cache_at(proxy.port, timeout="50ms") as cache:
@@ -272,8 +272,10 @@ def test_megabytes_may_take_longer_than_an_answer(server, proxy):
 
 
 @pytest.mark.parametrize("delay_s", [0.03, 0.3])
-def test_slow_server_costs_no_answer_and_little_time(server, proxy, waits, delay_s):
-    """Each piece of an answer late: a call ends after its timeout all the same."""
+def test_reads_from_a_slow_server_succeed_with_bounded_waits(
+    server, proxy, waits, delay_s
+):
+    """The timeout covers the whole call, even if the response trickles in."""
     with cache_at(server.port, timeout="2s") as warm:
         reads_are_right(warm, rounds=1)
     proxy.faults.delay_s = delay_s
@@ -295,7 +297,7 @@ LIES = {
 
 
 @pytest.mark.parametrize("lie", LIES)
-def test_lying_server_costs_no_answer(server, proxy, lie):
+def test_reads_succeed_despite_corrupt_responses(server, proxy, lie):
     with cache_at(server.port, timeout="2s") as warm:
         reads_are_right(warm, rounds=1)
     proxy.faults.rewrite = LIES[lie]
@@ -304,7 +306,7 @@ def test_lying_server_costs_no_answer(server, proxy, lie):
 
 
 def test_value_of_another_tenant_is_refused(server):
-    """Every value of one tenant replaced by a whole value of another one."""
+    """Every value of one tenant is replaced by an intact value of another."""
     store = MemoryStore()
     store.put("a/packs/1", DATA)
     store.put("b/packs/1", DATA[::-1])
@@ -332,7 +334,7 @@ def test_value_of_another_tenant_is_refused(server):
     client.close()
 
 
-def test_closed_cache_answers_nothing_and_does_not_raise(server):
+def test_closed_cache_always_misses_and_does_not_raise(server):
     with cache_at(server.port) as cache:
         cache.close()
 

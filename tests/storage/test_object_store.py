@@ -1,4 +1,4 @@
-"""Object stores: every store keeps the same promises."""
+"""The contract that every object store must fulfil."""
 
 import errno
 import fcntl
@@ -37,7 +37,7 @@ def test_object_comes_back_as_it_was_put(store, data):
 
 
 def test_file_is_copied_not_shared(store, tmp_path):
-    """What happens to the source afterwards does not change the object."""
+    """Changing the source file afterwards does not change the object."""
     source = tmp_path / "source"
     source.write_bytes(b"as it was")
     store.put("key", source)
@@ -63,7 +63,7 @@ def test_missing_object_is_not_found(store, verb, key):
         getattr(store, verb)(key)
 
 
-def test_names_of_other_programs_are_not_listed(tmp_path):
+def test_foreign_file_names_are_not_listed(tmp_path):
     store = make_filesystem_store(tmp_path)
     store.put("a/1", b"")
     for name in (b".Trash/x", b"a\\b/x", b"a/\xff", b"a/line\nbreak", b"lost+found/x"):
@@ -107,7 +107,7 @@ KEYS = ["a", "b.x/1", "b/1", "b/2/3", "b0", "bb/1"]
 
 @pytest.mark.parametrize("prefix", ["", "b", "b/", "b/2", "b/2/", "bb", "c", "b/1"])
 def test_list_is_ascending_and_exact_for_any_prefix(store, prefix):
-    """A prefix is a beginning of the key's text, not only a folder."""
+    """A prefix is any string prefix of the key, not only a folder."""
     for key in reversed(KEYS):
         store.put(key, b"")
 
@@ -144,7 +144,7 @@ BAD_KEYS = [
 
 @pytest.mark.parametrize("verb", ["get", "size", "open_input", "delete", "put"])
 @pytest.mark.parametrize("key", BAD_KEYS, ids=range(len(BAD_KEYS)))
-def test_what_is_no_key_is_refused(store, verb, key):
+def test_invalid_key_is_refused(store, verb, key):
     arguments = (key, b"x") if verb == "put" else (key,)
     with pytest.raises(ValueError, match="key"):
         getattr(store, verb)(*arguments)
@@ -161,7 +161,7 @@ class DiskError(OSError):
 
 
 @pytest.mark.parametrize("call", ["fsync", "mkdir", "rename"])
-def test_put_that_the_disk_refuses_leaves_nothing(tmp_path, monkeypatch, call):
+def test_put_that_hits_a_disk_error_leaves_nothing(tmp_path, monkeypatch, call):
     """Neither the object nor its unfinished copy is there after a failure."""
     store = make_filesystem_store(tmp_path)
 
@@ -194,8 +194,8 @@ def test_leftover_of_an_interrupted_put_is_invisible_and_removed(tmp_path):
     assert not leftover.exists()
 
 
-def test_leftover_is_locked_as_nfs_wants_it(tmp_path, monkeypatch):
-    """NFS gives an exclusive lock only on what is open for writing."""
+def test_leftover_is_opened_for_writing_before_it_is_locked(tmp_path, monkeypatch):
+    """NFS grants an exclusive lock only on a file that is open for writing."""
 
     def flock(file, operation):
         mode = fcntl.fcntl(file, fcntl.F_GETFL) & os.O_ACCMODE
@@ -222,14 +222,14 @@ def test_start_leaves_the_unfinished_put_of_another_process_alone(tmp_path):
         assert unfinished.exists()
 
 
-def test_objects_are_there_for_a_second_store_on_the_same_directory(tmp_path):
+def test_objects_are_visible_to_a_second_store_on_the_same_directory(tmp_path):
     make_filesystem_store(tmp_path).put("a/key", b"x")
 
     assert make_filesystem_store(tmp_path).get("a/key") == b"x"
 
 
 def test_put_syncs_the_file_and_every_folder_above_it(tmp_path, monkeypatch):
-    """A power failure after `put` loses neither the bytes nor any name."""
+    """A power failure after `put` loses neither the data nor a directory entry."""
     store = make_filesystem_store(tmp_path)
     synced = []
     sync = os.fsync

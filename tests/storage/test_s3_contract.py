@@ -1,4 +1,4 @@
-"""S3: the promises of every store, kept on rclone's and on moto's S3."""
+"""The object store contract, run against the S3 servers of rclone and moto."""
 
 import contextlib
 import os
@@ -47,7 +47,7 @@ def stores(servers):
 
 @pytest.fixture(params=["rclone", "moto", "cached-rclone", "cached-memory"])
 def store(request, stores):
-    """What the imported tests are run on; empty."""
+    """An empty store for the imported contract tests."""
     kind, _, name = request.param.rpartition("-")
     chosen = MemoryStore() if name == "memory" else stores[name]
     for key in list(chosen.list("")):
@@ -72,8 +72,8 @@ def opened(server, *, part_bytes=5 << 20, **settings):
 
 @pytest.mark.parametrize("name", ["rclone", "moto"])
 @pytest.mark.parametrize("put_checksum", ["crc32c", "md5", "none"])
-def test_large_file_travels_in_parts(servers, tmp_path, name, put_checksum):
-    """More than two parts, the last one short; ranges across their borders."""
+def test_large_file_is_uploaded_in_parts(servers, tmp_path, name, put_checksum):
+    """More than two parts, the last one short; reads cross part boundaries."""
     data = bytes(range(251)) * 47_000  # 11.8 MB, no multiple of a part
     source = tmp_path / "pack"
     source.write_bytes(data)
@@ -92,7 +92,7 @@ def test_large_file_travels_in_parts(servers, tmp_path, name, put_checksum):
 
 @pytest.mark.parametrize("bytes_count", [10, 11_000_000])
 def test_server_that_refuses_checksums_gets_md5(tmp_path, bytes_count):
-    """It is found out by the first upload, whole or in parts."""
+    """The first upload detects this, whether it is single-part or multipart."""
     source = tmp_path / "pack"
     source.write_bytes(os.urandom(bytes_count))
     server = OldServer()
@@ -124,8 +124,8 @@ def test_tenants_with_odd_names_keep_their_keys(servers, name, key):
 
 
 @pytest.mark.parametrize("name", ["rclone", "moto"])
-def test_list_goes_on_after_a_page(servers, monkeypatch, name):
-    """More keys than one answer holds."""
+def test_list_follows_pagination(servers, monkeypatch, name):
+    """There are more keys than fit into one response."""
     monkeypatch.setattr(s3, "LIST_KEYS_MAX", 3)
     keys = [f"t/index/{number:04}" for number in range(8)]
     with opened(servers[name]) as store:

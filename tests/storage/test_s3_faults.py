@@ -1,4 +1,4 @@
-"""S3 through a proxy that breaks requests: nothing lost, nothing wrong."""
+"""S3 through a fault-injecting proxy: no data is lost or corrupted."""
 
 import contextlib
 import random
@@ -37,7 +37,7 @@ def moto():
 
 @contextlib.contextmanager
 def through_proxy(server, **settings):
-    """A store whose requests pass the proxy, the proxy, and the store's metrics."""
+    """Yield a store behind the proxy, the proxy's faults, and the metrics."""
     proxy = FaultProxy(server.port)
     config = server.config(port=proxy.port, **settings)
     client = new_client(config)
@@ -55,7 +55,7 @@ def through_proxy(server, **settings):
 
 
 def often(seed, chance, *fates):
-    """A fate for some requests, the same ones in every run."""
+    """Return a seeded function that picks a fault for a share of the requests."""
     chosen = random.Random(seed)
     return lambda _number, _first: (
         chosen.choice(fates) if chosen.random() < chance else ""
@@ -64,7 +64,7 @@ def often(seed, chance, *fates):
 
 @pytest.mark.parametrize("server_name", ["rclone", "moto"])
 def test_third_of_requests_failing_loses_nothing(request, server_name):
-    """30 % are answered by 503, cut short, or done without an answer."""
+    """30 % get a 503, are cut short, or succeed but lose their response."""
     server = request.getfixturevalue(server_name)
     with through_proxy(server, backoff_config=MANY_RETRIES) as (store, faults, _):
         faults.fate = often(1, 0.3, "503", "cut", "lost")
@@ -84,7 +84,7 @@ def test_third_of_requests_failing_loses_nothing(request, server_name):
 
 
 def test_large_upload_survives_failing_requests(moto, tmp_path):
-    """Parts are sent again; a completion whose answer is lost is recognised."""
+    """Parts are resent; a completion whose response is lost is recognised."""
     data = DATA * 23
     source = tmp_path / "pack"
     source.write_bytes(data)
@@ -92,7 +92,7 @@ def test_large_upload_survives_failing_requests(moto, tmp_path):
         lost = set()
 
         def fate(_number, first):
-            """The first of each kind of request is done, its answer is lost."""
+            """Lose the response to the first request of each kind."""
             line = first.partition(b" HTTP/")[0]
             kinds = [kind for kind in KINDS if line.startswith(kind[0])]
             kind = next((kind for kind in kinds if kind[1] in line), None)
@@ -109,7 +109,7 @@ def test_large_upload_survives_failing_requests(moto, tmp_path):
         assert store.get("t/packs/large") == data
 
 
-def test_put_whose_answer_is_lost_is_put_again(rclone):
+def test_put_is_retried_if_its_response_is_lost(rclone):
     with through_proxy(rclone) as (store, faults, registry):
         before = faults.requests
         faults.fate = lambda number, _first: "lost" if number == before else ""
@@ -121,8 +121,7 @@ def test_put_whose_answer_is_lost_is_put_again(rclone):
         assert registry.get_sample_value("loki_s3_retries_total", retried) == 1
 
 
-def test_stalled_request_is_given_up_and_tried_again(rclone):
-    """Silence costs the configured time, not for ever."""
+def test_stalled_request_times_out_and_is_retried(rclone):
     http = {"response_header_timeout": "300ms"}
     with through_proxy(rclone, http_config=http) as (store, faults, _):
         store.put("t/packs/1", DATA)
@@ -134,7 +133,7 @@ def test_stalled_request_is_given_up_and_tried_again(rclone):
         assert store._client.meta.config.read_timeout == 0.3
 
 
-def test_store_that_is_down_is_unavailable_and_says_how_often_it_was_asked(rclone):
+def test_outage_raises_unavailable_with_the_number_of_attempts(rclone):
     backoff = {"min_period": "1ms", "max_period": "2ms", "max_retries": 2}
     with through_proxy(rclone, backoff_config=backoff) as (store, faults, registry):
         faults.fate = lambda _number, _first: "503"
@@ -145,13 +144,13 @@ def test_store_that_is_down_is_unavailable_and_says_how_often_it_was_asked(rclon
             store.put("t/1", b"x")
         with pytest.raises(Unavailable):
             list(store.list("t/"))
-        answered = {"operation": "S3.GetObject", "status_code": "503"}
+        labels = {"operation": "S3.GetObject", "status_code": "503"}
         name = "loki_s3_request_duration_seconds_count"
-        assert registry.get_sample_value(name, answered) == 3
+        assert registry.get_sample_value(name, labels) == 3
 
 
-def test_outage_ends_retries_of_all_requests_together(rclone):
-    """A store that is down is not besieged; one that is back is used again."""
+def test_outage_exhausts_the_shared_retry_budget(rclone):
+    """There is no retry storm, and the store is used again once it recovers."""
     backoff = {"min_period": "0s", "max_period": "0s", "max_retries": 60}
     with through_proxy(rclone, backoff_config=backoff) as (store, faults, registry):
         store.put("t/1", b"x")
@@ -161,7 +160,7 @@ def test_outage_ends_retries_of_all_requests_together(rclone):
             with pytest.raises(Unavailable):
                 store.get("t/1")
 
-        assert faults.requests - before < 180  # of 244; time gives some back
+        assert faults.requests - before < 180  # of 244; the budget refills over time
         assert registry.get_sample_value("loki_s3_retries_refused_total") >= 1
         faults.fate = lambda _number, _first: ""
         assert store.get("t/1") == b"x"
@@ -184,8 +183,8 @@ def test_missing_bucket_is_refused_at_the_start(moto):
     store.close()
 
 
-def test_store_that_is_away_does_not_stop_the_start(rclone):
-    """Local disk takes what comes; the bucket is needed later."""
+def test_unreachable_store_does_not_prevent_startup(rclone):
+    """Pushes go to the local disk; the bucket is only needed later."""
     config = rclone.config(port=1)
     store = S3Store(config, S3Metrics(CollectorRegistry()))
     store.start()
@@ -195,7 +194,7 @@ def test_store_that_is_away_does_not_stop_the_start(rclone):
     store.close()
 
 
-def test_object_that_changed_in_the_bucket_is_not_answered(moto):
+def test_object_with_a_wrong_checksum_is_not_returned(moto):
     """The checksum that came with the object is checked on whole reads."""
     config = moto.config(backoff_config={"max_retries": 0})
     client = new_client(config)
@@ -212,7 +211,7 @@ def test_object_that_changed_in_the_bucket_is_not_answered(moto):
     store.close()
 
 
-def test_encryption_is_asked_for_with_every_upload(moto, tmp_path):
+def test_encryption_is_requested_with_every_upload(moto, tmp_path):
     sse = {"type": "SSE-KMS", "kms_key_id": "alias/a", "kms_encryption_context": "{}"}
     source = tmp_path / "pack"
     source.write_bytes(DATA * 23)
@@ -221,9 +220,9 @@ def test_encryption_is_asked_for_with_every_upload(moto, tmp_path):
         store.put("t/large", source)
 
         for key in ("t/small", "t/large"):
-            answer = store._client.head_object(Bucket=store._config.bucket, Key=key)
-            assert answer["ServerSideEncryption"] == "aws:kms"
-            assert answer["SSEKMSKeyId"] == "alias/a"
+            response = store._client.head_object(Bucket=store._config.bucket, Key=key)
+            assert response["ServerSideEncryption"] == "aws:kms"
+            assert response["SSEKMSKeyId"] == "alias/a"
 
 
 def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
@@ -237,7 +236,7 @@ def test_range_of_an_object_deleted_meanwhile_is_not_found(rclone):
             file.read_at(10, 0)
 
 
-def test_long_tail_comes_with_the_request_that_opens_an_object(rclone):
+def test_open_input_prefetches_a_long_tail(rclone):
     with through_proxy(rclone) as (store, _, _):
         store.put("t/1", DATA)
         file = store.open_input("t/1", len(DATA) - 1)
@@ -246,7 +245,7 @@ def test_long_tail_comes_with_the_request_that_opens_an_object(rclone):
         assert file.read_at(len(DATA) - 1, 1) == DATA[1:]
 
 
-def test_certificates_are_checked_unless_told_otherwise(request, tmp_path):
+def test_certificates_are_verified_unless_disabled(request, tmp_path):
     cert, key = tmp_path / "cert.pem", tmp_path / "key.pem"
     command = [
         require("openssl"),
@@ -278,7 +277,7 @@ def test_certificates_are_checked_unless_told_otherwise(request, tmp_path):
     trusting = store_with(ca_file=str(cert))
     trusting.put("t/1", b"x")
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # urllib3 says so at every request
+        warnings.simplefilter("ignore")  # urllib3 warns on every request
         careless = store_with(insecure_skip_verify=True)
         assert careless.get("t/1") == b"x"
     careful = store_with()

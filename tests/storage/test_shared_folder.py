@@ -1,4 +1,4 @@
-"""Objects in a directory that others may write to: read, never mapped."""
+"""Objects in a directory that others may modify are read, never memory-mapped."""
 
 import os
 from pathlib import Path
@@ -20,7 +20,7 @@ def store(tmp_path):
     return store
 
 
-def test_open_object_holds_neither_descriptor_nor_map(store, tmp_path):
+def test_open_object_holds_no_file_descriptor_or_memory_map(store, tmp_path):
     source = store.open_input("t/pack")
 
     held = {str(path.readlink()) for path in Path("/proc/self/fd").iterdir()
@@ -30,8 +30,8 @@ def test_open_object_holds_neither_descriptor_nor_map(store, tmp_path):
     assert source.read_at(300, 5) == DATA[5:305]
 
 
-def test_object_that_is_cut_after_its_opening_is_an_error(store, tmp_path):
-    """Where it was mapped, the process was killed."""
+def test_object_truncated_after_opening_raises_an_error(store, tmp_path):
+    """With a memory map, SIGBUS would kill the process."""
     source = store.open_input("t/pack")
     os.truncate(tmp_path / "t/pack", 100)
 
@@ -42,7 +42,7 @@ def test_object_that_is_cut_after_its_opening_is_an_error(store, tmp_path):
         source.read_at(1000, 50)
 
 
-def test_reads_are_expected_to_wait_after_a_miss_of_the_page_cache(store, monkeypatch):
+def test_reads_are_expected_to_block_after_a_page_cache_miss(store, monkeypatch):
     source, waits = store.open_input("t/pack"), []
     hits = iter([False, *[True] * CACHED_READS_MIN, False])
     monkeypatch.setattr(filesystem, "is_cached", lambda *_: next(hits))

@@ -1,4 +1,4 @@
-"""Samples of insights: bounded in lines, bytes and reading, and evenly spread."""
+"""Insight samples are evenly spread and bounded in lines, bytes and data read."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ SPAN_NS = LINES * S
 
 @pytest.fixture
 def sampled():
-    """Return a function: (time, line, level) rows to their sample, read from a pack."""
+    """Return a function that samples (time, line, level) rows from a pack."""
     bucket, clock = Bucket(), ManualClock(NOW + SPAN_NS)
     executor = QueryExecutor(threads_count=2, concurrent_max=2, outstanding_max=9)
     reader, overrides = StoreReader(bucket.store, clock), StaticOverrides(Limits())
@@ -65,7 +65,7 @@ def test_lines_of_one_timestamp_are_sampled_evenly(sampled):
     assert np.bincount(numbers * 4 // LINES) == pytest.approx([50] * 4, abs=20)
 
 
-def test_rare_errors_are_all_there_with_their_own_weight(sampled):
+def test_rare_errors_are_all_sampled_with_their_own_weight(sampled):
     sample = sampled(
         [*steady(), *((NOW + n, f"lost {n}", "error") for n in range(1, 8))]
     )
@@ -118,7 +118,7 @@ def test_words_with_many_values_become_wildcards_and_rare_messages_stay(sampled)
     ]
 
 
-def test_lines_with_keys_of_their_own_stay_sparse(sampled):
+def test_unique_keys_per_line_are_stored_sparsely(sampled):
     sample = sampled(steady('{{"key_{0}":"v","n":{0}}}'), size=LINES)
 
     assert len(sample.cells) == 4 * LINES

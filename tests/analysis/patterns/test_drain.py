@@ -14,7 +14,7 @@ from loki_py.logql.row_test import row_test_of
 
 
 def patterns_of(*lines):
-    """Return the patterns of lines, in the order seen last."""
+    """Return the patterns of the lines, least recently seen first."""
     tree = Drain()
     for line in lines:
         tokens = tokens_of(line)
@@ -63,7 +63,7 @@ def test_lines_that_differ_in_numbers_share_a_pattern(lines, pattern):
     assert patterns_of(*lines) == [pattern]
 
 
-def test_unlike_lines_have_their_own_patterns():
+def test_dissimilar_lines_get_separate_patterns():
     first, second = "user logged in from home", "disk sda is nearly full"
 
     assert patterns_of(first, second, first) == [second, first]
@@ -77,7 +77,7 @@ def test_lines_too_short_or_too_long_have_no_pattern(line):
     assert tokens_of(line) is None
 
 
-def test_tree_forgets_the_cluster_longest_unseen():
+def test_tree_size_is_bounded_by_evicting_clusters():
     words = ["".join(chr(97 + int(d)) for d in str(n)) for n in range(CLUSTERS_MAX + 5)]
     tree = Drain()
 
@@ -87,7 +87,7 @@ def test_tree_forgets_the_cluster_longest_unseen():
     assert len(tree) <= CLUSTERS_MAX
 
 
-def test_removed_clusters_take_their_branches_along():
+def test_removing_clusters_prunes_their_branches():
     def nodes_below(node):
         return sum(1 + nodes_below(child) for child in node.children.values())
 
@@ -145,8 +145,8 @@ def similar_lines(rng):
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_every_pattern_finds_all_its_lines(seed):
-    """By the filter `|>` of the query engine, however general the pattern became."""
+def test_every_pattern_matches_all_its_lines(seed):
+    """Checked with the LogQL `|>` filter, however general the pattern became."""
     rng, checked = random.Random(seed), 0
     for _ in range(40):
         tree, lines_of = Drain(), {}

@@ -1,4 +1,4 @@
-"""Files of patterns: what is written is read, and what changed is refused."""
+"""Pattern files: rows round-trip, and corrupt files are rejected."""
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -41,7 +41,7 @@ ROWS = rows_of(
 FILE = encode_pattern_file(PatternFile("t", "i-1", ROWS))
 
 
-def test_rows_come_back_as_they_were():
+def test_rows_round_trip():
     for rows in (ROWS, NO_ROWS):
         found = decode_pattern_file(encode_pattern_file(PatternFile("t", "i", rows)))
 
@@ -56,7 +56,7 @@ def test_any_parquet_reader_reads_a_file():
     assert table["stream"].to_pylist() == [API.text, API.text, WEB.text]
 
 
-def test_every_changed_byte_is_noticed():
+def test_every_changed_byte_is_detected():
     for at in range(len(FILE)):
         changed = bytearray(FILE)
         changed[at] ^= 1 << at % 8
@@ -64,7 +64,7 @@ def test_every_changed_byte_is_noticed():
             decode_pattern_file(bytes(changed))
 
 
-def test_every_cut_is_noticed():
+def test_every_truncation_is_detected():
     for end in range(len(FILE)):
         with pytest.raises(CorruptData):
             decode_pattern_file(FILE[:end])
@@ -79,13 +79,13 @@ def test_unknown_version_is_refused(monkeypatch):
         decode_pattern_file(newer)
 
 
-def test_columns_of_another_kind_are_refused():
+def test_table_with_wrong_columns_is_rejected():
     for table in (ROWS.drop_columns("lines"), pa.table({"a": [1]})):
         with pytest.raises(CorruptData):
             check_rows(table)
 
 
-def test_check_of_the_page_is_what_the_writer_makes():
+def test_checksum_example_in_docs_matches_the_writer():
     example = b"PAR1" + hex_example("patterns.md", "patterns-check") + END
     what = {"magic": files.CHECK_MAGIC, "what": files.WHAT}
 
@@ -96,19 +96,19 @@ def test_check_of_the_page_is_what_the_writer_makes():
 def test_rows_are_selected_by_stream_and_time():
     api = (Matcher("app", MatchType.EQUAL, "api"),)
 
-    def texts(matchers, start, end):
+    def line_counts(matchers, start, end):
         rows = selected_rows(
             ROWS, matchers, start_ns=start * SPAN_NS, end_ns=end * SPAN_NS
         )
         return rows["lines"].to_pylist()
 
-    assert texts((), 0, 9) == [2.0, 3.5, 1.0]
-    assert texts(api, 0, 9) == [2.0, 3.5]
-    assert texts(api, 1, 5) == [2.0]
-    assert texts((), 6, 9) == []
+    assert line_counts((), 0, 9) == [2.0, 3.5, 1.0]
+    assert line_counts(api, 0, 9) == [2.0, 3.5]
+    assert line_counts(api, 1, 5) == [2.0]
+    assert line_counts((), 6, 9) == []
 
 
-def test_rows_travel_between_processes():
+def test_rows_round_trip_through_the_wire_format():
     for rows in (ROWS, NO_ROWS):
         found = decode_patterns(memoryview(encode_patterns(rows)))
 

@@ -1,4 +1,4 @@
-"""Merging: each line counts once, whoever counted it and wherever that lies."""
+"""Merging pattern counts: each line counts once across writers and replicas."""
 
 import pytest
 
@@ -37,7 +37,7 @@ def test_parts_of_one_writer_are_added_up():
     assert found == {"x": {1: 5, 2: 1}}
 
 
-def test_of_replicas_the_one_that_counted_most_counts():
+def test_highest_count_among_replicas_wins():
     found = merged(
         part("a", (API, "x", {1: 2, 2: 9})),
         part("b", (API, "x", {1: 3})),
@@ -53,13 +53,13 @@ def test_streams_of_different_writers_are_added_up():
     assert found == {"x": {1: 5}}
 
 
-def test_spans_become_steps_and_counts_are_whole():
+def test_spans_are_summed_into_steps_and_rounded():
     found = merged(part("a", (API, "x", {0: 1.4, 5: 1.3, 6: 2})), step=6)
 
     assert found == {"x": {0: 3, 6: 2}}
 
 
-def test_patterns_with_most_lines_come_first_and_few_are_too_many():
+def test_patterns_are_sorted_by_line_count_and_capped():
     counted = [(API, str(n), {0: n}) for n in range(1, PATTERNS_MAX + 3)]
     found = merged_patterns([part("a", *counted)], step_ns=SPAN_NS)
 
@@ -68,7 +68,7 @@ def test_patterns_with_most_lines_come_first_and_few_are_too_many():
 
 
 @pytest.mark.parametrize(("counts", "lines"), [([6, 6, 5], 6), ([3] * 6, 6)])
-def test_stream_counts_once_however_it_is_spread(counts, lines):
+def test_stream_counts_once_however_it_is_spread_over_ingesters(counts, lines):
     parts = [part(f"i-{n}", (API, "x", {1: each})) for n, each in enumerate(counts)]
 
     [found] = merged_patterns(parts, step_ns=SPAN_NS, replication_factor=3)
@@ -76,15 +76,15 @@ def test_stream_counts_once_however_it_is_spread(counts, lines):
     assert found.samples == [(SPAN_NS, lines)]
 
 
-def test_nothing_counted_is_no_pattern():
+def test_empty_rows_give_no_patterns():
     assert merged_patterns([("a", NO_ROWS)], step_ns=SPAN_NS) == []
 
 
-def test_lines_that_are_all_gone_do_not_count():
-    """A filter may leave some of a span, so its lines do."""
+def test_fully_deleted_or_expired_spans_are_not_counted():
+    """A filtered tombstone may spare some lines of a span, so the span counts."""
     web = (Matcher("app", MatchType.EQUAL, "web"),)
     api = (Matcher("app", MatchType.EQUAL, "api"),)
-    removals = Tombstones(
+    tombstones = Tombstones(
         (
             Tombstone(web, 0, 6 * SPAN_NS - 1),
             Tombstone(api, 0, 9 * SPAN_NS, "filter", lambda _: None),
@@ -95,7 +95,7 @@ def test_lines_that_are_all_gone_do_not_count():
     samples = {3: 1, 4: 1, 5: 1, 6: 1}
     _, rows = part("a", (API, "x", samples), (WEB, "y", samples))
 
-    found = merged(("a", live_rows(rows, removals)))
+    found = merged(("a", live_rows(rows, tombstones)))
 
     assert found == {"x": {4: 1, 5: 1, 6: 1}, "y": {5: 1, 6: 1}}
 
@@ -113,17 +113,19 @@ def test_lines_that_are_all_gone_do_not_count():
         ('{app="web"} |= "password="', None),
     ],
 )
-def test_patterns_that_a_line_filter_deletes_whatever_varies_do_not_count(query, left):
-    """What varies may or may not pass, so such patterns stay."""
-    texts = {"user=<_> id=<_>", "password=<_> id=<_>", "all plain"}
-    _, rows = part("a", *((API, text, {1: 2, 5: 3}) for text in texts))
+def test_delete_filter_hides_patterns_whose_fixed_text_matches(query, left):
+    """A pattern stays if the match depends on the values of its wildcards."""
+    patterns = {"user=<_> id=<_>", "password=<_> id=<_>", "all plain"}
+    _, rows = part("a", *((API, pattern, {1: 2, 5: 3}) for pattern in patterns))
     request = DeleteRequest(
         id="00000001", query=query, start_ns=0, end_ns=3 * SPAN_NS, created_ns=0
     )
 
-    kept = without_deleted(rows, Tombstones((tombstone_of(request),)))
+    live = without_deleted(rows, Tombstones((tombstone_of(request),)))
 
-    found = merged(("a", kept))
-    assert {text for text, samples in found.items() if 1 in samples} == (left or texts)
+    found = merged(("a", live))
+    assert {pattern for pattern, samples in found.items() if 1 in samples} == (
+        left or patterns
+    )
     assert all(5 in samples for samples in found.values())
-    assert found.keys() == texts
+    assert found.keys() == patterns

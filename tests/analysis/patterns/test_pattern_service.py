@@ -1,4 +1,4 @@
-"""Patterns of pushes: counted, sampled under load, stored, selected, forgotten."""
+"""The pattern service: counting, sampling under load, storing, querying, eviction."""
 
 import asyncio
 
@@ -24,7 +24,7 @@ ANY = (Matcher("app", MatchType.REGEXP, ".+"),)
 
 
 class Refusing(MemoryStore):
-    """Takes nothing while it is told to refuse."""
+    """A store whose puts fail while `refuses` is set."""
 
     refuses = True
 
@@ -35,7 +35,7 @@ class Refusing(MemoryStore):
 
 
 class Patterns:
-    """A service over a store, and what is asked of both."""
+    """A pattern service and its store, with helpers to push and query."""
 
     def __init__(self, objects=None, *, disk=None, writer="i-1", rejected=()):
         self.objects = MemoryStore() if objects is None else objects
@@ -58,26 +58,26 @@ class Patterns:
     async def found(
         self, *, tenant="t", step_ns=10 * S, matchers=ANY, end_ns=1_000 * S
     ):
-        """Return [(pattern, level, samples)], and what is missing."""
+        """Return [(pattern, level, samples)] and the messages about missing data."""
         querier = PatternQuerier(OneInstance(self.service), self.store)
-        answer = await querier.select(
+        result = await querier.select(
             tenant, matchers, start_ns=0, end_ns=end_ns, step_ns=step_ns
         )
-        shown = [(p.pattern, p.level, list(p.samples)) for p in answer.patterns]
-        return shown, answer.missing
+        shown = [(p.pattern, p.level, list(p.samples)) for p in result.patterns]
+        return shown, result.missing
 
     async def stop(self):
         await self.service.stop()
         self.store.close()
 
 
-def found(rows, *, rejected=(), **asked):
+def found(rows, *, rejected=(), **options):
     """Push rows and return [(pattern, level, samples)] of the tenant."""
 
     async def run():
         patterns = Patterns(rejected=rejected)
         await patterns.push(rows)
-        shown, _ = await patterns.found(**asked)
+        shown, _ = await patterns.found(**options)
         await patterns.stop()
         return shown
 
@@ -101,14 +101,14 @@ def test_lines_are_counted_by_pattern_level_and_ten_seconds():
     assert found(rows, step_ns=60 * S)[0][2] == [(0, 25)]
 
 
-def test_other_tenants_refused_streams_and_unmatched_streams_are_left_out():
+def test_other_tenants_and_rejected_or_unmatched_streams_are_excluded():
     assert found(lines(2), tenant="other") == []
     assert found(lines(2), rejected=[0]) == []
     nope = (Matcher("app", MatchType.EQUAL, "web"),)
     assert found(lines(2), matchers=nope) == []
 
 
-def test_sample_under_load_stands_for_all_lines():
+def test_sample_under_load_is_scaled_to_all_lines():
     rows = [
         ({"app": "api"}, 0, f"request {n} took 5ms") for n in range(3 * LINES_BURST)
     ]
@@ -127,7 +127,7 @@ def test_equal_patterns_of_streams_are_added_up():
     assert samples == [(0, 20), (10 * S, 20)]
 
 
-def test_silent_patterns_are_forgotten_and_memory_is_bounded(monkeypatch):
+def test_idle_patterns_are_evicted_and_memory_is_bounded(monkeypatch):
     monkeypatch.setattr(table_module, "CLUSTERS_MAX", 2)
     table = PatternTable()
     for number in range(4):
@@ -142,7 +142,7 @@ def test_silent_patterns_are_forgotten_and_memory_is_bounded(monkeypatch):
     assert (len(table), table.samples_count) == (0, 0)
 
 
-def test_lines_of_too_many_times_are_not_counted(monkeypatch):
+def test_lines_beyond_the_sample_limit_are_not_counted(monkeypatch):
     monkeypatch.setattr(table_module, "SAMPLES_MAX", 2)
     table = PatternTable()
     table.add(
@@ -157,16 +157,16 @@ def test_lines_of_too_many_times_are_not_counted(monkeypatch):
     assert table.uncounted == 2
 
 
-async def test_stored_counts_are_counted_once_and_go_on():
-    """What is in the store is not in memory, and the pattern is still known."""
+async def test_counting_continues_after_persist_without_double_counting():
+    """Stored counts leave memory, but the pattern is still known."""
     patterns = Patterns()
     await patterns.push(lines(20))
     await patterns.service.persist()
     assert len(list(patterns.objects.list(""))) == 1
     await patterns.push([({"app": "api"}, 20 * S, "request 20 took 5ms")])
-    held = await patterns.service.patterns("t", ANY, start_ns=0, end_ns=1_000 * S)
+    unstored = await patterns.service.patterns("t", ANY, start_ns=0, end_ns=1_000 * S)
 
-    assert held.rows["lines"].to_pylist() == [1]
+    assert unstored.rows["lines"].to_pylist() == [1]
     shown, missing = await patterns.found(step_ns=100 * S)
     assert ("request <_> took 5ms", "info", [(0, 20)]) in shown
     assert sum(n for _, _, samples in shown for _, n in samples) == 21
@@ -174,7 +174,7 @@ async def test_stored_counts_are_counted_once_and_go_on():
     await patterns.stop()
 
 
-async def test_another_process_finds_what_was_stored():
+async def test_another_process_reads_stored_counts():
     first = Patterns()
     await first.push(lines(20))
     await first.service.persist()
@@ -191,7 +191,7 @@ async def test_another_process_finds_what_was_stored():
     await second.stop()
 
 
-async def test_stop_stores_what_is_counted():
+async def test_stop_persists_pending_counts():
     patterns = Patterns()
     await patterns.service.start()
     await patterns.push(lines(3))
@@ -215,24 +215,24 @@ async def test_each_day_has_files_of_its_own():
     await patterns.stop()
 
 
-async def test_counts_that_the_store_refuses_are_still_answered():
-    """They wait for the store, and are stored once it takes them."""
+async def test_counts_stay_queryable_while_the_store_is_unavailable():
+    """They are buffered, and persisted once the store accepts writes again."""
     patterns = Patterns(Refusing())
     await patterns.push(lines(3))
     with pytest.raises(Unavailable):
         await patterns.service.persist()
-    held = (await patterns.found(step_ns=60 * S))[0]
+    unstored = (await patterns.found(step_ns=60 * S))[0]
     patterns.objects.refuses = False
     await patterns.service.persist()
 
-    assert held[0][2] == [(0, 3)]
-    assert (await patterns.found(step_ns=60 * S))[0] == held
+    assert unstored[0][2] == [(0, 3)]
+    assert (await patterns.found(step_ns=60 * S))[0] == unstored
     assert patterns.service._waiting == {}
     await patterns.stop()
 
 
-async def test_what_the_store_refuses_for_long_is_bounded(monkeypatch):
-    """The oldest counts are given up, not memory."""
+async def test_buffered_counts_are_bounded_during_a_store_outage(monkeypatch):
+    """The oldest counts are dropped to bound memory."""
     monkeypatch.setattr(service_module, "ROWS_WAITING_MAX", 5)
     patterns = Patterns(Refusing())
     for first_s in (0, 100, 200):
@@ -259,19 +259,19 @@ async def test_tenants_have_files_of_their_own():
     await patterns.stop()
 
 
-async def test_file_stored_while_it_is_asked_for_counts_once():
-    """An instance says which files its answer is in already."""
+async def test_file_stored_during_a_query_counts_once():
+    """An instance reports which files its response already includes."""
     patterns = Patterns()
     await patterns.push(lines(3))
     service = patterns.service
     for key, file in await service._on_thread(service._take_counts):
-        patterns.store.write(key, file)  # and the process did not hear of it yet
+        patterns.store.write(key, file)  # the service does not know of this write yet
 
     assert (await patterns.found(step_ns=60 * S))[0][0][2] == [(0, 3)]
     await patterns.stop()
 
 
-async def test_damaged_file_is_told_of_and_the_rest_is_answered():
+async def test_damaged_file_is_reported_and_the_rest_is_returned():
     patterns = Patterns()
     for _ in range(2):
         await patterns.push(lines(3))
@@ -293,7 +293,7 @@ async def test_too_many_days_are_refused():
     await patterns.stop()
 
 
-def test_push_goes_on_when_patterns_are_stopped():
+def test_push_succeeds_after_the_service_has_stopped():
     async def run():
         patterns = Patterns()
         await patterns.stop()
@@ -303,8 +303,8 @@ def test_push_goes_on_when_patterns_are_stopped():
     assert asyncio.run(run()) == [3]
 
 
-async def test_what_a_killed_process_counted_is_stored_by_the_next():
-    """It is on the local disk until the object store has it."""
+async def test_counts_of_a_killed_process_are_stored_after_restart():
+    """Counts stay on the local disk until the object store has them."""
     killed = Patterns()
     await killed.push(lines(20))
     await killed.service.keep()
@@ -323,7 +323,7 @@ async def test_what_a_killed_process_counted_is_stored_by_the_next():
     await asyncio.to_thread(killed.service._pool.shutdown)
 
 
-async def test_a_kill_behind_the_store_counts_nothing_twice():
+async def test_kill_right_after_upload_counts_nothing_twice():
     killed = Patterns()
     await killed.push(lines(20))
     files = dict(await killed.service._on_thread(killed.service._take_counts))
@@ -339,7 +339,7 @@ async def test_a_kill_behind_the_store_counts_nothing_twice():
     await asyncio.to_thread(killed.service._pool.shutdown)
 
 
-async def test_a_local_disk_that_fails_stops_nothing():
+async def test_failing_local_disk_does_not_stop_counting():
     patterns = Patterns(disk=Refusing())
     await patterns.service.start()
     await patterns.push(lines(3))
@@ -361,12 +361,12 @@ async def test_damaged_counts_on_the_local_disk_are_dropped():
     await patterns.stop()
 
 
-async def test_lines_that_take_long_are_looked_at_less(monkeypatch):
-    """What they took too much is saved on those that come next."""
+async def test_slow_lines_reduce_the_sampling_rate(monkeypatch):
+    """The excess CPU time is recovered by skipping later lines."""
     monkeypatch.setattr(service_module, "LINE_S", 1e-12)
     patterns = Patterns()
     await patterns.push(lines(10))
-    await patterns.found()  # the thread is done with them
+    await patterns.found()  # waits until the thread has processed them
     await patterns.push(lines(10))
 
     assert patterns.left_out == [10]

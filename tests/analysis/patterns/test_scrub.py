@@ -1,4 +1,4 @@
-"""The text of removed lines leaves stored patterns, and no other file changes."""
+"""Scrubbing removes the text of deleted lines from pattern files, and nothing else."""
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -32,8 +32,8 @@ def filled(store):
     return store
 
 
-def texts_in(store):
-    """Return the texts of all dictionaries, whether rows use them or not."""
+def strings_in(store):
+    """Return the strings of all dictionaries, whether rows use them or not."""
     tables = [pq.read_table(pa.BufferReader(store.get(key))) for key in store.list("")]
     chunks = [chunk for table in tables for chunk in table["pattern"].chunks]
     return sorted(text for chunk in chunks for text in chunk.dictionary.to_pylist())
@@ -44,32 +44,32 @@ def test_request_removes_the_patterns_of_its_streams_and_time():
     scrubber, keys = PatternScrubber(store), list(store.list(""))
 
     assert scrubber.plan("t", FIRST_DAY) == [(keys[0], Reason.DELETE_REQUEST)]
-    assert texts_in(store) == sorted(EVERY)
+    assert strings_in(store) == sorted(EVERY)
     scrubber.scrub("t", FIRST_DAY)
 
-    assert texts_in(store) == sorted(EVERY - {"api of day 0"})
+    assert strings_in(store) == sorted(EVERY - {"api of day 0"})
     assert scrubber.plan("t", FIRST_DAY) == []
 
 
-def test_texts_that_earlier_releases_left_in_files_of_other_days_go(monkeypatch):
+def test_unused_dictionary_strings_from_earlier_releases_are_removed(monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(store_module, "compacted", lambda rows: rows)
         store = filled(MemoryStore())
-    assert texts_in(store).count("api of day 0") == 3
+    assert strings_in(store).count("api of day 0") == 3
 
     PatternScrubber(store).scrub("t", FIRST_DAY)
 
-    assert texts_in(store) == sorted(EVERY - {"api of day 0"})
+    assert strings_in(store) == sorted(EVERY - {"api of day 0"})
 
 
 def test_retention_and_size_limit_remove_whole_days():
     store = filled(MemoryStore())
     retention = Retention(3 * DAY_NS, (StreamRetention(API, 2 * DAY_NS),))
-    removals = Tombstones((), retention, 4 * DAY_NS + DAY_NS // 2)
+    tombstones = Tombstones((), retention, 4 * DAY_NS + DAY_NS // 2)
     scrubber = PatternScrubber(store)
 
-    scrubber.scrub("t", removals)
-    assert texts_in(store) == ["api of day 2", "web of day 1", "web of day 2"]
+    scrubber.scrub("t", tombstones)
+    assert strings_in(store) == ["api of day 2", "web of day 1", "web of day 2"]
     [(_, reason)] = scrubber.plan("t", Tombstones(), before_ns=2 * DAY_NS)
     assert reason is Reason.SIZE_LIMIT
 
@@ -86,7 +86,7 @@ def test_retry_after_a_failure_counts_nothing_twice(monkeypatch):
             PatternScrubber(store).scrub("t", FIRST_DAY)
     PatternScrubber(store).scrub("t", FIRST_DAY)
 
-    assert texts_in(store) == sorted(EVERY - {"api of day 0"})
+    assert strings_in(store) == sorted(EVERY - {"api of day 0"})
 
 
 def test_foreign_files_and_newer_formats_stay(monkeypatch):

@@ -1,4 +1,4 @@
-"""Block files: what is written is read, by parts, and damage stays in its block."""
+"""Block files: round trips, partial reads, and damage confined to one block."""
 
 import numpy as np
 import pyarrow as pa
@@ -57,8 +57,8 @@ SMALL = small_file()
 
 
 @given(st.lists(entry_rows, max_size=3), st.integers(1, 60))
-def test_any_batches_come_back(parts, block_bytes):
-    """Whatever the blocks, each tenant reads what was written, in order."""
+def test_any_batches_round_trip(parts, block_bytes):
+    """For any block size, each tenant reads back its rows in order."""
     batches = [(f"tenant-{i}", batch_of(rows)) for i, rows in enumerate(parts)]
 
     file = opened(encoded(batches, block_bytes=block_bytes))
@@ -97,7 +97,7 @@ def test_select_returns_exactly_the_wanted_streams_and_time(
 
 
 def test_lines_are_not_copied():
-    """A whole block is read where it lies."""
+    """A whole block is read in place (zero-copy)."""
     buffer = pa.py_buffer(encoded([("t", batch_of([(A, 1, "x"), (B, 1, "y")]))]))
     file = BlockFile(buffer)
 
@@ -108,8 +108,8 @@ def test_lines_are_not_copied():
         assert buffer.address <= address < buffer.address + buffer.size
 
 
-def test_columns_that_are_not_wanted_are_not_read():
-    """A flip in the lines does not disturb who reads times and metadata."""
+def test_unrequested_columns_are_not_read():
+    """A bit flip in the lines does not affect reading timestamps and metadata."""
     data = encoded([("t", batch_of([(A, 1, "needle", {"trace": "7", "span": "8"})]))])
     file = opened(data.replace(b"needle", b"needlE"))
 
@@ -120,7 +120,7 @@ def test_columns_that_are_not_wanted_are_not_read():
         rows_read(file, "t", Columns(metadata=NO_METADATA))
 
 
-def test_metadata_beyond_the_columns_comes_back_in_the_map():
+def test_metadata_beyond_the_column_limit_is_read_from_the_map():
     rest = {f"name{i}": str(i) for i in range(METADATA_COLUMNS_MAX)}
     rows = [(A, 1, "x", {"trace": "1"}, rest), (A, 2, "y")]
 
@@ -143,7 +143,7 @@ def test_blocks_are_cut_by_bytes_and_by_rows(monkeypatch):
     assert file.extent("t").blocks == len(parts)
 
 
-def test_extent_adds_up():
+def test_extent_has_the_totals_of_a_tenant():
     extent = opened(SMALL).extent("t1")
 
     assert (extent.streams, extent.rows) == (2, 12)
@@ -152,7 +152,7 @@ def test_extent_adds_up():
     assert extent.metadata_bytes == 12 * len("trace0")
 
 
-def test_runs_bound_each_stream():
+def test_runs_have_the_time_bounds_of_the_streams():
     runs = opened(SMALL).stream_runs("t1")
 
     assert set(runs.stream.tolist()) == {0, 1}
@@ -167,15 +167,15 @@ def test_unknown_tenant_has_nothing():
     assert file.streams("nobody") == ()
 
 
-def test_file_without_entries_is_whole():
+def test_file_without_entries_is_valid():
     assert opened(encoded([])).tenants == ()
 
 
-def test_file_cut_anywhere_is_refused():
+def test_file_truncated_anywhere_is_refused():
     assert_cuts_are_noticed(SMALL, opened, TruncatedData)
 
 
-def test_longer_file_is_refused():
+def test_file_with_trailing_bytes_is_refused():
     with pytest.raises(TruncatedData):
         opened(SMALL + bytes(8))
 
@@ -194,7 +194,7 @@ def test_other_format_is_refused():
 
 
 def test_section_of_another_file_is_refused():
-    """Frames carry their file's seed: an old file's bytes are not this one's."""
+    """Checksums are seeded per file, so bytes of another file do not verify."""
     other = b"".join(
         bytes(b)
         for b in encode_block_file(
@@ -209,8 +209,8 @@ def test_section_of_another_file_is_refused():
         rows_read(opened(mixed), "t1")
 
 
-def test_flipped_bit_is_noticed_and_other_blocks_are_served(nightly):
-    """Wherever the bit, the file or one block is refused; nothing wrong is read."""
+def test_flipped_bit_is_detected_and_other_blocks_are_served(nightly):
+    """Either the file or one block is rejected; wrong data is never returned."""
     whole = opened(SMALL)
     expected = [rows_of(batch) for batch in _readable(whole)]
     for position in range(0, len(SMALL), 1 if nightly else 5):
@@ -227,7 +227,7 @@ def test_flipped_bit_is_noticed_and_other_blocks_are_served(nightly):
             assert [rows for rows in expected if rows in served] == served
 
 
-def test_flipped_bit_of_header_footer_or_trailer_refuses_the_file(nightly):
+def test_flipped_bit_in_header_footer_or_trailer_rejects_the_file(nightly):
     footer = blocks.decode_trailer(pa.py_buffer(SMALL))
     header = range(blocks.PREAMBLE_BYTES + 48)
     for position in [*header, *range(footer, len(SMALL))]:
@@ -244,7 +244,7 @@ LONG = [(A, t, f"line {t} of a") for t in range(40)] + [
 
 
 def file_of_long_runs(monkeypatch):
-    """A block in which each stream's lines are worth a checksum of their own."""
+    """A block in which the lines of each stream have their own checksum."""
     monkeypatch.setattr(blocks, "RUN_CHECKED_BYTES", 1)
     monkeypatch.setattr(line_checks, "CHECK_COST_BYTES", -1000)
     return encoded([("t1", batch_of(LONG))])
@@ -254,8 +254,8 @@ def only(file, labels):
     return np.array([dict(s.pairs) == labels for s in file.streams("t1")])
 
 
-def test_lines_of_other_streams_may_be_damaged(monkeypatch):
-    """A few streams of a block are checked alone: what is read is right, or refused."""
+def test_stream_is_readable_when_lines_of_another_are_damaged(monkeypatch):
+    """Streams are verified separately: a read is either correct or rejected."""
     data = file_of_long_runs(monkeypatch)
     start = int(opened(data)._blocks[0].lines_offset)
     served = dict.fromkeys("ab", 0)
@@ -276,7 +276,7 @@ def test_lines_of_other_streams_may_be_damaged(monkeypatch):
     assert total["a"] <= served["b"] < total["a"] + 16
 
 
-def test_damaged_line_that_is_only_searched_is_noticed(monkeypatch):
+def test_damaged_line_that_is_only_searched_is_detected(monkeypatch):
     data = bytearray(file_of_long_runs(monkeypatch))
     data[data.index(b"line 7 of a")] ^= 1
     file = opened(bytes(data))
@@ -289,8 +289,8 @@ def test_damaged_line_that_is_only_searched_is_noticed(monkeypatch):
     assert len(file.read(b, searched)) == 1
 
 
-def test_damage_is_noticed_each_time_and_harms_no_other_stream(monkeypatch):
-    """Also where a file says that nothing changed since its bytes were compared."""
+def test_damage_is_detected_on_every_read_and_spares_other_streams(monkeypatch):
+    """Even if the source reports no change since checksums were last verified."""
     data = bytearray(file_of_long_runs(monkeypatch))
     data[data.index(b"line 7 of a")] ^= 1
     monkeypatch.setattr(InMemory, "state", lambda _: 1)
@@ -304,7 +304,7 @@ def test_damage_is_noticed_each_time_and_harms_no_other_stream(monkeypatch):
 
 
 def test_short_runs_have_no_checksums_of_their_own():
-    """To compute them would cost more than it saves."""
+    """Computing them would cost more than it saves."""
     file = opened(encoded([("t1", batch_of(LONG))]))
 
     assert [block.lines_head_bytes for block in file._blocks] == [0]
@@ -320,7 +320,7 @@ def _readable(file):
                 continue
 
 
-def test_entry_longer_than_a_block_is_a_block():
+def test_entry_longer_than_a_block_gets_its_own_block():
     rows = [(A, 1, "x" * 3_000_000, {"trace": "y" * 200_000}), (A, 2, "")]
 
     file = opened(encoded([("t" * 150, batch_of(rows))]))
@@ -332,8 +332,8 @@ def test_entry_longer_than_a_block_is_a_block():
     assert file.extent("t" * 150).blocks == 2
 
 
-def test_times_that_cover_the_file_are_one_selection():
-    """People ask again with a later end; the file has not changed."""
+def test_time_ranges_that_cover_the_file_share_a_cached_selection():
+    """Users repeat a query with a later end time; the file has not changed."""
     file = opened(SMALL)
 
     first = file.select("t1", None, start_ns=0, end_ns=100)
@@ -343,7 +343,7 @@ def test_times_that_cover_the_file_are_one_selection():
     assert file.select("t2", None, start_ns=0, end_ns=100) is not first
 
 
-def test_few_selections_are_remembered():
+def test_selection_cache_is_bounded():
     file = opened(SMALL)
     first = file.select("t1", None, start_ns=0, end_ns=1)
 

@@ -1,4 +1,4 @@
-"""Times of a block file: they choose the rows to read, and are checked."""
+"""Timestamps in block files: they select the rows to read, and are checksummed."""
 
 import numpy as np
 import pyarrow as pa
@@ -39,10 +39,10 @@ def times_of(file, part, columns=TIMES):
 
 @pytest.mark.parametrize("alone_max", [0, 1000])
 @given(entry_rows, st.integers(1, 60), st.integers(-1, 6), st.integers(1, 7))
-def test_parts_of_several_blocks_hold_the_rows_of_their_time(
+def test_multi_block_parts_return_the_rows_of_the_time_range(
     alone_max, rows, block_bytes, start_ns, length
 ):
-    """As runs of times and as entries, whichever way runs are cut and taken."""
+    """Both as timestamp runs and as entries, on either code path for slicing runs."""
     file = BlockFile(pa.py_buffer(file_of(rows, block_bytes)))
     span = range(start_ns, start_ns + length)
     stored = rows_of(sort_and_deduplicate(batch_of(rows))[0])
@@ -58,13 +58,13 @@ def test_parts_of_several_blocks_hold_the_rows_of_their_time(
             assert [r for p in parts for r in rows_of(file.read(p, columns))] == wanted
 
     streams = [r.streams[i].as_dict for r in found for i in r.stream.repeat(r.rows)]
-    times = [time for runs in found for piece in runs.timestamp_ns for time in piece]
+    times = [time for runs in found for array in runs.timestamp_ns for time in array]
     assert list(zip(streams, times, strict=True)) == [row[:2] for row in wanted]
 
 
 @pytest.mark.parametrize("newest_first", [True, False])
 @given(entry_rows, st.integers(1, 60), st.integers(-1, 6), st.integers(1, 9))
-def test_first_rows_come_with_all_of_an_equal_time(
+def test_keep_first_includes_all_ties_at_the_last_timestamp(
     newest_first, rows, block_bytes, start_ns, count
 ):
     file = BlockFile(pa.py_buffer(file_of(rows, block_bytes)))
@@ -81,8 +81,8 @@ def test_first_rows_come_with_all_of_an_equal_time(
         assert stats.block_bytes == batch.total_line_bytes()
 
 
-def test_times_are_compared_with_their_checksum_each_time():
-    """Bytes that change after they were read are noticed."""
+def test_timestamp_checksum_is_verified_on_every_read():
+    """Bytes that change after a successful read are detected."""
     data = bytearray(file_of([({"app": "a"}, time, "x") for time in range(9)], 1000))
     file = BlockFile(pa.py_buffer(data))
     [part] = file.select("t", None, **ALL_TIME)
@@ -93,7 +93,7 @@ def test_times_are_compared_with_their_checksum_each_time():
         times_of(file, part)
 
 
-def test_runs_with_metadata_that_is_wanted_are_to_be_read():
+def test_times_returns_none_if_requested_metadata_is_present():
     data = file_of([({"app": "a"}, 1, "x", {"trace": "1"})], 1000)
     file = BlockFile(pa.py_buffer(data))
     [part] = file.select("t", None, **ALL_TIME)

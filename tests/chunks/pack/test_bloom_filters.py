@@ -1,4 +1,4 @@
-"""Bloom filters: a row group is never skipped if it has what a query looks for."""
+"""Bloom filters never skip a row group that contains what a query searches for."""
 
 import itertools
 import random
@@ -56,7 +56,7 @@ class Groups:
         assert len(self.selection.row_groups) == len(groups)
 
     def holding(self, *lines, labels=()):
-        """Return which may have the needles; None if filters cannot tell."""
+        """Return, per row group, whether it may match; None if filters don't apply."""
         query = BloomQuery.of(
             replace(prefilter_with(*lines), labels=labels), self.selection.streams
         )
@@ -66,8 +66,8 @@ class Groups:
         return np.isin(self.selection.row_groups, found.row_groups).tolist()
 
 
-def test_every_part_of_every_line_is_found():
-    """Upper and lower case are the same, and texts may cross the ends of blocks."""
+def test_every_substring_of_every_line_is_found():
+    """Matching ignores case, and substrings may cross block boundaries."""
     source = random.Random(1)
     lines = [a_line(source) for _ in range(2500)]
     groups = Groups([lines[:1], [], lines[1:]])
@@ -82,7 +82,7 @@ def test_every_part_of_every_line_is_found():
         assert found is None or found[2 if number else 0]
 
 
-def test_ids_that_are_nowhere_are_found_almost_nowhere():
+def test_absent_ids_give_few_false_positives():
     source = random.Random(2)
     lines = [[a_line(source) for _ in range(2000)] for _ in range(10)]
     groups = Groups(lines)
@@ -103,7 +103,7 @@ def test_every_id_of_12_characters_skips_row_groups():
     assert sum(map(sum, found)) <= 1000 / 5
 
 
-def test_clauses_hold_together_and_alternatives_each_alone():
+def test_clauses_are_anded_and_alternatives_are_ored():
     first, second = "a5b1c0ffee15900d0001", "7d00e2b94c61f83a5520"
     groups = Groups([[first], [second], [first, second], [""]])
 
@@ -112,7 +112,7 @@ def test_clauses_hold_together_and_alternatives_each_alone():
 
 
 @pytest.mark.parametrize("clauses", [(), (("a",),), (("0123456789abcdef", "a"),)])
-def test_too_short_texts_tell_nothing(clauses):
+def test_too_short_needles_give_no_bloom_query(clauses):
     assert BloomQuery.of(prefilter_with(*clauses), []) is None
 
 
@@ -121,7 +121,7 @@ TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 
 @pytest.mark.parametrize("columns", [("trace", "span"), ()])
 @pytest.mark.parametrize("parsed", [False, True])
-def test_label_is_found_wherever_it_may_come_from(parsed, columns):
+def test_label_is_found_in_metadata_lines_or_stream_labels(parsed, columns):
     groups = Groups(
         [
             [("x", {"trace": TRACE})],
@@ -157,8 +157,8 @@ def test_metadata_value_is_found_in_its_row_group_and_few_others():
     assert found.sum() - 300 < 0.01 * found.size
 
 
-def test_filters_of_released_packs_find_what_the_packs_hold():
-    """Flushes of version 2 chose n-grams in another way; none covers metadata."""
+def test_filters_of_released_packs_have_no_false_negatives():
+    """Flushed v2 packs chose n-grams differently; no filter covers metadata."""
     source, skipping = random.Random(4), set()
     for pack in released_packs():
         whole = selection_of(pack)
@@ -182,13 +182,13 @@ def test_filters_of_released_packs_find_what_the_packs_hold():
 
 @pytest.mark.parametrize("spelling", ["{:02x}", "{:02X}"])
 def test_escapes_of_plain_characters_are_marked(spelling):
-    texts = {
+    strings = {
         chr(code): "." * code + "\\u00" + spelling.format(code) for code in range(256)
     }
 
     marked = {
         char
-        for char, text in texts.items()
+        for char, text in strings.items()
         if ESCAPED in ngram_keys(np.frombuffer(text.encode(), np.uint8))
     }
 
@@ -208,7 +208,7 @@ def hash_by_definition(data, seed):
 
 
 @pytest.mark.parametrize("value", ["x", "12345678", TRACE + "é"])
-def test_keys_of_metadata_are_those_of_stored_filters(value):
+def test_metadata_keys_match_the_reference_implementation(value):
     state = hash_by_definition(value.encode(), hash_by_definition(b"trace", 0))
     partition = state >> 58 << 26
     expected = [partition | (state := mixed(state)) >> 38 for _ in range(3)]
@@ -239,7 +239,7 @@ def keys_by_definition(text, window):
 @pytest.mark.parametrize(
     "size", [0, 5, 6, 11, 12, 15, 16, 70, 2053, 2054, 2058, 2062, 2069, 4200]
 )
-def test_keys_are_those_of_stored_filters(size, window):
+def test_ngram_keys_match_the_reference_implementation(size, window):
     """Sizes around those of an n-gram, a window and a block of the kernel."""
     text = random.Random(size).randbytes(size)
 
@@ -256,7 +256,7 @@ def test_earlier_releases_find_their_keys_in_our_filters():
     )
 
 
-def test_filters_that_name_no_window_are_searched_with_the_first_one():
+def test_filters_without_a_recorded_window_use_the_original_one():
     for pack in stored_packs("f25f94c5", "shop"):
         selection = selection_of(pack)
         lines = pack.run(row_read(selection, Columns())).line.to_pylist()

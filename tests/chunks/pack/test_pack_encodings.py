@@ -1,4 +1,4 @@
-"""Packs are read however pyarrow encoded them, and its defaults change no pack."""
+"""Packs are readable in any encoding, and do not depend on pyarrow's defaults."""
 
 import random
 
@@ -26,19 +26,19 @@ NAMES = ("area", "id", "zone")
 
 
 def batch_with(seed):
-    """In pages of version 2, `area` and `zone` begin like the headers of pages."""
-    dice = random.Random(seed)
+    """In v2 data pages, the data of `area` and `zone` starts like a page header."""
+    rng = random.Random(seed)
     rows = []
     for n in range(80):
-        metadata = {"id": dice.randbytes(8).hex()}
+        metadata = {"id": rng.randbytes(8).hex()}
         metadata |= {"area": "north"} if n % 8 == 2 else {}
         metadata |= {"zone": "b"} if n % 8 == 2 and seed % 2 else {}
-        rows.append(({"pod": str(n // 20)}, n, dice.randbytes(9).hex(), metadata))
+        rows.append(({"pod": str(n // 20)}, n, rng.randbytes(9).hex(), metadata))
     return sorted_batch(rows)
 
 
 def read_from_ranges(pack, selection, columns):
-    """Decode as a query does, from nothing but the bytes that its read names."""
+    """Decode as a query does, from only the byte ranges that its read requests."""
     ranges = row_read(selection, columns).ranges
     fetched = SparseFile([(each[0], pack.read(*each)) for each in ranges])
     [found] = scanned([FetchedRows(selection, fetched)], columns)
@@ -95,7 +95,7 @@ def test_columns_that_share_a_checksum_are_read_alone_and_verified():
         read_from_ranges(opened(bytes(changed)), selection, columns)
 
 
-def test_other_defaults_of_pyarrow_change_no_byte(monkeypatch):
+def test_changed_pyarrow_defaults_do_not_change_the_output(monkeypatch):
     def files():
         data, summary = written(batch_with(1))
         entry = PackEntry("key", len(data), 1, "sha", summary.chunks)
@@ -137,7 +137,7 @@ def test_packs_of_every_release_pass_the_check(release):
     assert packs
 
 
-def test_pack_with_valid_checksums_of_invalid_pages_is_not_called_damaged(monkeypatch):
+def test_invalid_pages_with_valid_checksums_are_not_reported_as_damage(monkeypatch):
     write_ranges = _CheckedSink.write_ranges
 
     def spoiled(sink, ranges):
@@ -152,7 +152,7 @@ def test_pack_with_valid_checksums_of_invalid_pages_is_not_called_damaged(monkey
     assert "damaged" not in error.value.problem_of("pack p")
 
 
-def test_check_notices_that_the_decoders_disagree(monkeypatch):
+def test_check_detects_that_the_decoders_disagree(monkeypatch):
     def wrong(*arguments):
         return searched_pages(*arguments)._replace(lines=pa.array(["?"], "large_utf8"))
 

@@ -1,4 +1,4 @@
-"""Rollups: with the rows that they leave, they give the result of reading all rows."""
+"""Rollups plus the rows they do not cover give the same result as a full scan."""
 
 import random
 
@@ -29,15 +29,15 @@ ALL = '{app=~".+"}'
 @pytest.fixture(scope="module")
 def data():
     """Busy and quiet streams; levels are metadata, labels, or both."""
-    dice, rows = random.Random(1), []
+    rng, rows = random.Random(1), []
     for number, count in enumerate([3000, 300, 40, 3, 1]):
         labels = {"app": f"a{number % 2}", "pod": str(number)}
         labels |= {1: {"level": "own"}, 2: {"detected_level": "own"}}.get(number, {})
         for n in range(count):
-            ns = START + dice.randrange(360) * 30 * S + dice.choice([0, 1, S])
+            ns = START + rng.randrange(360) * 30 * S + rng.choice([0, 1, S])
             metadata = {"user": str(n % 3), "pod": "other"}
             for name in ("level", "detected_level"):
-                metadata |= dice.choice([{}, {name: "info"}, {name: "error"}])
+                metadata |= rng.choice([{}, {name: "info"}, {name: "error"}])
             rows.append((labels, ns, "é" * (n % 9) + str(n), metadata))
     batch = sorted_batch(rows)
     parts = [batch.slice(at, min(at + 700, len(batch))) for at in range(0, 3344, 700)]
@@ -56,7 +56,7 @@ def chunks_of(pack, streams=None, *, every=1, start_ns=-(2**63), end_ns=2**63):
 
 
 def rollups_of(packs, chunks, query, exclude=None):
-    """Return what is counted, if anything, and by pack the rows that are left."""
+    """Return the rollup counts, if any, and the rows left to read in each pack."""
     tables = [
         [table for _, table in decoded_blocks(pack.footer, pack.source, blocks)]
         for pack, blocks in zip(packs, blocks_for(chunks, query), strict=True)
@@ -113,7 +113,7 @@ def result_of(pack, query, *, rolled_up, exclude=None, more=(), every=1, **times
         (f'sum(rate({ALL} |= "1" [5m]))', 300, True),
     ],
 )
-def test_results_are_those_of_the_entries(data, query, step_s, needs_rows):
+def test_rollup_results_equal_a_full_scan(data, query, step_s, needs_rows):
     pack = opened(data)
     expected, _ = result_of(pack, query, rolled_up=False, step_ns=step_s * S)
 
@@ -123,7 +123,7 @@ def test_results_are_those_of_the_entries(data, query, step_s, needs_rows):
     assert bool(rows) == needs_rows
 
 
-def test_excluded_spans_and_damaged_blocks_are_left_to_read(data):
+def test_excluded_spans_and_damaged_blocks_fall_back_to_rows(data):
     query, pack = HISTOGRAM.format(ALL, "5m"), opened(data)
     damaged = bytearray(data)
     damaged[pack.footer.rollups[0].offset + 9] ^= 1
@@ -140,7 +140,7 @@ def test_excluded_spans_and_damaged_blocks_are_left_to_read(data):
         assert 0 < rows < pack.footer.rows / 2
 
 
-def test_steps_of_hours_read_the_smaller_rollups(data):
+def test_hourly_steps_read_the_smaller_rollups(data):
     chunks = [chunks_of(opened(data))]
     [by_hour], [by_minute] = (
         blocks_for(chunks, VolumeCounter(np.arange(START, END, step_ns)))
@@ -151,26 +151,26 @@ def test_steps_of_hours_read_the_smaller_rollups(data):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_packs_that_are_counted_together_give_the_result_of_their_entries(data, seed):
-    """They differ in streams, levels and times, and so in the resolution chosen."""
-    dice, more = random.Random(seed), []
+def test_rollups_of_several_packs_equal_a_full_scan(data, seed):
+    """The packs differ in streams, levels and times, and so in rollup resolution."""
+    rng, more = random.Random(seed), []
     for number in range(4):
-        first_ns, span_s = START + number * 40 * MINUTE_NS, dice.choice([50, 3000])
-        levels = dice.sample(["info", "warn", "error", "debug"], 2)
+        first_ns, span_s = START + number * 40 * MINUTE_NS, rng.choice([50, 3000])
+        levels = rng.sample(["info", "warn", "error", "debug"], 2)
         rows = [
             (
-                {"app": f"a{dice.randrange(number + 2)}"},
-                first_ns + dice.randrange(span_s) * S,
+                {"app": f"a{rng.randrange(number + 2)}"},
+                first_ns + rng.randrange(span_s) * S,
                 str(n),
-                {"level": dice.choice(levels)},
+                {"level": rng.choice(levels)},
             )
             for n in range(200)
         ]
         more.append(opened(written(sorted_batch(rows), row_group_bytes=500)[0]))
-    step_s = dice.choice([60, 300, 3600])
+    step_s = rng.choice([60, 300, 3600])
     query = f"sum by (app, level) (bytes_over_time({ALL} [{step_s}s]))"
-    options = {"more": more, "every": dice.choice([1, 2]), "step_ns": step_s * S}
-    options["start_ns"] = START + dice.choice([0, HOUR_NS])
+    options = {"more": more, "every": rng.choice([1, 2]), "step_ns": step_s * S}
+    options["start_ns"] = START + rng.choice([0, HOUR_NS])
     expected, before = result_of(opened(data), query, rolled_up=False, **options)
 
     found, after = result_of(opened(data), query, rolled_up=True, **options)
@@ -179,7 +179,7 @@ def test_packs_that_are_counted_together_give_the_result_of_their_entries(data, 
     assert after == 0 < before
 
 
-def test_times_at_the_ends_of_int64_are_counted_in_their_own_interval():
+def test_timestamps_at_the_int64_limits_fall_in_the_right_interval():
     times = [-(2**63), -1, 0, 2**63 - 1]
     pack = opened(written(batch_of([({"app": "a"}, ns, "x") for ns in times]))[0])
     volumes = VolumeCounter(np.array([-(2**63), 0]))
@@ -205,7 +205,7 @@ def test_rollups_of_version_2_are_used():
     assert rows_saved
 
 
-def test_levels_that_come_in_the_map_of_a_batch_are_counted_as_levels():
+def test_levels_in_the_metadata_map_are_rolled_up():
     rows = [({"app": "a"}, START + n * S, "x", {}, {"level": "info"}) for n in (1, 2)]
     pack = opened(written(sorted_batch(rows))[0])
     query = HISTOGRAM.format(ALL, "5m")

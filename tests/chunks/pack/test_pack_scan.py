@@ -1,4 +1,4 @@
-"""A query's read of a pack returns what a plain read does, less the ruled-out rows."""
+"""A pack scan returns the same rows as a plain read, minus those it filters out."""
 
 import random
 from dataclasses import replace
@@ -30,14 +30,12 @@ IS_WEB = pl.col("labels").str.contains('app="web"')
 @pytest.fixture(scope="module")
 def pack():
     """Metadata differs by service, and one service has more names than columns."""
-    dice = random.Random(1)
+    rng = random.Random(1)
     many = {f"name{n}": "x" for n in range(METADATA_COLUMNS_MAX + 5)}
     rows = []
     for n in range(ROWS):
-        service = dice.choice("abc")
-        line = dice.choice(
-            ["Rare", "a rare line", *["", "a line", "a usual line"] * 14]
-        )
+        service = rng.choice("abc")
+        line = rng.choice(["Rare", "a rare line", *["", "a line", "a usual line"] * 14])
         own = {"a": {}, "b": {"id": str(n)}, "c": many if n % 9 == 0 else {}}[service]
         rows.append(({"service_name": service, "pod": str(n % 3)}, n, line, own))
     return opened(written(sorted_batch(rows), row_group_bytes=2_000)[0])
@@ -69,7 +67,7 @@ def test_hits_have_their_own_metadata(pack, metadata, time, every, word):
     assert (found.rows, found.line_bytes) == (len(whole), whole.total_line_bytes())
 
 
-def test_one_stream_has_the_rows_that_it_has_among_all(pack):
+def test_single_stream_read_equals_its_rows_in_a_full_read(pack):
     for each in (pack, *released_packs()):
         every = rows_of(each.run(row_read(selection_of(each), Columns())))
         for number, chunk in enumerate(each.footer.chunks.iter_rows(named=True)):
@@ -80,7 +78,7 @@ def test_one_stream_has_the_rows_that_it_has_among_all(pack):
             assert rows_of(found) == every[chunk["row_first"] :][: chunk["rows"]]
 
 
-def test_needle_that_most_lines_have_is_used_only_once(pack):
+def test_needle_that_matches_most_lines_is_used_only_once(pack):
     selection = selection_of(pack)
     columns = Columns(search=LiteralSearch(prefilter_with(("line", "rare"))))
 
@@ -91,12 +89,12 @@ def test_needle_that_most_lines_have_is_used_only_once(pack):
 
 
 @pytest.mark.parametrize("needle", ["AAA", "A\0\0\0A", "\0\0\0", "AB", "BA", "\0B"])
-def test_lengths_between_the_lines_of_a_page_are_no_hits(needle, monkeypatch):
-    """A line of 65 bytes follows the bytes A, 0, 0, 0."""
+def test_length_prefixes_in_a_page_do_not_match_needles(needle, monkeypatch):
+    """The length prefix of a 65-byte line is the bytes A, 0, 0, 0."""
     monkeypatch.setattr(page_search, "SLICE_BYTES", 500)
-    dice = random.Random(needle)
-    texts = ["A" * 65, "B" * 65, "B" * 64 + "A", "", "A\0\0\0A".rjust(65), "A", "\0B"]
-    rows = [({"app": "a"}, n, dice.choice(texts), {}) for n in range(300)]
+    rng = random.Random(needle)
+    lines = ["A" * 65, "B" * 65, "B" * 64 + "A", "", "A\0\0\0A".rjust(65), "A", "\0B"]
+    rows = [({"app": "a"}, n, rng.choice(lines), {}) for n in range(300)]
     pack = opened(written(sorted_batch(rows), row_group_bytes=700)[0])
 
     found = scan(pack, selection_of(pack), Columns(search=search_for(needle)))
@@ -114,7 +112,7 @@ def test_packs_of_earlier_releases_are_searched():
         assert rows_of(found.batch) == [row for row in every if word in row[2]]
 
 
-def test_pack_of_empty_lines_is_searched_without_harm():
+def test_search_in_a_pack_of_empty_lines_finds_nothing():
     rows = [({"app": "a"}, n, "", {"id": str(n)}) for n in range(3)]
     pack = opened(written(sorted_batch(rows))[0])
     columns = Columns(search=search_for("x"))
@@ -136,20 +134,20 @@ def parts_of(packs, chunks_of, **time):
     return parts
 
 
-def random_pack(dice):
+def random_pack(rng):
     many = [f"name{n}" for n in range(METADATA_COLUMNS_MAX + 2)]
-    names = dice.choice([["id", "user"]] * 5 + [["user", "id"], ["id"], [], many])
-    lines = dice.choice([[""], ["usual"], ["a rare line", "", *["a usual line"] * 4]])
+    names = rng.choice([["id", "user"]] * 5 + [["user", "id"], ["id"], [], many])
+    lines = rng.choice([[""], ["usual"], ["a rare line", "", *["a usual line"] * 4]])
     rows = [
         (
-            {"service_name": dice.choice("abc"), "pod": dice.choice("12")},
+            {"service_name": rng.choice("abc"), "pod": rng.choice("12")},
             time_ns,
-            dice.choice(lines),
-            {name: f"{name}{time_ns}" for name in names if dice.random() < 0.8},
+            rng.choice(lines),
+            {name: f"{name}{time_ns}" for name in names if rng.random() < 0.8},
         )
-        for time_ns in dice.sample(range(3_000), dice.choice([1, 20, 60]))
+        for time_ns in rng.sample(range(3_000), rng.choice([1, 20, 60]))
     ]
-    size_bytes = dice.choice([200, 1 << 20])
+    size_bytes = rng.choice([200, 1 << 20])
     return opened(written(sorted_batch(rows), row_group_bytes=size_bytes)[0])
 
 
@@ -168,12 +166,12 @@ def assert_read_as_if_alone(parts, columns, word=""):
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_packs_that_are_decoded_together_have_their_own_rows(seed):
-    dice = random.Random(seed)
-    packs = [random_pack(dice) for _ in range(5)]
-    start_ns = dice.choice([0, 900, 2_000])
-    time = {"start_ns": start_ns, "end_ns": start_ns + dice.choice([200, 3_000])}
-    parts = parts_of(packs, lambda p: p.footer.chunks[:: dice.randint(1, 3)], **time)
+def test_decoding_packs_together_equals_decoding_each_alone(seed):
+    rng = random.Random(seed)
+    packs = [random_pack(rng) for _ in range(5)]
+    start_ns = rng.choice([0, 900, 2_000])
+    time = {"start_ns": start_ns, "end_ns": start_ns + rng.choice([200, 3_000])}
+    parts = parts_of(packs, lambda p: p.footer.chunks[:: rng.randint(1, 3)], **time)
 
     for metadata in (None, frozenset(), frozenset({"id"})):
         columns = Columns(metadata=metadata)
@@ -183,7 +181,7 @@ def test_packs_that_are_decoded_together_have_their_own_rows(seed):
 
 
 @pytest.mark.parametrize("metadata", [None, frozenset()])
-def test_packs_of_all_versions_are_decoded_side_by_side(pack, metadata):
+def test_packs_of_all_versions_can_be_decoded_together(pack, metadata):
     packs = [each for each in (*released_packs(), pack) for _ in range(2)]
     parts = parts_of(packs, lambda each: each.footer.chunks)
 
@@ -191,7 +189,7 @@ def test_packs_of_all_versions_are_decoded_side_by_side(pack, metadata):
     assert_read_as_if_alone(parts, Columns(metadata=metadata), "7")
 
 
-def test_promoted_fields_of_version_2_have_their_own_order_in_each_pack():
+def test_version_2_packs_with_different_field_orders_decode_together():
     query = 'sum by (level, status) (count_over_time({app="web"} | logfmt [1h]))'
     [leaf] = plan_of(parse(query), start_ns=0, end_ns=0, step_ns=10**12).leaves
     packs = [
@@ -222,7 +220,7 @@ def test_promoted_fields_of_version_2_have_their_own_order_in_each_pack():
     assert any(all("status" in each for each in fields_of(pair)) for pair in pairs)
 
 
-def test_packs_with_the_same_columns_are_one_table(pack):
+def test_packs_with_the_same_columns_are_decoded_as_one_table(pack):
     parts = parts_of([pack] * 3, lambda each: each.footer.chunks)
 
     found = scanned(parts, Columns(metadata=frozenset()))

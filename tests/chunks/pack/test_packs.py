@@ -1,4 +1,4 @@
-"""Packs: Parquet that anyone reads, and that we read only after checking it."""
+"""Packs are standard Parquet files that we verify before reading."""
 
 import gc
 import hashlib
@@ -76,13 +76,13 @@ SMALL, SMALL_SUMMARY = small_pack()
 
 @settings(max_examples=50)
 @given(entry_rows, st.integers(1, 200), st.integers(1, 30))
-def test_any_batch_comes_back(rows, row_group_bytes, append_rows):
-    """However it is cut into appends and row groups, rows and order are the same."""
+def test_any_batch_round_trips(rows, row_group_bytes, append_rows):
+    """Rows and order do not depend on the sizes of appends and row groups."""
     batch = sorted_batch(rows)
-    pieces = [batch.slice(i, min(i + append_rows, len(batch)))
+    slices = [batch.slice(i, min(i + append_rows, len(batch)))
               for i in range(0, len(batch), append_rows)]  # fmt: skip
 
-    data, summary = written(*pieces, row_group_bytes=row_group_bytes)
+    data, summary = written(*slices, row_group_bytes=row_group_bytes)
 
     assert rows_read(opened(data)) == rows_of(batch)
     assert summary.rows == len(batch)
@@ -121,8 +121,8 @@ def test_select_returns_exactly_the_wanted_chunks_and_time(
         assert all(part.min_ns <= t <= part.max_ns for t in read.timestamp_ns)
 
 
-def test_ranges_suffice_to_read():
-    """Only the named ranges are fetched, after the footer alone was."""
+def test_read_fetches_only_its_declared_byte_ranges():
+    """The footer is decoded from the tail alone, without the rest of the pack."""
     fetched = []
 
     def read(offset, length):
@@ -151,8 +151,8 @@ def test_only_wanted_columns_are_read():
     assert rows_read(opened(data), columns) == [(A, 1, None, {"span": "8"}, {})]
 
 
-def test_name_with_a_dot_does_not_bring_its_neighbour():
-    """Parquet takes a dot for a path; the names stay what they are."""
+def test_metadata_name_does_not_select_dotted_names_below_it():
+    """Parquet treats a dot as a path separator; our names must stay literal."""
     row = (A, 1, "x", {"http": "1", "http.code": "2"})
     pack = opened(written(batch_of([row]))[0])
 
@@ -160,7 +160,7 @@ def test_name_with_a_dot_does_not_bring_its_neighbour():
     assert rows_read(pack, Columns(metadata=frozenset({"http"})))[0][3] == {"http": "1"}
 
 
-def test_chunk_table_names_every_stream_once_also_across_appends():
+def test_chunk_table_lists_each_stream_once_across_appends():
     batch = sorted_batch([(labels, t, "x" * 30) for labels in (A, B) for t in range(9)])
     _, summary = written(batch.slice(0, 5), batch.slice(5, 18), row_group_bytes=100)
 
@@ -175,7 +175,7 @@ def test_chunk_table_names_every_stream_once_also_across_appends():
     assert chunks["through"].to_list() == [8, 8]
 
 
-def test_chunk_table_of_the_pack_is_the_one_of_the_summary():
+def test_chunk_table_in_the_footer_equals_the_writer_summary():
     """An index can be rebuilt from packs alone."""
     assert opened(SMALL).footer.chunks.equals(SMALL_SUMMARY.chunks)
 
@@ -193,7 +193,7 @@ def test_row_groups_of_a_chunk_hold_its_rows():
         )
 
 
-def test_row_groups_end_with_a_stream_where_one_ends_nearby():
+def test_row_groups_end_at_a_nearby_stream_boundary():
     rows = [(A, t, "x" * 11) for t in range(10)] + [(B, t, "x" * 11) for t in range(10)]
     data, _ = written(sorted_batch(rows), row_group_bytes=100)
 
@@ -207,7 +207,7 @@ def test_row_groups_have_a_row_limit(monkeypatch):
     assert opened(data).footer.row_groups["rows"].to_list() == [3, 3, 2]
 
 
-def test_names_beyond_the_columns_move_to_the_map():
+def test_metadata_beyond_the_column_limit_goes_to_the_map():
     metadata = {f"name{i:03}": str(i) for i in range(METADATA_COLUMNS_MAX + 1)}
     pack = opened(written(batch_of([(A, 1, "x", metadata)]))[0])
 
@@ -230,7 +230,7 @@ def test_metadata_with_few_values_gets_a_dictionary_and_most_ids_do_not():
     assert "DELTA_BINARY_PACKED" in chunks["timestamp"].encodings
 
 
-def test_pack_without_entries_is_whole():
+def test_pack_without_entries_is_valid():
     pack = opened(written()[0])
 
     assert pack.footer.rows == 0
@@ -267,11 +267,11 @@ def test_pyarrow_reads_a_pack_with_its_page_checksums():
     assert table.num_rows == 16
 
 
-def test_pack_cut_anywhere_is_refused():
+def test_pack_truncated_anywhere_is_refused():
     assert_cuts_are_noticed(SMALL, opened, CorruptData)
 
 
-def test_cut_tail_is_refused_whatever_the_size_says():
+def test_truncated_tail_is_refused_despite_a_correct_object_size():
     for length in range(len(SMALL)):
         with pytest.raises(CorruptData):
             PackFooter.decode(pa.py_buffer(SMALL[:length]), object_bytes=len(SMALL))
@@ -282,7 +282,7 @@ def test_other_format_is_refused():
         opened(b"LOKI" + SMALL[4:])
 
 
-def test_parquet_of_others_is_refused():
+def test_foreign_parquet_file_is_refused():
     sink = io.BytesIO()
     pq.write_table(pa.table({"line": ["x"]}), sink)
 
@@ -299,7 +299,7 @@ def test_unknown_version_is_refused(monkeypatch):
         opened(data)
 
 
-def test_flipped_bit_of_the_footer_refuses_the_pack(nightly):
+def test_flipped_bit_in_the_footer_rejects_the_pack(nightly):
     start = len(SMALL) - SMALL_SUMMARY.footer_bytes
     for position in range(start, len(SMALL)):
         for bit in range(8) if nightly else (position % 8,):
@@ -309,7 +309,7 @@ def test_flipped_bit_of_the_footer_refuses_the_pack(nightly):
                 opened(bytes(changed))
 
 
-def test_flipped_bit_of_a_row_group_refuses_it_and_serves_the_others(nightly):
+def test_flipped_bit_in_a_row_group_affects_only_that_group(nightly):
     whole = opened(SMALL)
     reads = [row_read(part, Columns()) for part in selection_of(whole).split(1)]
     expected = [rows_of(whole.run(read)) for read in reads]
@@ -341,8 +341,8 @@ def test_chunk_beyond_the_pack_is_refused():
         )
 
 
-def test_writer_thrown_away_after_an_error_writes_nothing_more():
-    """Its Parquet writer closes itself when it is collected, into nothing."""
+def test_abandoned_writer_writes_nothing_more():
+    """Its Parquet writer closes on garbage collection; that output is discarded."""
     sink = io.BytesIO()
     writer = PackWriter(sink, tenant="t", writer="w", metadata_names=[],
                         row_group_bytes=1)  # fmt: skip
@@ -358,7 +358,7 @@ def _in_order(batch):
     return [batch.streams[s] for s in dict.fromkeys(batch.stream.tolist())]
 
 
-def test_entry_longer_than_a_row_group_is_a_row_group():
+def test_entry_longer_than_a_row_group_gets_its_own_row_group():
     rows = [(A, 1, "x" * 3_000_000, {"trace": "y" * 200_000}), (A, 2, "")]
     pack = opened(written(sorted_batch(rows))[0])
 
@@ -366,7 +366,7 @@ def test_entry_longer_than_a_row_group_is_a_row_group():
     assert pack.footer.row_groups["rows"].to_list() == [1, 1]
 
 
-def test_a_footer_goes_with_its_pack_without_garbage_collection():
+def test_footer_is_freed_with_its_pack_without_garbage_collection():
     def footers():
         return sum(type(each) is ParquetFooter for each in gc.get_objects())
 
@@ -391,7 +391,7 @@ def test_a_footer_goes_with_its_pack_without_garbage_collection():
         ("| app=`c` or trace=`none`", ""),
     ],
 )
-def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
+def test_metadata_filter_does_not_read_lines_or_timestamps(stages, lines):
     pack = opened(SMALL)
     whole = selection_of(pack, start_ns=1)
     row_filter = prefilter_of(parse(f'{{a="b"}} {stages}').stages).row_filter
@@ -405,8 +405,8 @@ def test_filter_on_metadata_selects_rows_without_lines_or_times(stages, lines):
                    for line, _ in unread.ranges())  # fmt: skip
 
 
-def test_neighbours_narrow_the_times_of_a_row_group_with_two_streams(monkeypatch):
-    """It has the newest rows of one and the oldest of the other."""
+def test_time_bounds_in_a_shared_row_group_are_narrowed_by_neighbours(monkeypatch):
+    """The group has the newest rows of one stream and the oldest of the next."""
     monkeypatch.setattr(pack_order, "ROW_GROUP_ROWS_MAX", 4)
     rows = [(labels, t, "x") for labels in (A, B) for t in range(0, 100, 10)]
     selection = selection_of(opened(written(sorted_batch(rows))[0]))
@@ -428,7 +428,7 @@ def test_metadata_columns_are_not_read_where_they_are_null():
 
 
 @pytest.mark.parametrize("is_merged", [False, True])
-def test_row_groups_end_with_services_unless_those_are_tiny(is_merged):
+def test_row_groups_end_at_service_boundaries_except_for_tiny_services(is_merged):
     sizes = {"a": 300, "b": 200, "c": 2, "d": 2}
     rows = [
         ({"service_name": name}, t, "x" * 1_000)

@@ -56,7 +56,7 @@ def test_polars_reads_labels_and_metadata_as_columns(pack):
     assert found["nanos"].to_list() == [791]
 
 
-def test_every_column_has_a_type_of_iceberg(pack):
+def test_every_column_has_an_iceberg_compatible_type(pack):
     """No unsigned integers and no ns timestamps, which Spark and Iceberg refuse."""
     types = {name: str(kind) for name, kind, *_ in duckdb.sql(
         f"DESCRIBE SELECT * FROM '{pack}'").fetchall()}  # fmt: skip
@@ -72,8 +72,8 @@ def test_every_column_has_a_type_of_iceberg(pack):
     }
 
 
-def test_metadata_with_the_name_of_another_column_gets_one_all_the_same(tmp_path):
-    """Also where names differ in case only, which SQL takes for the same."""
+def test_metadata_column_with_a_colliding_name_gets_a_suffix(tmp_path):
+    """Also if names differ only in case, because SQL is case-insensitive."""
     metadata = {"line": "1", "Status": "2", "status": "3", "labels": "4"}
     path = tmp_path / "pack.parquet"
     path.write_bytes(written(batch_of([({"app": "a"}, 1, "x", metadata)]))[0])
@@ -85,9 +85,9 @@ def test_metadata_with_the_name_of_another_column_gets_one_all_the_same(tmp_path
     assert found.fetchall() == [("x", "1", "2", "3", "4")]
 
 
-def test_promoted_fields_do_not_take_the_name_of_metadata(tmp_path):
-    dice = random.Random(1)
-    lines = [f"status={200 + n % 3} id={dice.getrandbits(256):x}" for n in range(900)]
+def test_promoted_fields_do_not_collide_with_metadata_names(tmp_path):
+    rng = random.Random(1)
+    lines = [f"status={200 + n % 3} id={rng.getrandbits(256):x}" for n in range(900)]
     rows = [({"app": "a"}, AT + n, x, {"status": "x"}) for n, x in enumerate(lines)]
     path = tmp_path / "pack.parquet"
     path.write_bytes(written(batch_of(rows), parser=parse_lines)[0])
@@ -108,7 +108,7 @@ def field_ids_of(path):
     return schema.fetchall()
 
 
-def test_every_column_has_a_field_id_that_depends_on_its_meaning_alone(tmp_path):
+def test_field_ids_are_stable_across_packs(tmp_path):
     ids = []
     for metadata in ({"status": "1"}, {"Status": "1", "a": "2", "status": "3"}):
         path = tmp_path / f"{len(ids)}.parquet"
@@ -129,7 +129,7 @@ def test_every_column_has_a_field_id_that_depends_on_its_meaning_alone(tmp_path)
     assert dict(ids[1])["status_"] == dict(ids[0])["status"] != dict(ids[1])["Status"]
 
 
-def test_name_whose_field_id_is_taken_goes_to_the_map(monkeypatch):
+def test_metadata_with_a_colliding_field_id_goes_to_the_map(monkeypatch):
     monkeypatch.setattr(pack_schema, "metadata_id_of", lambda _: 1000)
     data, _ = written(batch_of([({"app": "a"}, 1, "x", {"a": "1", "b": "2"})]))
 

@@ -1,4 +1,4 @@
-"""The search in Parquet pages finds the lines that were written, or declines."""
+"""The search in raw Parquet pages finds the right lines or defers to pyarrow."""
 
 import random
 
@@ -80,7 +80,7 @@ def test_pages_with_nulls_are_left_to_pyarrow():
     assert searched(*written(["é7", None], nullable=True), [0], [0]) is None
 
 
-def test_changed_pages_are_searched_or_declined_without_a_crash():
+def test_corrupt_pages_are_searched_or_declined_without_a_crash():
     """Pages this short are not compressed, so a change reaches every part."""
     rng = random.Random(0)
     lines = [rng.choice(["é7", rng.randbytes(4).hex()]) for _ in range(8)]

@@ -1,4 +1,4 @@
-"""Excerpts of Parquet files, held against pyarrow's reading of the whole file."""
+"""Excerpts of Parquet files, compared with pyarrow's reading of the whole file."""
 
 import random
 
@@ -67,7 +67,7 @@ def test_an_excerpt_has_the_rows_of_its_row_groups_and_columns(seed):
         assert pq.ParquetFile(file).read().to_pydict() == expected.to_pydict()
 
 
-def test_column_chunks_that_adjoin_are_one_range():
+def test_adjacent_column_chunks_form_one_range():
     data, end = file_of(table_of(0, 2), row_group_size=100)
     footer = ParquetFooter(end)
     starts = [*footer.starts_of(np.arange(4)), len(data) - len(end)]
@@ -77,7 +77,7 @@ def test_column_chunks_that_adjoin_are_one_range():
     assert ranges == [(4, starts[2] - 4), (starts[3], starts[4] - starts[3])]
 
 
-def test_a_footer_that_is_cut_is_refused():
+def test_truncated_footer_is_refused():
     _, end = file_of(table_of(0, 1), row_group_size=200, store_schema=False)
 
     for size in range(len(end) - 8):
@@ -85,8 +85,8 @@ def test_a_footer_that_is_cut_is_refused():
             ParquetFooter(pa.py_buffer(bytes(end[:size]) + bytes(end[-8:])))
 
 
-def test_a_changed_footer_is_read_or_refused():
-    """Checksums come first, so this only concerns what another writer got wrong."""
+def test_corrupt_footer_is_parsed_or_refused():
+    """Checksums are verified first, so only a buggy writer can cause this."""
     rng = random.Random(0)
     _, end = file_of(table_of(0, 1), row_group_size=200, store_schema=False)
     refused = 0
@@ -104,6 +104,6 @@ def test_a_changed_footer_is_read_or_refused():
 
 
 @pytest.mark.parametrize("text", [b"\x1c" * 100_000, b"\x19" * 100_000, b"\xff" * 999])
-def test_deep_nesting_and_endless_numbers_are_refused(text):
+def test_deep_nesting_and_endless_varints_are_refused(text):
     with pytest.raises(Undecodable):
         ParquetFooter(pa.py_buffer(text + bytes(8)))

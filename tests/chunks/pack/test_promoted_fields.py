@@ -1,4 +1,4 @@
-"""Promoted fields: queries answer from them as they do from the lines."""
+"""Queries give the same results from promoted fields as from parsing the lines."""
 
 import random
 from collections import Counter
@@ -84,8 +84,8 @@ QUERIES = [
 
 
 def rows_of(seed):
-    """Streams of either kind: plain ones, some with odd lines, some with collisions."""
-    dice = random.Random(seed)
+    """Return logfmt and JSON streams: plain, with odd lines, or with collisions."""
+    rng = random.Random(seed)
     rows = []
     for number in range(8):
         kind = ("logfmt", "json")[number % 2]
@@ -93,16 +93,16 @@ def rows_of(seed):
         labels |= {"level": "own"} if number > 5 else {}
         odd_share = (0, 0, 0.02, 0.5)[number // 2]
         for i in range(ROWS):
-            level = dice.choice(["info", "warn", "error"])
-            line = PLAIN[kind].format(level, i, dice.choice([200, 404, 500]))
-            if dice.random() < odd_share:
-                line = dice.choice(ODD[dice.choice(["logfmt", kind])])
-            metadata = {"status": "stored"} if dice.random() < odd_share / 2 else {}
+            level = rng.choice(["info", "warn", "error"])
+            line = PLAIN[kind].format(level, i, rng.choice([200, 404, 500]))
+            if rng.random() < odd_share:
+                line = rng.choice(ODD[rng.choice(["logfmt", kind])])
+            metadata = {"status": "stored"} if rng.random() < odd_share / 2 else {}
             rows.append((labels, START + i * S // 4, line, metadata))
     return rows
 
 
-def answer_of(plan, batches):
+def evaluate(plan, batches):
     return result_of(plan, map(plan.leaves[0].evaluator.map, batches))
 
 
@@ -122,7 +122,9 @@ def plan_for(query):
 
 
 @pytest.mark.parametrize(("seed", "part_bytes"), [(0, 1), (1, 1 << 20)])
-def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
+def test_results_from_promoted_fields_equal_those_from_lines(
+    seed, part_bytes, monkeypatch
+):
     """Duplicates, collisions, quotes, errors, empty values and mixed parsers too."""
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(promoted_fields, "UNPARSED_SHARE", 0.3)
@@ -142,12 +144,12 @@ def test_results_are_those_of_the_lines(seed, part_bytes, monkeypatch):
         )
         promoted[parser] += any(batch.fields is not None for batch in parsed)
 
-        assert answer_of(plans[1], parsed) == answer_of(plans[0], lines), text
+        assert evaluate(plans[1], parsed) == evaluate(plans[0], lines), text
     assert min(promoted.values()) > len(QUERIES) // 2
 
 
-def test_parts_of_a_joined_batch_get_the_results_that_they_get_alone(monkeypatch):
-    """Each is cached on its own. A failure anywhere fails them all."""
+def test_joined_batch_gives_the_same_partial_results_as_its_parts(monkeypatch):
+    """Each part is cached separately. An error in any part fails them all."""
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 1)
     monkeypatch.setattr(range_leaf, "_WIDE_ROWS_MAX", 500)
     rows = sorted_batch(rows_of(2))
@@ -158,12 +160,12 @@ def test_parts_of_a_joined_batch_get_the_results_that_they_get_alone(monkeypatch
         [leaf] = plan_for(text).leaves
         scan = leaf.scan
         batch = pack.run(row_read(selection_of(pack), scan.columns, fields=scan.fields))
-        whole = answer_of(plan_for(text), [batch])
+        whole = evaluate(plan_for(text), [batch])
 
         apart = leaf.evaluator.map_apart(batch, np.array(edges[1:]))
 
         for partial, span in zip(apart, pairwise(edges), strict=True):
-            alone = answer_of(plan_for(text), [batch.slice(*span)])
+            alone = evaluate(plan_for(text), [batch.slice(*span)])
             expected = whole if isinstance(whole, str) else alone
             assert result_of(plan_for(text), [partial]) == expected, text
 
@@ -194,10 +196,10 @@ def test_label_format_needs_lines_only_if_it_reads_the_entry(label, is_promoted)
         ("status={}", "a=1", "json | logfmt", 0),
     ],
 )
-def test_both_parsers_use_fields_unless_the_other_one_matters(
+def test_chained_parsers_use_promoted_fields_unless_the_other_matters(
     line, odd, parsers, share, monkeypatch
 ):
-    """It does if it finds a wanted field too, or if its errors are not dropped."""
+    """It matters if it also extracts a needed field, or its errors aren't dropped."""
     monkeypatch.setattr(promoted_fields, "FIELDS_SHARE", 99)
     lines = [odd, *(line.format(n % 3) for n in range(100))]
     rows = [({"app": "a"}, START + n, each) for n, each in enumerate(lines)]
@@ -210,7 +212,7 @@ def test_both_parsers_use_fields_unless_the_other_one_matters(
 
 
 def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
-    dice = random.Random(1)
+    rng = random.Random(1)
     shapes = {
         "a": '{{"http": {{"status": {}}}, "id": "{:x}"}}',
         "b": "code={} id={:x}",
@@ -220,7 +222,7 @@ def test_each_service_has_its_own_fields_in_spite_of_odd_lines():
         (
             {"service_name": name},
             START + n,
-            shape.format(200 + n % 3, dice.getrandbits(128)) if n % 50 else "panic!",
+            shape.format(200 + n % 3, rng.getrandbits(128)) if n % 50 else "panic!",
         )
         for name, shape in shapes.items()
         for n in range(1000)

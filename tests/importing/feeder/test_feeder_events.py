@@ -1,4 +1,4 @@
-"""Notifications of every shape name the objects that were created, and no others."""
+"""Every notification format yields the created objects and no others."""
 
 import json
 
@@ -34,7 +34,7 @@ def objects_of(message):
         bridged("a+b/%C3%BC%2B%2541%3D.log"),
     ],
 )
-def test_created_object_is_named_once(message, wrap):
+def test_created_object_is_listed_once(message, wrap):
     assert objects_of(wrap(message)).count(ObjectRef("logs", KEY)) == 1
 
 
@@ -47,11 +47,11 @@ def test_created_object_is_named_once(message, wrap):
         in_sns({"Service": "Amazon S3", "Event": "s3:TestEvent"}),
     ],
 )
-def test_other_events_name_nothing(message):
+def test_other_events_yield_no_objects(message):
     assert objects_of(message) == ()
 
 
-def test_subscription_gives_its_url():
+def test_subscription_confirmation_yields_its_url():
     body = '{"Type": "SubscriptionConfirmation", "SubscribeURL": "https://sns.test/a"}'
 
     assert notification_of(body) == ((), "https://sns.test/a")

@@ -67,7 +67,7 @@ def test_sources_have_the_options_and_defaults_of_the_import():
     assert set(get_args(fields["date_order"].annotation)) == set(DateOrder)
 
 
-def test_s3_is_the_stores_unless_any_key_is_set():
+def test_s3_settings_default_to_the_stores_unless_any_is_set():
     store = "common.storage.s3.bucketnames=b", "common.storage.s3.region=ours"
 
     def s3_of(*assignments):
@@ -96,6 +96,6 @@ def test_s3_is_the_stores_unless_any_key_is_set():
         ({}, ["feeder.sqs.visibility_timeout=0s"], "visibility_timeout"),
     ],
 )
-def test_settings_that_cannot_work_are_refused(source, assignments, why):
+def test_invalid_settings_are_refused(source, assignments, why):
     with pytest.raises(ConfigInvalid, match=why):
         config_of([{"bucket": "logs"} | source], *assignments)

@@ -118,9 +118,9 @@ async def running(folder, settings):
         await wired.lifecycle.stop()
 
 
-async def until(fact):
+async def until(condition):
     deadline_s = time.monotonic() + 30
-    while not await fact():
+    while not await condition():
         assert time.monotonic() < deadline_s
         await asyncio.sleep(0.05)
 
@@ -129,7 +129,7 @@ def text_of(*lines):
     return "".join(f"{TIME}{line}\n" for line in lines).encode()
 
 
-async def test_equal_lines_of_objects_stay_apart_in_one_stream(tmp_path, bucket):
+async def test_identical_lines_of_different_objects_are_all_stored(tmp_path, bucket):
     keys = ["a.log", "ü b+c.log.gz"]
     bucket.put(keys[0], text_of(" same", " same"))
     bucket.put(keys[1], gzip.compress(text_of(" same", " same")))
@@ -146,7 +146,7 @@ async def test_equal_lines_of_objects_stay_apart_in_one_stream(tmp_path, bucket)
         assert (await store.http.post(WEBHOOK, content=b"{}")).status_code == 400
 
 
-async def test_keys_give_tenants_and_labels_of_any_format(tmp_path, bucket):
+async def test_tenant_and_labels_come_from_the_key_for_any_format(tmp_path, bucket):
     parquet = io.BytesIO()
     pl.DataFrame({"time": [TIME], "message": ["row"]}).write_parquet(parquet)
     bucket.put("in/a/api/1.parquet", parquet.getvalue())
@@ -172,7 +172,7 @@ async def test_keys_give_tenants_and_labels_of_any_format(tmp_path, bucket):
         assert "unsupported character" in status["quarantined"][0]["reason"]
 
 
-async def test_listing_adds_only_what_is_new_even_in_our_own_bucket(
+async def test_listing_imports_only_new_objects_even_in_our_own_bucket(
     tmp_path, bucket, monkeypatch
 ):
     monkeypatch.setattr("loki_py.importing.feeder.listing.RECEIPTS_MAX", 2)
@@ -230,7 +230,7 @@ async def test_unreadable_objects_are_quarantined_and_can_be_retried(tmp_path, b
         assert "loki_py_feeder_quarantined_objects 1.0" in metrics
 
 
-async def test_refused_object_is_read_once_the_rights_are_there(tmp_path, bucket):
+async def test_forbidden_object_is_imported_once_access_works(tmp_path, bucket):
     bucket.put("a", text_of(" line"))
     settings = bucket.settings() | NO_LISTING
     wrong = {"feeder.s3.secret_access_key": "wrong"}
@@ -281,7 +281,7 @@ async def test_interrupted_object_is_not_acknowledged_and_resumes(
         assert not list(tmp_path.glob("chunks/@feeder/partial/*/*"))
 
 
-async def test_without_sources_the_routes_say_so(tmp_path):
+async def test_webhook_without_sources_returns_404_naming_the_setting(tmp_path):
     async with running(tmp_path, {}) as store:
         response = await store.http.post(WEBHOOK, json=event_of("logs", "a"))
 
@@ -291,7 +291,7 @@ async def test_without_sources_the_routes_say_so(tmp_path):
 
 @pytest.fixture
 def queued(monkeypatch):
-    """Yield a bucket of moto that notifies a queue, a client of SQS, and the URL."""
+    """Yield a moto bucket that notifies a queue, an SQS client and the queue URL."""
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setattr(sqs, "WAIT_S", 1)
     moto = MotoServer()
@@ -348,7 +348,7 @@ async def test_message_is_deleted_only_after_its_lines_are_durable(
     queues.send_message(QueueUrl=url, MessageBody="not an event")
     async with running(tmp_path, bucket.settings() | NO_LISTING | queue) as store:
         await until(lambda: asyncio.to_thread(lambda: len(pushes) == 2))
-        await asyncio.sleep(1.5)  # longer than the message would stay hidden
+        await asyncio.sleep(1.5)  # longer than the visibility timeout
         assert messages() >= 2
         assert (await store.status())["reading"][0]["object"] == "s3://logs/a b.log"
         may_store.set()
